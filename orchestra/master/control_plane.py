@@ -21,7 +21,7 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
-from orchestra.control.edge.loader import EdgeWaker
+from orchestra.control.edge.loader import EdgeLoader
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.leader_handover import leave_when_unreached
 from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, ApiObject
@@ -113,7 +113,7 @@ class ControlPlane:
             large_nodes=settings.large_nodes,
         )
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
-        self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
+        self.edge_loader = EdgeLoader(self.controllers.context, self.hub.routes)
         # It is set when a waiting plane holds so many keys of deleted objects that a new one is cheaper.
         self.is_worn = asyncio.Event()
         self._deletions = 0
@@ -173,7 +173,7 @@ class ControlPlane:
         supervisor.start("events", self.recorder.run)
         self.controllers.start(supervisor)
         self.scheduler.start(supervisor)
-        supervisor.start("edge", self.edge_waker.run)
+        supervisor.start("edge", self.edge_loader.run)
         await self._wait_for_ranges()
         self.hub.rounds.table.cluster = cluster
         if cluster:

@@ -1,7 +1,10 @@
-"""The leader's side of HTTP routing: from Ingresses and the Gateway API's objects to the nodes' proxies.
+"""The "edge": the leader's side of HTTP routing, from Ingresses and the Gateway API to the nodes' proxies.
 
-`loader` imports each subpackage when the cluster first has an object for it, and runs its `controllers`
-module. The controllers put the routes that their objects ask for into the `route_table`, which merges them
-into the messages of `routes_v1.proto`. `context.Edge` holds what the subpackages share, and sends the changed
-messages to the nodes that `proxies` lists.
+There is a subpackage for each of `ingress`, `gateways` and `certificates`. `loader` imports a subpackage when
+the cluster first has an object for it, and runs its `controllers` module. The controllers put the routes that
+their objects define into the `route_table`, which merges them into the messages of `routes_v1.proto`.
+`context.Edge` holds the state that the subpackages share, and sends the changed messages to the nodes that
+`proxies` has selected to run the proxy.
+
+Start reading at `routes_v1.proto`, and then at `route_table`.
 """

@@ -1,4 +1,12 @@
-"""What the parts of the edge share, and the task that sends the table's changes to the nodes."""
+"""`Edge`: the state that the leader's controllers of Ingresses, Gateways and TLS certificates share.
+
+The controllers put routes into `Edge.table`, and `Edge.run` sends the changes of that table to the nodes that
+run the HTTP proxy. `loader.py` creates the Edge.
+
+Terms from `routes_v1.proto`: a front is a port on which the proxies listen. A piece is the unit in which the
+table is sent: one front, one host with its rules, or one certificate. A source is the object that defines a
+route, named KIND/NAMESPACE/NAME.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
@@ -9,7 +17,7 @@ from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.control.edge.front_services import FrontServices
 from orchestra.control.edge.proxies import Proxies
-from orchestra.control.edge.route_table import Change, Table, removal
+from orchestra.control.edge.route_table import PieceChange, RouteTable, piece_removal
 from orchestra.control.edge.tls_secrets import TlsSecrets
 from orchestra.objects.kinds import NODE, SECRET
 from orchestra.pb import agent_v1_pb2 as agent
@@ -17,12 +25,15 @@ from orchestra.store.informer import Informer
 
 P = ParamSpec("P")
 
-# The rules and pieces of one step, which takes some milliseconds.
-_STEP_WORK: Final = 1000
+# How many rules and pieces are merged in one event loop iteration. That takes some milliseconds.
+_WORK_PER_STEP: Final = 1000
 
 
-class Signal(Generic[P]):
-    """Calls its subscribers, which must neither block nor change the table."""
+class CallbackSignal(Generic[P]):
+    """A list of callbacks, which are run by calling the signal.
+
+    The callbacks must neither block nor change the route table.
+    """
 
     def __init__(self) -> None:
         self._subscribers: list[Callable[P, None]] = []
@@ -38,63 +49,68 @@ class Signal(Generic[P]):
             subscriber(*args, **kwargs)
 
 
-def _order(change: Change) -> bytes:
-    order = agent.Order(object=agent.OrderedObject(route=change.piece), removed=change.removed)
-    return agent.Orders(orders=[order]).SerializeToString()
+def _encode_update(change: PieceChange) -> bytes:
+    """Encodes a changed piece as an update for an agent. The protocol calls an update an `Order`."""
+    update = agent.Order(object=agent.OrderedObject(route=change.piece), removed=change.removed)
+    return agent.Orders(orders=[update]).SerializeToString()
 
 
 class Edge:
-    """One for each term in which the cluster has routes."""
+    """The route table and its delivery to the nodes. It lives until the master stops being the leader."""
 
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
         self.context = context
         self._feed = feed
-        # `proxies.serving()` may have a new answer for these fronts, or with None for any.
-        self.serving_changed: Signal[[Collection[str] | None]] = Signal()
-        # `table.losses()` or `proxies.refusal()` has a new answer for this source or certificate.
-        self.verdict_changed: Signal[[str]] = Signal()
+        # `proxies.front_status()` may have changed for these fronts. None stands for all fronts.
+        self.front_status_changed: CallbackSignal[[Collection[str] | None]] = CallbackSignal()
+        # `table.conflicts_of()` or `proxies.refusal_reason()` has changed for this source or certificate
+        # name.
+        self.rejections_changed: CallbackSignal[[str]] = CallbackSignal()
         self._has_changes = asyncio.Event()
         self._is_flushed = asyncio.Event()
         self._is_flushed.set()
-        # The order of each piece, as the nodes have it. Certificates are apart because they go first.
-        self._certificates: dict[Hashable, bytes] = {}
-        self._others: dict[Hashable, bytes] = {}
-        self.table = Table(self._table_changed, self.verdict_changed)
+        # The encoded update of each piece that was sent to the nodes, by `PieceChange.key`. Certificates are
+        # kept separately, because a node must get them before the hosts and fronts that refer to them.
+        self._sent_certificates: dict[Hashable, bytes] = {}
+        self._sent_hosts_and_fronts: dict[Hashable, bytes] = {}
+        self.table = RouteTable(self._table_changed, self.rejections_changed)
         nodes = context.informers.of(NODE)
-        self.proxies = Proxies(nodes, feed, self._chosen_changed, self.serving_changed, self.verdict_changed)
+        self.proxies = Proxies(
+            nodes, feed, self._selection_changed, self.front_status_changed, self.rejections_changed
+        )
         self.secrets = TlsSecrets(context.informers.of(SECRET))
-        self.services = FrontServices(context, self.proxies)
-        # The parts set these two for the diagnosis (control/insight/route_checks). The first returns the
-        # reason and the message of each problem of an Ingress. The second has the Gateway API's objects, by
-        # kind.
+        self.front_services = FrontServices(context, self.proxies)
+        # The controllers set the next two attributes for the diagnosis (control/insight/route_checks).
+        # Returns the reason and the message of each problem of an Ingress.
         self.ingress_problems: Callable[[Key], Sequence[tuple[str, str]]] = lambda key: ()
+        # The informers of the Gateway API's objects, by the name of their kind.
         self.gateway_caches: Mapping[str, Informer] = {}
-        feed.pieces_for = lambda node: self._pieces() if node in self.proxies.chosen else {}
+        feed.pieces_for = lambda node: self._snapshot() if node in self.proxies.selected_nodes else {}
 
-    async def flushed(self) -> None:
-        """Returns once all that was put into the table is merged and queued for the nodes."""
+    async def wait_flushed(self) -> None:
+        """Waits until all changes of the table are merged and queued for the nodes."""
         await self._is_flushed.wait()
 
-    async def completed(self) -> None:
-        """Returns once the table has the routes of all objects that existed at the start of the term."""
+    async def wait_initial_sync(self) -> None:
+        """Waits until the table has the routes of all objects that existed when this leader took over."""
         await self._feed.completed.wait()
 
-    async def applied(self) -> None:
-        """Returns once each connected proxy node has applied all that was put into the table so far.
+    async def wait_applied(self) -> None:
+        """Waits until each connected proxy node has applied all changes of the table so far.
 
-        An agent that hangs holds this up until its session ends, so give it a time-out.
+        An agent that hangs blocks this until its session ends, so the caller needs a timeout.
         """
-        await self.completed()
-        await self.flushed()
-        outboxes = [outbox for node in self.proxies.chosen if (outbox := self._feed.outbox(node))]
+        await self.wait_initial_sync()
+        await self.wait_flushed()
+        outboxes = [outbox for node in self.proxies.selected_nodes if (outbox := self._feed.outbox(node))]
         for applied in [outbox.applied() async for outbox in iterate_time_sliced(outboxes)]:
             await applied
 
     async def run(self) -> None:
-        """Sends each change at once. Those that come meanwhile share the next step."""
+        """Sends the table's changes without delay, until cancelled. Changes that pile up are batched."""
         while True:
             await self._has_changes.wait()
-            self._send(self.table.take(_STEP_WORK))
+            self._send(self.table.take_changes(_WORK_PER_STEP))
             if not self.table.has_changes:
                 self._has_changes.clear()
                 self._is_flushed.set()
@@ -104,35 +120,48 @@ class Edge:
         self._has_changes.set()
         self._is_flushed.clear()
 
-    def _pieces(self) -> dict[Hashable, bytes]:
-        return self._certificates | self._others
+    def _snapshot(self) -> dict[Hashable, bytes]:
+        """Returns the updates that give a node the whole table, with the certificates first."""
+        return self._sent_certificates | self._sent_hosts_and_fronts
 
-    def _send(self, changes: Iterable[Change]) -> None:
-        # A renewed certificate keeps its place in an outbox, ahead of the hosts that wait there too.
-        first: dict[Hashable, bytes] = {}
-        last: dict[Hashable, bytes] = {}
+    def _send(self, changes: Iterable[PieceChange]) -> None:
+        """Queues the changes for all proxy nodes, except for pieces that the nodes already have."""
+        certificate_updates: dict[Hashable, bytes] = {}
+        other_updates: dict[Hashable, bytes] = {}
         for change in changes:
             key = change.key
-            entry = _order(change)
+            update = _encode_update(change)
+            # The key of a certificate or a front has two elements, and that of a host has three.
             is_certificate = len(key) == 2 and key[0] == "certificate"
-            sent = self._certificates if is_certificate else self._others
+            sent = self._sent_certificates if is_certificate else self._sent_hosts_and_fronts
             if change.removed and sent.pop(key, None) is not None:
-                last[key] = entry
+                other_updates[key] = update
                 if len(key) == 2 and not is_certificate:
-                    self.proxies.forget(str(key[1]))
-            elif not change.removed and sent.get(key) != entry:
-                sent[key] = (first if is_certificate else last)[key] = entry
-        for node in self.proxies.chosen if first or last else ():
+                    self.proxies.forget_front(str(key[1]))
+            elif not change.removed and sent.get(key) != update:
+                sent[key] = update
+                updates = certificate_updates if is_certificate else other_updates
+                updates[key] = update
+        if not certificate_updates and not other_updates:
+            return
+        for node in self.proxies.selected_nodes:
             if (outbox := self._feed.outbox(node)) is not None:
-                for name, entry in first.items():
-                    outbox.push(name, entry)
-                outbox.push_all(last)
+                # With push(), a renewed certificate keeps its place in the node's queue of updates, ahead of
+                # the queued hosts that refer to it.
+                for name, update in certificate_updates.items():
+                    outbox.push(name, update)
+                outbox.push_all(other_updates)
 
-    def _chosen_changed(self, added: Iterable[str], dropped: Iterable[str]) -> None:
+    def _selection_changed(self, added: Iterable[str], dropped: Iterable[str]) -> None:
+        """Sends the whole table to new proxy nodes, and removes it from nodes that are no longer selected."""
         for outbox in filter(None, map(self._feed.outbox, added)):
-            outbox.push_all(self._pieces())
+            outbox.push_all(self._snapshot())
         if outboxes := list(filter(None, map(self._feed.outbox, dropped))):
-            keys = (key for key in (*self._others, *self._certificates) if isinstance(key, tuple))
-            removals: dict[Hashable, bytes] = {key: _order(removal(key)) for key in keys}
+            keys = (
+                key
+                for key in (*self._sent_hosts_and_fronts, *self._sent_certificates)
+                if isinstance(key, tuple)
+            )
+            removals: dict[Hashable, bytes] = {key: _encode_update(piece_removal(key)) for key in keys}
             for outbox in outboxes:
                 outbox.push_all(removals)

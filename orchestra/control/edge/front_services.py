@@ -1,4 +1,10 @@
-"""Services that lead to fronts. They have no selector: their endpoints are the nodes that serve."""
+"""Maintains the Services through which clients reach the nodes' HTTP proxies.
+
+A front is a port on which the proxies listen. A front Service has one port for each of some fronts. It has no
+selector: this module writes its EndpointSlices, whose endpoints are the nodes that serve these fronts.
+`ingress/fronts.py` maintains one such Service for all Ingresses, and `gateways/status_writer.py` one for each
+Gateway.
+"""
 
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,13 +24,15 @@ from orchestra.pb import core, discovery, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import BY_CONTROLLER
 
-_GIVEN = "orchestra.dev/given"
+# This annotation of a front Service lists the settings that the last `apply()` made, separated by spaces:
+# "label:KEY", "annotation:KEY" and "address". They can then be removed without touching a user's settings.
+_APPLIED_SETTINGS_ANNOTATION = "orchestra.dev/given"
 _MANAGED_BY = "app.kubernetes.io/managed-by"
 _MANAGER = "orchestra-edge"
 
 
-def is_ours(obj: ApiObject) -> bool:
-    """Whether a Service or an EndpointSlice is one of `FrontServices`."""
+def is_front_service(obj: ApiObject) -> bool:
+    """Whether a Service or an EndpointSlice was created by `FrontServices`."""
     return bool(obj.metadata.labels.get(_MANAGED_BY) == _MANAGER)
 
 
@@ -33,10 +41,11 @@ def _port_name(front: routes.Front) -> str:
 
 
 class FrontServices:
-    """Writes such Services and their EndpointSlices, when a part's reconcile asks for it.
+    """Writes front Services and their EndpointSlices. Its callers decide when, in their own reconcilers.
 
-    With a load-balancer pool they are LoadBalancers with the policy Local, so that the proxy sees the
-    client's address. Else they have only a cluster IP.
+    If the cluster has a pool of load-balancer addresses, the Services are LoadBalancers with
+    `externalTrafficPolicy: Local`, so that the proxy sees the client's address. Otherwise they have only a
+    cluster IP.
     """
 
     def __init__(self, context: ControllerContext, proxies: Proxies) -> None:
@@ -49,58 +58,62 @@ class FrontServices:
 
     @property
     def has_pool(self) -> bool:
-        """Whether the cluster has addresses for load balancers. `informers[2]` tells of a change."""
+        """Whether the cluster has a pool of load-balancer addresses. The default ServiceCIDR records it."""
         default = self._cidrs.get("", KUBERNETES)
         return default is not None and bool(ranges_of(default).pool)
 
     def subscribe(self, changed: Callable[[Key], None]) -> list[Callable[[], None]]:
-        """Calls `changed` with the key of each such Service when it or one of its slices changes.
+        """Calls `changed` with the key of a front Service when it or one of its EndpointSlices changes.
 
-        keep() is also due at `Edge.serving_changed`. Returns the functions that unsubscribe.
+        Callers must also call `apply()` on `Edge.front_status_changed`. Returns the functions that
+        unsubscribe.
         """
 
         def handler(old: ApiObject | None, new: ApiObject | None) -> None:
-            if (obj := next((each for each in (new, old) if each and is_ours(each)), None)) is not None:
+            obj = next((each for each in (new, old) if each and is_front_service(each)), None)
+            if obj is not None:
                 changed((obj.metadata.namespace, obj.metadata.labels.get(SERVICE_NAME, obj.metadata.name)))
 
         return [self._services.subscribe(handler), self._slices.subscribe(handler)]
 
-    async def keep(
+    async def apply(
         self, metadata: meta.ObjectMeta, fronts: Sequence[routes.Front], address: str = ""
     ) -> core.Service:
-        """Creates or corrects a Service with a port for each front, and returns it.
+        """Creates or updates a Service with a port for each front, and returns it.
 
-        metadata: its name, namespace, labels, annotations and owners. Labels and annotations of others stay.
-        address: the load balancer's wished address. Without it, one that a user has set on the Service stays.
-        Raises: AlreadyExists if a user's Service has the name, and what writes raise.
+        metadata: its name, namespace, labels, annotations and owners. Labels and annotations that users
+            have added are preserved.
+        address: the requested `loadBalancerIP`. With "", a value that a user has set is preserved.
+        Raises: AlreadyExists if a user's Service has the name, and any ApiError of the writes.
         """
         key = metadata.namespace, metadata.name
         await self._writes.wait_until_cached(key, self._services, self._slices)
         service: core.Service | None = self._services.get(*key)
-        if service is not None and not is_ours(service):
+        if service is not None and not is_front_service(service):
             raise AlreadyExists(f'another Service has the name "{metadata.name}"')
         wanted = core.Service(metadata=metadata) if service is None else copy_of(service)
-        self._correct(wanted, metadata, fronts, address)
+        self._set_desired_state(wanted, metadata, fronts, address)
         if service is None:
             service = await self._writes.create(key, wanted)
         elif wanted != service:
             service = await self._writes.update(key, wanted)
         assert service is not None
-        await self._keep_slices(service, fronts)
+        await self._reconcile_slices(service, fronts)
         return service
 
     async def remove(self, namespace: str, name: str) -> None:
-        """Deletes a Service that keep() has made, if there is one. Its slices go with their owner."""
+        """Deletes a front Service if it exists. The garbage collector then deletes its EndpointSlices."""
         await self._writes.wait_until_cached((namespace, name), self._services)
         service = self._services.get(namespace, name)
-        if service is not None and is_ours(service):
+        if service is not None and is_front_service(service):
             await unless_gone(self._writes.delete((namespace, name), service))
             await self._writes.wait_until_cached((namespace, name), self._services)
 
-    def _correct(
+    def _set_desired_state(
         self, service: core.Service, metadata: meta.ObjectMeta, fronts: Sequence[routes.Front], address: str
     ) -> None:
-        _take_back(service, metadata, address)
+        """Changes `service` in place to its desired state. Node ports that are allocated are preserved."""
+        _reset_applied_settings(service, metadata, address)
         service.metadata.labels.update({**metadata.labels, _MANAGED_BY: _MANAGER})
         service.metadata.annotations.update(metadata.annotations)
         del service.metadata.ownerReferences[:]
@@ -126,14 +139,16 @@ class FrontServices:
             if front.port in node_ports:
                 port.nodePort = node_ports[front.port]
 
-    async def _keep_slices(self, service: core.Service, fronts: Sequence[routes.Front]) -> None:
+    async def _reconcile_slices(self, service: core.Service, fronts: Sequence[routes.Front]) -> None:
         key = key_of(service)
-        serving = {_port_name(front): self._proxies.serving(front.name) for front in fronts}
-        found = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
-        stale = {each.metadata.name: each for each in found if is_ours(each)}
-        if stale and not all(each.is_known for each in serving.values()):
+        statuses = {_port_name(front): self._proxies.front_status(front.name) for front in fronts}
+        owned = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
+        stale = {each.metadata.name: each for each in owned if is_front_service(each)}
+        if stale and not all(each.is_known for each in statuses.values()):
+            # Some nodes have not reported yet, as after a change of leader. They must not lose their
+            # endpoints.
             return
-        for wanted in _slices(service, {name: each.nodes for name, each in serving.items()}):
+        for wanted in _desired_slices(service, {name: each.nodes for name, each in statuses.items()}):
             if (live := stale.pop(wanted.metadata.name, None)) is None:
                 await self._writes.create(key, wanted)
             elif (live.endpoints, live.ports) != (wanted.endpoints, wanted.ports):
@@ -142,21 +157,27 @@ class FrontServices:
             await unless_gone(self._writes.delete(key, live))
 
 
-def _take_back(service: core.Service, metadata: meta.ObjectMeta, address: str) -> None:
-    """Removes what keep() was given last time, and notes what it is given now. What users have set stays."""
-    its = service.metadata
-    for word in its.annotations.pop(_GIVEN, "").split():
-        field, _, key = word.partition(":")
+def _reset_applied_settings(service: core.Service, metadata: meta.ObjectMeta, address: str) -> None:
+    """Removes the settings of the previous `apply()` from a Service, and records those of this one.
+
+    The caller then sets the labels and annotations of `metadata`, and the address.
+    """
+    live = service.metadata
+    for setting in live.annotations.pop(_APPLIED_SETTINGS_ANNOTATION, "").split():
+        field, _, key = setting.partition(":")
         if field == "address":
             service.spec.ClearField("loadBalancerIP")
+        elif field == "label":
+            live.labels.pop(key, None)
         else:
-            (its.labels if field == "label" else its.annotations).pop(key, None)
-    given = [
-        *(f"label:{key}" for key in metadata.labels),
-        *(f"annotation:{key}" for key in metadata.annotations),
-    ]
-    if words := sorted(given) + ["address"] * bool(address):
-        its.annotations[_GIVEN] = " ".join(words)
+            live.annotations.pop(key, None)
+    settings = [f"label:{key}" for key in metadata.labels]
+    settings += [f"annotation:{key}" for key in metadata.annotations]
+    settings.sort()
+    if address:
+        settings.append("address")
+    if settings:
+        live.annotations[_APPLIED_SETTINGS_ANNOTATION] = " ".join(settings)
 
 
 def _replace_endpoints(wanted: discovery.EndpointSlice, live: discovery.EndpointSlice) -> None:
@@ -165,44 +186,57 @@ def _replace_endpoints(wanted: discovery.EndpointSlice, live: discovery.Endpoint
     live.ports.extend(wanted.ports)
 
 
-def _slices(
-    service: core.Service, serving: Mapping[str, Sequence[ProxyNode]]
+def _desired_slices(
+    service: core.Service, nodes_by_port_name: Mapping[str, Sequence[ProxyNode]]
 ) -> Iterator[discovery.EndpointSlice]:
-    """One slice for each IP family and each set of ports, because nodes may serve at different ones."""
-    ports: dict[tuple[str, tuple[str, ...]], list[tuple[str, int]]] = {}
-    for port_name, nodes in serving.items():
+    """Yields an EndpointSlice for each IP family and each set of ports.
+
+    All endpoints of a slice have the same ports, but nodes may serve a front on different port numbers.
+    """
+    # (node name, its addresses) -> (name of the Service's port, port number on the node) for each front.
+    ports_by_node: dict[tuple[str, tuple[str, ...]], list[tuple[str, int]]] = {}
+    for port_name, nodes in nodes_by_port_name.items():
         for node in nodes:
-            ports.setdefault((node.name, node.addresses), []).append((port_name, node.port))
+            ports_by_node.setdefault((node.name, node.addresses), []).append((port_name, node.port))
     if service.spec.type == "LoadBalancer":
-        # Any node with an endpoint may announce the address, and would refuse the ports that it lacks.
-        most = max(map(len, ports.values()), default=0)
-        ports = {node: its_ports for node, its_ports in ports.items() if len(its_ports) == most}
+        # Any node with an endpoint may announce the load balancer's address, and would then refuse
+        # connections to the ports that it does not serve. So only the nodes that serve the most ports become
+        # endpoints.
+        most = max(map(len, ports_by_node.values()), default=0)
+        ports_by_node = {node: ports for node, ports in ports_by_node.items() if len(ports) == most}
     slices: dict[str, discovery.EndpointSlice] = {}
-    for (node_name, addresses), its_ports in sorted(ports.items()):
-        # Only the nodes of `orchestra up`, which share a machine, use an endpoint on loopback.
-        usable = {f"IPv{ip.version}": str(ip) for ip in map(ip_address, reversed(addresses))}
-        for family in filter(usable.__contains__, service.spec.ipFamilies):
-            digest = hashlib.sha256(repr((service.metadata.uid, family, its_ports)).encode()).hexdigest()
+    for (node_name, addresses), ports in sorted(ports_by_node.items()):
+        # The node's first address of each family. Loopback addresses are included: only the nodes of
+        # `orchestra up` have them, and those share a machine.
+        by_family = {f"IPv{ip.version}": str(ip) for ip in map(ip_address, reversed(addresses))}
+        for family in service.spec.ipFamilies:
+            if family not in by_family:
+                continue
+            digest = hashlib.sha256(repr((service.metadata.uid, family, ports)).encode()).hexdigest()
             name = f"{service.metadata.name}-{digest[:8]}"
             if name not in slices:
-                slices[name] = _empty_slice(service, name, family, its_ports)
+                slices[name] = _empty_slice(service, name, family, ports)
             ready = discovery.EndpointConditions(ready=True, serving=True, terminating=False)
-            slices[name].endpoints.add(addresses=[usable[family]], nodeName=node_name, conditions=ready)
+            slices[name].endpoints.add(addresses=[by_family[family]], nodeName=node_name, conditions=ready)
     yield from slices.values()
 
 
 def _empty_slice(
     service: core.Service, name: str, family: str, ports: Sequence[tuple[str, int]]
 ) -> discovery.EndpointSlice:
-    its = service.metadata
+    owner_meta = service.metadata
     labels = {
-        SERVICE_NAME: its.name,
+        SERVICE_NAME: owner_meta.name,
         _MANAGED_BY: _MANAGER,
         "endpointslice.kubernetes.io/managed-by": _MANAGER,
     }
-    owner = meta.OwnerReference(apiVersion="v1", kind="Service", name=its.name, uid=its.uid, controller=True)
+    owner = meta.OwnerReference(
+        apiVersion="v1", kind="Service", name=owner_meta.name, uid=owner_meta.uid, controller=True
+    )
     return discovery.EndpointSlice(
-        metadata=meta.ObjectMeta(namespace=its.namespace, name=name, labels=labels, ownerReferences=[owner]),
+        metadata=meta.ObjectMeta(
+            namespace=owner_meta.namespace, name=name, labels=labels, ownerReferences=[owner]
+        ),
         addressType=family,
         ports=[discovery.EndpointPort(name=each, port=port, protocol="TCP") for each, port in ports],
     )

@@ -1,4 +1,9 @@
-"""Loads and starts each part of the edge when the cluster first has an object for it."""
+"""Imports and starts the leader's HTTP routing (the "edge") only when the cluster needs it.
+
+The edge has three parts: the controllers of Ingresses, of the Gateway API, and of TLS certificates. Each part
+is imported when the cluster first has an object for it, so a master without routes does not pay for them.
+`master/control_plane.py` runs the `EdgeLoader`.
+"""
 
 import asyncio
 from collections.abc import Mapping
@@ -17,14 +22,15 @@ from orchestra.objects.network import gateways
 if TYPE_CHECKING:
     from orchestra.control.edge.context import Edge
 
-# Its definition alone wakes its part, which then creates the first object.
+# The CustomResourceDefinition of this resource is enough to start its part, which then creates the
+# GatewayClass "orchestra".
 _GATEWAY_CLASSES: Final = f"gatewayclasses.{gateways.GROUP}"
 log = get_logger("edge")
 
 _RETRY_SECONDS: Final = 0.2
-# The module of each part, and the resources whose first object wakes it. The module has a coroutine function
-# `run(edge, caught_up)`, which works until it is cancelled and is called again after a crash. It calls
-# `caught_up()` once the table has the routes of all objects that existed at its start.
+# The module of each part, and the resources whose first object starts it. The module has a coroutine function
+# `run(edge, caught_up)`, which runs until it is cancelled and is called again after a crash. It calls
+# `caught_up()` once the route table has the routes of all objects that existed when the part started.
 PARTS: Final[Mapping[str, tuple[str, ...]]] = {
     "orchestra.control.edge.ingress.controllers": (INGRESS.resource,),
     "orchestra.control.edge.gateways.controllers": (_GATEWAY_CLASSES,),
@@ -32,46 +38,52 @@ PARTS: Final[Mapping[str, tuple[str, ...]]] = {
 }
 
 
-class EdgeWaker:
-    """Keeps the feed incomplete until each part that a new leader has to wake has caught up."""
+class EdgeLoader:
+    """Starts the parts on demand.
+
+    `feed` sends the route table to the agents. An agent stops serving the routes that its copy lacks, so a
+    new leader marks the feed as incomplete until each part that it has to start has caught up.
+    """
 
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
         self._context = context
         self._feed = feed
-        self._wanted = frozenset(resource for resources in PARTS.values() for resource in resources)
+        self._watched_resources = frozenset(
+            resource for resources in PARTS.values() for resource in resources
+        )
         self._changed = asyncio.Event()
-        self._caches = context.informers.subscribe_all(self._is_wanted, self._object_changed)
+        self._caches = context.informers.subscribe_all(self._is_watched, self._object_changed)
         context.informers.follow_kinds(lambda kind: self._changed.set())
         # None while the cluster has had no routes.
         self.edge: Edge | None = None
         feed.completed.clear()
 
-    def _is_wanted(self, kind: Kind) -> bool:
-        return kind.resource in self._wanted
+    def _is_watched(self, kind: Kind) -> bool:
+        return kind.resource in self._watched_resources
 
     def _object_changed(self, old: object, new: object) -> None:
         if old is None:
             self._changed.set()
 
     async def run(self) -> None:
-        """Works until it is cancelled."""
+        """Starts the parts that have objects now, and the others when they get some. Runs until cancelled."""
         objects = self._context.objects
         await self._catch_up()
         async with Supervisor("edge", rng=objects.rng) as tasks:
-            asleep = dict(PARTS)
-            for caught_up in await self._wake(asleep, tasks):
+            unstarted = dict(PARTS)
+            for caught_up in await self._start_needed_parts(unstarted, tasks):
                 await caught_up.wait()
             if self.edge is not None:
-                await self.edge.flushed()
+                await self.edge.wait_flushed()
             if not self._feed.completed.is_set():
                 self._feed.complete()
-            while asleep:
+            while unstarted:
                 await self._changed.wait()
-                await self._wake(asleep, tasks)
+                await self._start_needed_parts(unstarted, tasks)
             await tasks.wait_for_failure()
 
     async def _catch_up(self) -> None:
-        """Returns once the caches have every kind and every object that an earlier leader has known."""
+        """Waits until the informers have every kind and every object that an earlier leader has seen."""
         objects = self._context.objects
         while True:
             try:
@@ -84,21 +96,27 @@ class EdgeWaker:
             else:
                 return
 
-    async def _wake(self, asleep: dict[str, tuple[str, ...]], tasks: Supervisor) -> list[asyncio.Event]:
-        """Starts the parts that have objects. Returns an event for each, set when it has caught up."""
+    async def _start_needed_parts(
+        self, unstarted: dict[str, tuple[str, ...]], tasks: Supervisor
+    ) -> list[asyncio.Event]:
+        """Starts the parts that have objects, and removes them from `unstarted`.
+
+        Returns an event for each of them, which is set when the part has caught up.
+        """
         self._changed.clear()
-        defined = {kind.resource: len(cache) for kind, cache in self._caches.items()}
-        present = {resource for resource, count in defined.items() if count or resource == _GATEWAY_CLASSES}
-        woken = [name for name, resources in asleep.items() if present.intersection(resources)]
-        if woken and self.edge is None:
+        counts = {kind.resource: len(cache) for kind, cache in self._caches.items()}
+        present = {resource for resource, count in counts.items() if count or resource == _GATEWAY_CLASSES}
+        needed = [name for name, resources in unstarted.items() if present.intersection(resources)]
+        if needed and self.edge is None:
             self.edge = (await import_in_thread("orchestra.control.edge.context")).Edge(
                 self._context, self._feed
             )
-        if woken and len(asleep) == len(PARTS) and self.edge is not None:
+        if needed and len(unstarted) == len(PARTS) and self.edge is not None:
+            # These are the first parts to start.
             tasks.start("feed", self.edge.run)
         events = []
-        for name in woken:
-            del asleep[name]
+        for name in needed:
+            del unstarted[name]
             events.append(asyncio.Event())
             tasks.start(name, partial(self._run_part, name, events[-1]))
         return events

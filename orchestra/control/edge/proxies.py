@@ -1,4 +1,10 @@
-"""Which nodes run the proxy, and what their proxies say that they serve."""
+"""Selects the nodes that run the HTTP proxy for Ingresses and Gateways, and tracks what they report.
+
+A front is a port on which the proxies listen, with a name such as "nodes/80". Each agent sends a ProxyReport
+(`routes_v1.proto`), which lists the fronts that its proxy serves, and the rules and certificates that it has
+refused. `context.Edge` sends the routes to the selected nodes, and the controllers derive statuses and
+EndpointSlices from the reports.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -16,9 +22,9 @@ from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import Informer
 
-# How many nodes run the proxy unless labels choose them. Each gets every route and every key.
+# How many nodes run the proxy unless labels select them. Each gets every route and every private TLS key.
 NODES_MAX: Final = 32
-# How long a ready node may take to say whether it serves a front.
+# How long a ready node may take to report whether it serves a front. After that, it counts as not serving.
 REPORT_SECONDS: Final = 15.0
 
 
@@ -28,38 +34,42 @@ class ProxyNode(NamedTuple):
     name: str
     # Its InternalIPs, the primary one first.
     addresses: tuple[str, ...]
-    # Its ExternalIPs, or else its InternalIPs: those for a status.
-    outer_addresses: tuple[str, ...]
-    # Where the front is on these addresses.
+    # The addresses to publish in a status: its ExternalIPs, or else its InternalIPs.
+    public_addresses: tuple[str, ...]
+    # The port number on which this node serves the front.
     port: int
 
 
-class Serving(NamedTuple):
-    """Who serves a front."""
+class FrontStatus(NamedTuple):
+    """Which nodes serve a front."""
 
-    # The ready nodes that do, by name. If any has a pod network, all of these have one.
+    # The ready nodes that serve it, sorted by name. If any has a pod network, those without one are omitted.
     nodes: tuple[ProxyNode, ...]
-    # Why no node does, as a sentence without a full stop. It is "" if one does.
-    why_none: str
-    # False while a ready node has yet to report, as after a change of leader. A status must then not lose
-    # an address, nor say that nothing serves.
+    # Why no node serves it, as a sentence without a full stop. It is "" if `nodes` is not empty.
+    why_unserved: str
+    # False while a ready node has yet to report, as after a change of leader. Callers must then neither
+    # remove an address from a status, nor report that the front is not served.
     is_known: bool
 
 
-class _Node(NamedTuple):
-    """All that matters of a Node here."""
+class _NodeSummary(NamedTuple):
+    """The fields of a Node that this module uses."""
 
+    # Its creationTimestamp, in Unix seconds.
     created: int
-    label: str
-    is_able: bool
+    # The value of PROXY_LABEL: "true", "false", or "" if it is not set.
+    proxy_label: str
+    # Whether the node has an agent, of a release that can run the proxy.
+    supports_proxy: bool
     is_ready: bool
     has_pod_network: bool
+    # As in ProxyNode.
     addresses: tuple[str, ...]
-    outer_addresses: tuple[str, ...]
+    public_addresses: tuple[str, ...]
 
 
-def _summary(node: core.Node) -> _Node:
-    inner, outer = (
+def _summarize(node: core.Node) -> _NodeSummary:
+    internal, external = (
         tuple(
             each.address
             for each in node.status.addresses
@@ -69,122 +79,148 @@ def _summary(node: core.Node) -> _Node:
     )
     # A Node without a version has no agent.
     release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
-    is_able = bool(release) and not release.startswith(("0.3.", "0.4."))
+    supports_proxy = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")
     has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST
     created = node.metadata.creationTimestamp.seconds
-    return _Node(created, label, is_able, is_ready(node), has_pod_network, inner, outer or inner)
+    return _NodeSummary(
+        created, label, supports_proxy, is_ready(node), has_pod_network, internal, external or internal
+    )
 
 
-def _choose(nodes: Mapping[str, _Node]) -> list[str]:
-    """The labelled nodes, or else the oldest ones, so that a new node never moves the proxy."""
-    labelled = [name for name, node in nodes.items() if node.label == "true"]
+def _select_nodes(nodes: Mapping[str, _NodeSummary]) -> list[str]:
+    """Returns the nodes with PROXY_LABEL=true, or else the oldest ones, sorted by name.
+
+    Preferring the oldest means that a new node never takes the proxy away from another.
+    """
+    labelled = [name for name, node in nodes.items() if node.proxy_label == "true"]
     if labelled:
-        return sorted(name for name in labelled if nodes[name].is_able)
-    able = [(node.created, name) for name, node in nodes.items() if node.is_able and node.label != "false"]
-    return sorted(name for _, name in sorted(able)[:NODES_MAX])
+        return sorted(name for name in labelled if nodes[name].supports_proxy)
+    eligible = [
+        (node.created, name)
+        for name, node in nodes.items()
+        if node.supports_proxy and node.proxy_label != "false"
+    ]
+    return sorted(name for _, name in sorted(eligible)[:NODES_MAX])
 
 
-def _differing(one: Mapping[str, object], other: Mapping[str, object]) -> list[str]:
+def _changed_keys(one: Mapping[str, object], other: Mapping[str, object]) -> list[str]:
+    """Returns the keys whose values differ between two mappings, or that only one of them has."""
     return sorted({key for key, _ in dict(one).items() ^ dict(other).items()})
 
 
 class Proxies:
-    """Follows the Nodes and the reports.
+    """Watches the Nodes and their proxies' reports.
 
-    chosen_changed: called with the added nodes and the dropped ones. serving_changed: called with the
-    fronts for which serving() may have a new answer, or with None for all. refusals_changed: called with a
-    name for which refusal() may.
+    selection_changed: called with the names of the newly selected nodes, and of those no longer selected.
+    front_status_changed: called with the fronts whose `front_status()` may have changed, or None for all.
+    refusals_changed: called with a name whose `refusal_reason()` may have changed.
     """
 
     def __init__(
         self,
         nodes: Informer[core.Node],
         feed: RouteFeed,
-        chosen_changed: Callable[[Iterable[str], Iterable[str]], None],
-        serving_changed: Callable[[Collection[str] | None], None],
+        selection_changed: Callable[[Iterable[str], Iterable[str]], None],
+        front_status_changed: Callable[[Collection[str] | None], None],
         refusals_changed: Callable[[str], None],
     ) -> None:
         self._feed = feed
-        self._chosen_changed = chosen_changed
-        self._serving_changed = serving_changed
+        self._selection_changed = selection_changed
+        self._front_status_changed = front_status_changed
         self._refusals_changed = refusals_changed
-        self._nodes = {node.metadata.name: _summary(node) for node in nodes.list()}
+        self._nodes = {node.metadata.name: _summarize(node) for node in nodes.list()}
         self._reports: dict[str, routes.ProxyReport] = {}
-        # For each front and silent node, whether the time for its report is over.
+        # (front, node) -> whether REPORT_SECONDS have passed. It has an entry while a report is awaited.
         self._is_overdue: dict[tuple[str, str], bool] = {}
-        self.chosen = _choose(self._nodes)
+        # The names of the nodes that run the proxy, sorted.
+        self.selected_nodes = _select_nodes(self._nodes)
         nodes.subscribe(self._node_changed)
-        feed.reported = self._reported
+        feed.reported = self._report_received
         for node in feed.reports:
-            self._reported(node)
+            self._report_received(node)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        known = new if new is not None else old
-        assert known is not None
-        name = known.metadata.name
-        after = None if new is None else _summary(new)
+        node = new if new is not None else old
+        assert node is not None
+        name = node.metadata.name
+        after = None if new is None else _summarize(new)
         before = self._nodes.pop(name, None)
         if after is None:
             self._feed.reports.pop(name, None)
-            self._take(name, routes.ProxyReport())
+            self._store_report(name, routes.ProxyReport())
             del self._reports[name]
         else:
             self._nodes[name] = after
         if before == after:
             return
-        chosen = self.chosen
-        is_other = (
-            before is None or after is None or (before.label, before.is_able) != (after.label, after.is_able)
+        previous = self.selected_nodes
+        has_eligibility_changed = (
+            before is None
+            or after is None
+            or (before.proxy_label, before.supports_proxy) != (after.proxy_label, after.supports_proxy)
         )
-        if is_other and not self._is_out_of_reach(name, before, after):
-            self.chosen = _choose(self._nodes)
-        if chosen != self.chosen:
-            self._chosen_changed(sorted({*self.chosen} - {*chosen}), sorted({*chosen} - {*self.chosen}))
-        if name in self.chosen or chosen != self.chosen or not chosen:
-            self._serving_changed(None)
+        if has_eligibility_changed and not self._cannot_affect_selection(name, before, after):
+            self.selected_nodes = _select_nodes(self._nodes)
+        if previous != self.selected_nodes:
+            self._selection_changed(
+                sorted({*self.selected_nodes} - {*previous}), sorted({*previous} - {*self.selected_nodes})
+            )
+        if name in self.selected_nodes or previous != self.selected_nodes or not previous:
+            self._front_status_changed(None)
 
-    def _is_out_of_reach(self, name: str, *states: _Node | None) -> bool:
-        """Whether a node is not chosen in any of its states. That spares a pass over all nodes."""
-        if name in self.chosen or any(each is not None and each.label == "true" for each in states):
+    def _cannot_affect_selection(self, name: str, *states: _NodeSummary | None) -> bool:
+        """Whether a change of a node cannot alter the selection. That saves a pass over all nodes.
+
+        states: the node before and after the change.
+        """
+        if name in self.selected_nodes or any(
+            each is not None and each.proxy_label == "true" for each in states
+        ):
             return False
-        if len(self.chosen) < NODES_MAX:
-            return bool(self.chosen) and self._nodes[self.chosen[0]].label == "true"
-        youngest = max((self._nodes[each].created, each) for each in self.chosen)
+        if len(self.selected_nodes) < NODES_MAX:
+            # There is room for the node, unless the selection is made by labels.
+            return bool(self.selected_nodes) and self._nodes[self.selected_nodes[0]].proxy_label == "true"
+        youngest = max((self._nodes[each].created, each) for each in self.selected_nodes)
         return all(each is None or (each.created, name) > youngest for each in states)
 
-    def _reported(self, node: str) -> None:
+    def _report_received(self, node: str) -> None:
         try:
             report = routes.ProxyReport.FromString(self._feed.reports[node])
         except DecodeError:
             report = routes.ProxyReport(problem="its agent's report cannot be read")
-        before = self._take(node, report)
+        before = self._store_report(node, report)
         if report.problem != before.problem:
-            self._serving_changed(None)
-        elif fronts := _differing(before.ports, report.ports) + _differing(
-            before.unserved_fronts, report.unserved_fronts
-        ):
-            self._serving_changed(fronts)
+            self._front_status_changed(None)
+            return
+        fronts = _changed_keys(before.ports, report.ports)
+        fronts += _changed_keys(before.unserved_fronts, report.unserved_fronts)
+        if fronts:
+            self._front_status_changed(fronts)
 
-    def _take(self, node: str, report: routes.ProxyReport) -> routes.ProxyReport:
-        """Returns the node's previous report."""
+    def _store_report(self, node: str, report: routes.ProxyReport) -> routes.ProxyReport:
+        """Stores a node's report, announces its changed refusals, and returns the previous report."""
         before = self._reports.get(node, routes.ProxyReport())
         self._reports[node] = report
-        for name in _differing(before.refused, report.refused):
+        for name in _changed_keys(before.refused, report.refused):
             self._refusals_changed(name)
         return before
 
-    def refusal(self, name: str) -> str:
-        """Why a proxy has left out the rules of a source, or a certificate. It is "" if none has."""
-        reports = (self._reports[node] for node in self.chosen if node in self._reports)
+    def refusal_reason(self, name: str) -> str:
+        """Returns why a proxy has refused some rules or a certificate, or "" if none has.
+
+        name: KIND/NAMESPACE/NAME of the object that defines the rules, or NAMESPACE/NAME of a TLS Secret.
+        """
+        reports = (self._reports[node] for node in self.selected_nodes if node in self._reports)
         return next((report.refused[name] for report in reports if name in report.refused), "")
 
-    def serving(self, front: str) -> Serving:
-        """Who serves a front of the table."""
+    def front_status(self, front: str) -> FrontStatus:
+        """Returns which nodes serve the front with this name."""
         nodes = []
+        # (priority, text) for each node that does not serve it. The lowest priority is the most informative.
         problems = []
         is_known = True
-        for name in self.chosen:
+        for name in self.selected_nodes:
             node = self._nodes[name]
             report = self._reports.get(name) or routes.ProxyReport()
             port = report.ports.get(front, 0)
@@ -194,35 +230,42 @@ class Proxies:
             elif why:
                 problems.append((0, f"on node {name}: {why}"))
             elif 0 < port < 1 << 16:
-                nodes.append(ProxyNode(name, node.addresses, node.outer_addresses, port))
+                nodes.append(ProxyNode(name, node.addresses, node.public_addresses, port))
             else:
                 problems.append((0, f"the proxy of node {name} has not reported"))
-                is_known &= self._has_waited(front, name)
+                is_known &= self._is_report_overdue(front, name)
                 continue
             self._is_overdue.pop((front, name), None)
-        # In a mixed cluster, a proxy without a pod network cannot reach most pods.
+        # If only some nodes have a pod network, the proxies of the other nodes cannot reach most pods.
         nodes = [each for each in nodes if self._nodes[each.name].has_pod_network] or nodes
-        why_none = "" if nodes else min(problems)[1] if problems else self._why_none_is_chosen()
-        return Serving(tuple(nodes), why_none, is_known)
+        if nodes:
+            why_unserved = ""
+        elif problems:
+            why_unserved = min(problems)[1]
+        else:
+            why_unserved = self._why_no_node_is_selected()
+        return FrontStatus(tuple(nodes), why_unserved, is_known)
 
-    def forget(self, front: str) -> None:
-        """A front has left the table. If it comes back, the nodes have their time to report again."""
-        for node in self.chosen:
+    def forget_front(self, front: str) -> None:
+        """Resets the report deadlines of a removed front, so that they start again if the front returns."""
+        for node in self.selected_nodes:
             self._is_overdue.pop((front, node), None)
 
-    def _has_waited(self, front: str, node: str) -> bool:
+    def _is_report_overdue(self, front: str, node: str) -> bool:
+        """Whether a node's report on a front is overdue. The first call starts the timer."""
+
         def overdue() -> None:
             if (front, node) in self._is_overdue:
                 self._is_overdue[front, node] = True
-                self._serving_changed([front])
+                self._front_status_changed([front])
 
         if (front, node) not in self._is_overdue:
             asyncio.get_running_loop().call_later(REPORT_SECONDS, overdue)
         return self._is_overdue.setdefault((front, node), False)
 
-    def _why_none_is_chosen(self) -> str:
+    def _why_no_node_is_selected(self) -> str:
         if not self._nodes:
             return "the cluster has no node"
-        if all(node.label == "false" for node in self._nodes.values()):
+        if all(node.proxy_label == "false" for node in self._nodes.values()):
             return f"every node has the label {PROXY_LABEL}=false"
         return "the agents of the nodes that may run the proxy are too old for it: upgrade them"

@@ -1,7 +1,15 @@
-"""The table of routes: what each source asks for, merged into the pieces of `routes_v1.proto`.
+"""The leader's table of HTTP routes, which merges the routes of all Ingresses and Gateway API objects.
 
-A change marks only its own pieces, and `take()` merges those. Rules are kept encoded, so that merging a host
-is a sort and a join.
+The controllers in `control/edge` put routes into the table, and `context.Edge` takes the changes out and
+sends them to the nodes' proxies. The terms are those of `routes_v1.proto`:
+
+- A source is an object that defines routes. Its name is KIND/NAMESPACE/NAME.
+- A front is a port on which the proxies listen.
+- A host is the list of rules for one host name at one front. Several sources may contribute to it.
+- A piece is the unit in which the table is sent: one front, one host or one certificate.
+
+A change marks only the pieces that it affects, and `take_changes()` merges only those. Rules are stored in
+their protobuf encoding, so merging a host needs only a sort and a concatenation.
 """
 
 import re
@@ -18,67 +26,77 @@ from orchestra.base.varint import varint
 from orchestra.objects.network.path_patterns import RuleOutline, literal_start, serving_order
 from orchestra.pb import routes_v1_pb2 as routes
 
-# The limits of one host at one front. They keep a piece far below the size of a message.
+# The limits of one host at one front. They keep a piece far below the size limit of a gRPC message.
 HOST_RULES_MAX: Final = 10_000
 HOST_BYTES_MAX: Final = 2 * 1024 * 1024
 
-# HTTP/2 without TLS and HTTP with it, by a port's appProtocol in lower case.
-PROTOCOLS: Final = {
+# The protocol to a backend, by its Service port's appProtocol in lower case. H2C is HTTP/2 without TLS.
+BACKEND_PROTOCOLS: Final = {
     **dict.fromkeys(("kubernetes.io/h2c", "h2c", "http2", "grpc"), routes.Backend.H2C),
     **dict.fromkeys(("kubernetes.io/wss", "wss", "https", "grpcs"), routes.Backend.HTTPS),
 }
 
+# The protobuf tags of the two fields that are encoded by hand.
 _RULES_FIELD: Final = b"\x22"  # Host.rules
 _HOST_FIELD: Final = b"\x12"  # Piece.host
-_IS_UNUSUAL: Final = re.compile(r"[%\\]|//")
+# Finds what `_normalize_path` would change: percent-encoding, a backslash, or a double slash.
+_NEEDS_NORMALIZING: Final = re.compile(r"[%\\]|//")
 
 
-def nodes_front(port: int) -> str:
-    """The name of the front for a port of the nodes."""
+def node_front_name(port: int) -> str:
+    """Returns the name of the front for a port on the nodes' own addresses, as opposed to a Gateway's."""
     return f"nodes/{port}"
 
 
-def wildcard_over(host: str) -> str:
-    """The wildcard whose certificate is valid for a host. For a wildcard, that is itself."""
+def parent_wildcard(host: str) -> str:
+    """Returns the wildcard that covers a host, such as "*.b.c" for "a.b.c". A wildcard covers itself."""
     return f"*.{host.partition('.')[2]}"
 
 
 class Tier(IntEnum):
-    """Rules of an earlier tier come first, whatever they match."""
+    """The first criterion of a rule's precedence: a lower tier comes first, whatever its rules match."""
 
+    # The answers to ACME HTTP-01 challenges.
     CHALLENGE = 0
+    # Ordinary rules.
     ROUTE = 1
+    # Fallbacks, such as an Ingress's default backend.
     DEFAULT = 2
+    # The default backend of an Ingress with rules, for the hosts that the Ingress does not name.
     LAST = 3
 
 
-class Ranked(NamedTuple):
-    """A rule as the table keeps it."""
+class RankedRule(NamedTuple):
+    """A rule with its precedence, in the form in which the table stores it."""
 
-    # The lower one comes first. In a tie the older source does, and then the source's own order.
+    # The lower rank comes first. In a tie the older source does, and within a source the earlier rule.
     rank: tuple[int, ...]
-    # The rule's matches alone, as an encoded Rule. Of the rules with the same ones only the first is served.
+    # An encoded Rule with only the match conditions. Of several rules with the same ones, the first is
+    # served.
     match: bytes
-    # As a field of a Host.
+    # The whole rule, encoded as an element of the field Host.rules.
     encoded: bytes
-    # As in RuleOutline.
+    # The rule's path, or the literal text with which its regular expression begins.
     start: str
+    # Whether the rule replaces an invalid one. It then answers with an error, and matches every request that
+    # the invalid rule might have matched (see objects/network/path_patterns.py).
     is_widened: bool
 
 
-def ranked(rule: routes.Rule, tier: Tier = Tier.ROUTE, *, widens: str | None = None) -> Ranked:
-    """Gives a rule the Gateway API's precedence: exact path, longest prefix, method, headers, parameters.
+def rank_rule(rule: routes.Rule, tier: Tier = Tier.ROUTE, *, widens: str | None = None) -> RankedRule:
+    """Ranks a rule by the Gateway API's precedence: exact path, longest prefix, method, headers, parameters.
 
-    A pattern counts as the prefix with which it begins, and comes before that prefix. `widens` is given
-    for a rule that stands in for an invalid one. It is that one's path, whose length ranks it among patterns.
+    A regular expression ranks just before the literal prefix with which it begins.
+    widens: for a rule that replaces an invalid one, the invalid rule's path. Its length ranks the rule among
+        the regular expressions with the same prefix.
     """
     path = rule.path
     if path.type == routes.Match.PATTERN:
         start = literal_start(path.value).rstrip("/")
         pattern_length = len(widens or path.value)
     else:
-        if _IS_UNUSUAL.search(path.value):
-            path = _plainest(path)
+        if _NEEDS_NORMALIZING.search(path.value):
+            path = _normalize_path(path)
         start = path.value
         pattern_length = 0
     rank = (
@@ -95,10 +113,10 @@ def ranked(rule: routes.Rule, tier: Tier = Tier.ROUTE, *, widens: str | None = N
     )
     body = rule.SerializeToString()
     encoded = b"".join((_RULES_FIELD, varint(len(body)), body))
-    return Ranked(rank, match.SerializeToString(), encoded, start, widens is not None)
+    return RankedRule(rank, match.SerializeToString(), encoded, start, widens is not None)
 
 
-def _plainest(path: routes.Match) -> routes.Match:
+def _normalize_path(path: routes.Match) -> routes.Match:
     """Decodes a path as the proxy does, so that another spelling does not outrank an older rule."""
     value = re.sub(r"[/\\]+", "/", unquote(path.value))
     return routes.Match(
@@ -107,48 +125,54 @@ def _plainest(path: routes.Match) -> routes.Match:
 
 
 class HostKey(NamedTuple):
-    """Names a Host, by the fields of that message."""
+    """Identifies a host. The fields are those of the message Host."""
 
     front: str
+    # An exact name, "*.SUFFIX", or "" for all names.
     name: str
+    # Whether the wildcard matches exactly one label, as in an Ingress, and not any number of them.
     one_label: bool = False
 
 
 class HostPart(NamedTuple):
-    """What one source asks of one host. The oldest source that names a certificate wins."""
+    """One source's contribution to one host."""
 
-    rules: Sequence[Ranked] = ()
+    rules: Sequence[RankedRule] = ()
+    # The name of the host's certificate, or "". If several sources name one, the oldest source wins.
     certificate: str = ""
+    # If true, a request that matches no rule of this host is not tried against less specific hosts.
     ends_search: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Routes:
-    """All that one object asks for."""
+class SourceRoutes:
+    """Everything that one source contributes to the table."""
 
     # KIND/NAMESPACE/NAME, as in Rule.source.
     source: str
-    # The object's creationTimestamp, in seconds. In a tie NAMESPACE/NAME decides.
+    # The object's creationTimestamp, in Unix seconds. The older source wins a conflict, and in a tie the
+    # one whose NAMESPACE/NAME sorts first.
     created: int
     hosts: Mapping[HostKey, HostPart] = field(default_factory=dict)
-    # Of several fronts with one name, that of the oldest source is served. A host needs its front from some
-    # source, not from its own.
+    # If several sources define a front with the same name, the oldest definition is used. A host may use a
+    # front that another source defines.
     fronts: Sequence[routes.Front] = ()
-    # The certificates that its hosts and fronts name.
+    # The certificates to which its hosts and fronts refer.
     certificates: Sequence[routes.Certificate] = ()
 
 
-class Loss(NamedTuple):
-    """Something of a source that is not served."""
+class RouteConflict(NamedTuple):
+    """A rule or a certificate of a source that is not served, because older sources take precedence."""
 
     host: HostKey
-    # The source that has won it. It is "" if the host is over its limits, and serves nothing of this source.
+    # The source whose rule or certificate is served instead. It is "" if the host would exceed its limits, in
+    # which case none of this source's rules for the host are served.
     winner: str
-    # The Ranked.match of the lost rule. It is None for the certificate.
+    # The `RankedRule.match` of the rule that is not served. It is None if the conflict is not about one rule.
     match: bytes | None = None
 
 
-class Change(NamedTuple):
+class PieceChange(NamedTuple):
     """A changed piece. Its key is a HostKey, ("front", NAME) or ("certificate", NAME)."""
 
     key: tuple[object, ...]
@@ -157,102 +181,108 @@ class Change(NamedTuple):
     removed: bool = False
 
 
-def removal(key: tuple[object, ...]) -> Change:
-    """The change that removes a piece."""
+def piece_removal(key: tuple[object, ...]) -> PieceChange:
+    """Returns the change that removes the piece with this key."""
     if isinstance(key, HostKey):
         piece = routes.Piece(host=routes.Host(front=key.front, name=key.name, one_label=key.one_label))
     elif key[0] == "front":
         piece = routes.Piece(front=routes.Front(name=str(key[1])))
     else:
         piece = routes.Piece(certificate=routes.Certificate(name=str(key[1])))
-    return Change(key, piece.SerializeToString(), removed=True)
+    return PieceChange(key, piece.SerializeToString(), removed=True)
 
 
-# Sorts sources from the oldest: creation, NAMESPACE/NAME, and the source itself.
-_Age = tuple[int, str, str]
+# Sorts sources from the oldest: (creation time, NAMESPACE/NAME, KIND/NAMESPACE/NAME).
+_AgeKey = tuple[int, str, str]
 
 
-def _age(asked: Routes) -> _Age:
-    return asked.created, asked.source.partition("/")[2], asked.source
+def _age_key(source_routes: SourceRoutes) -> _AgeKey:
+    return source_routes.created, source_routes.source.partition("/")[2], source_routes.source
 
 
-class Table:
+class RouteTable:
     """The routes of all sources.
 
-    changed: called when take() has something new. losses_changed: called with a source, by take().
+    changed: called when `take_changes()` has something to return.
+    conflicts_changed: called by `take_changes()` with each source whose `conflicts_of()` has changed.
     """
 
     def __init__(
         self,
         changed: Callable[[], None] = lambda: None,
-        losses_changed: Callable[[str], None] = lambda source: None,
+        conflicts_changed: Callable[[str], None] = lambda source: None,
     ) -> None:
         self._changed = changed
-        self._losses_changed = losses_changed
-        self._sources: dict[str, Routes] = {}
-        self._hosts: dict[HostKey, dict[_Age, HostPart]] = {}
-        # The keys of `_hosts`, by their names.
-        self._named: dict[str, dict[HostKey, None]] = {}
-        # The names of `_named`, by the wildcard of one label that covers them.
-        self._covered: dict[str, set[str]] = {}
-        self._fronts: dict[str, dict[_Age, routes.Front]] = {}
-        # The version of each certificate that was put last, and how many sources name it.
+        self._conflicts_changed = conflicts_changed
+        self._sources: dict[str, SourceRoutes] = {}
+        # The contribution of each source to each host.
+        self._hosts: dict[HostKey, dict[_AgeKey, HostPart]] = {}
+        # The keys of `_hosts`, by host name.
+        self._keys_by_name: dict[str, dict[HostKey, None]] = {}
+        # The host names in `_keys_by_name`, by their `parent_wildcard()`.
+        self._names_by_wildcard: dict[str, set[str]] = {}
+        # Each source's definition of each front, by the front's name.
+        self._fronts: dict[str, dict[_AgeKey, routes.Front]] = {}
+        # The latest version of each certificate, by name.
         self._certificates: dict[str, routes.Certificate] = {}
-        self._users: Counter[str] = Counter()
-        self._losses: dict[str, dict[HostKey, list[Loss]]] = {}
-        self._losers: dict[HostKey, list[str]] = {}
-        # What take() has yet to return. They are dictionaries for the sake of their order.
+        # How many sources refer to each certificate.
+        self._certificate_references: Counter[str] = Counter()
+        # The conflicts of each source, by host, and the reverse index: the sources with conflicts at a host.
+        self._conflicts: dict[str, dict[HostKey, list[RouteConflict]]] = {}
+        self._losing_sources: dict[HostKey, list[str]] = {}
+        # The pieces that `take_changes()` has yet to return. These dictionaries serve as ordered sets.
         self._new_certificates: dict[str, None] = {}
         self._changed_fronts: dict[str, None] = {}
         self._changed_hosts: dict[HostKey, None] = {}
         self._unused_certificates: dict[str, None] = {}
 
     def sources(self, kind: str) -> list[str]:
-        """The sources of a kind, for a part that starts again and has to remove what is gone."""
+        """Returns the sources of a kind. A restarted controller uses it to remove those that are gone."""
         return [source for source in self._sources if source.startswith(f"{kind}/")]
 
     def front(self, name: str) -> routes.Front | None:
-        """The front that is served under a name."""
-        asked = self._fronts.get(name)
-        return asked[min(asked)] if asked else None
+        """Returns the definition of a front that is in effect, or None."""
+        definitions = self._fronts.get(name)
+        return definitions[min(definitions)] if definitions else None
 
     def fronts(self) -> list[routes.Front]:
-        """The fronts that are served."""
-        return [asked[min(asked)] for asked in self._fronts.values() if asked]
+        """Returns the definition in effect of every front."""
+        return [definitions[min(definitions)] for definitions in self._fronts.values() if definitions]
 
     def sources_of(self, host: str) -> list[tuple[str, int, str]]:
-        """The front, the creation and the name of each source that asks for exactly this host."""
-        keys = (key for key in self._named.get(host, ()) if key.front in self._fronts)
+        """Returns (front, creation time, source) for each source with exactly this host name."""
+        keys = (key for key in self._keys_by_name.get(host, ()) if key.front in self._fronts)
         return [(key.front, age[0], age[2]) for key in keys for age in self._hosts[key]]
 
     def hosts_below(self, wildcard: str) -> Set[str]:
-        """The names of the hosts that a certificate for this wildcard is valid for."""
-        return self._covered.get(wildcard, frozenset())
+        """Returns the host names in the table for which a certificate for this wildcard is valid."""
+        return self._names_by_wildcard.get(wildcard, frozenset())
 
-    def losses(self, source: str) -> list[Loss]:
-        """What a source has lost to others, as of the last take()."""
-        return [loss for losses in self._losses.get(source, {}).values() for loss in losses]
+    def conflicts_of(self, source: str) -> list[RouteConflict]:
+        """Returns the conflicts that a source has lost, as of the last `take_changes()`."""
+        return [conflict for conflicts in self._conflicts.get(source, {}).values() for conflict in conflicts]
 
-    def put(self, asked: Routes) -> None:
-        """Replaces all that a source asks for. Putting the same again changes nothing."""
-        self._replace(self._sources.get(asked.source), asked)
-        self._sources[asked.source] = asked
+    def put(self, source_routes: SourceRoutes) -> None:
+        """Adds or replaces the routes of a source. Putting the same routes again changes nothing."""
+        self._replace(self._sources.get(source_routes.source), source_routes)
+        self._sources[source_routes.source] = source_routes
 
     def remove(self, source: str) -> None:
-        """Removes all that a source has asked for, if anything."""
+        """Removes the routes of a source, if it has any."""
         if (before := self._sources.pop(source, None)) is not None:
-            self._replace(before, Routes(source, before.created))
+            self._replace(before, SourceRoutes(source, before.created))
 
-    def _replace(self, before: Routes | None, after: Routes) -> None:
+    def _replace(self, before: SourceRoutes | None, after: SourceRoutes) -> None:
+        """Updates the indexes for a changed source, and marks the affected pieces as changed."""
         if before is None:
-            before = Routes(after.source, after.created)
-        old_age = _age(before)
-        new_age = _age(after)
+            before = SourceRoutes(after.source, after.created)
+        old_age = _age_key(before)
+        new_age = _age_key(after)
         for key in {**before.hosts, **after.hosts}:
             if old_age != new_age or before.hosts.get(key) != after.hosts.get(key):
                 parts = self._hosts.setdefault(key, {})
-                self._named.setdefault(key.name, {})[key] = None
-                self._covered.setdefault(wildcard_over(key.name), set()).add(key.name)
+                self._keys_by_name.setdefault(key.name, {})[key] = None
+                self._names_by_wildcard.setdefault(parent_wildcard(key.name), set()).add(key.name)
                 parts.pop(old_age, None)
                 if key in after.hosts:
                     parts[new_age] = after.hosts[key]
@@ -265,42 +295,43 @@ class Table:
                 self._fronts.setdefault(front.name, {})[new_age] = front
                 self._changed_fronts[front.name] = None
         for certificate in after.certificates:
-            self._users[certificate.name] += 1
+            self._certificate_references[certificate.name] += 1
             if self._certificates.get(certificate.name) != certificate:
                 self._certificates[certificate.name] = certificate
                 self._new_certificates[certificate.name] = None
         for certificate in before.certificates:
-            self._users[certificate.name] -= 1
-            if not self._users[certificate.name]:
+            self._certificate_references[certificate.name] -= 1
+            if not self._certificate_references[certificate.name]:
                 self._unused_certificates[certificate.name] = None
         if self.has_changes:
             self._changed()
 
     @property
     def has_changes(self) -> bool:
-        """Whether take() has work."""
+        """Whether `take_changes()` has something to return."""
         return bool(
             self._new_certificates or self._changed_fronts or self._changed_hosts or self._unused_certificates
         )
 
-    def take(self, work: int) -> list[Change]:
-        """The next changes, for about `work` rules and pieces. A piece may be the same as before.
+    def take_changes(self, work: int) -> list[PieceChange]:
+        """Returns the next changes, and stops after about `work` rules and pieces.
 
-        In their order a certificate comes before all that names it, and goes after it.
+        A returned piece may be the same as before. A certificate is added before the pieces that refer to it,
+        and removed after them.
         """
         changes = []
         for name in tuple(self._new_certificates)[:work]:
             del self._new_certificates[name]
             piece = routes.Piece(certificate=self._certificates[name])
-            changes.append(Change(("certificate", name), piece.SerializeToString()))
+            changes.append(PieceChange(("certificate", name), piece.SerializeToString()))
         if self._new_certificates:
             return changes
         for name in self._changed_fronts:
             if (front := self.front(name)) is not None:
-                changes.append(Change(("front", name), routes.Piece(front=front).SerializeToString()))
+                changes.append(PieceChange(("front", name), routes.Piece(front=front).SerializeToString()))
             else:
                 del self._fronts[name]
-                changes.append(removal(("front", name)))
+                changes.append(piece_removal(("front", name)))
         self._changed_fronts.clear()
         for key in tuple(self._changed_hosts)[:work]:
             if work > 0:
@@ -309,50 +340,57 @@ class Table:
                 changes.append(self._merge(key))
         if not self._changed_hosts:
             for name in self._unused_certificates:
-                if not self._users[name]:
-                    del self._users[name], self._certificates[name]
-                    changes.append(removal(("certificate", name)))
+                if not self._certificate_references[name]:
+                    del self._certificate_references[name], self._certificates[name]
+                    changes.append(piece_removal(("certificate", name)))
             self._unused_certificates.clear()
         return changes
 
-    def _merge(self, key: HostKey) -> Change:
+    def _merge(self, key: HostKey) -> PieceChange:
+        """Merges a changed host, and updates its conflicts. A host without sources is removed."""
         parts = self._hosts[key]
-        piece, losses = _merged(key, [(age[2], parts[age]) for age in sorted(parts)])
-        for source in dict.fromkeys((*self._losers.pop(key, ()), *losses)):
-            known = self._losses.setdefault(source, {})
-            before = known.pop(key, None)
-            if source in losses:
-                known[key] = losses[source]
-            elif not known:
-                del self._losses[source]
-            if before != losses.get(source):
-                self._losses_changed(source)
-        if losses:
-            self._losers[key] = list(losses)
+        piece, conflicts = _merge_host_parts(key, [(age[2], parts[age]) for age in sorted(parts)])
+        for source in dict.fromkeys((*self._losing_sources.pop(key, ()), *conflicts)):
+            by_host = self._conflicts.setdefault(source, {})
+            before = by_host.pop(key, None)
+            if source in conflicts:
+                by_host[key] = conflicts[source]
+            elif not by_host:
+                del self._conflicts[source]
+            if before != conflicts.get(source):
+                self._conflicts_changed(source)
+        if conflicts:
+            self._losing_sources[key] = list(conflicts)
         if parts:
-            return Change(key, piece)
-        del self._hosts[key], self._named[key.name][key]
-        if not self._named[key.name]:
-            del self._named[key.name]
-            wildcard = wildcard_over(key.name)
-            self._covered[wildcard].remove(key.name)
-            if not self._covered[wildcard]:
-                del self._covered[wildcard]
-        return removal(key)
+            return PieceChange(key, piece)
+        del self._hosts[key], self._keys_by_name[key.name][key]
+        if not self._keys_by_name[key.name]:
+            del self._keys_by_name[key.name]
+            wildcard = parent_wildcard(key.name)
+            self._names_by_wildcard[wildcard].remove(key.name)
+            if not self._names_by_wildcard[wildcard]:
+                del self._names_by_wildcard[wildcard]
+        return piece_removal(key)
 
 
-def _merged(key: HostKey, parts: list[tuple[str, HostPart]]) -> tuple[bytes, dict[str, list[Loss]]]:
-    """The encoded Piece of a host, and what each source loses in it. `parts` begins with the oldest."""
+def _merge_host_parts(
+    key: HostKey, parts: list[tuple[str, HostPart]]
+) -> tuple[bytes, dict[str, list[RouteConflict]]]:
+    """Returns the encoded Piece of a host, and the conflicts that each source loses at this host.
+
+    parts: each source with its contribution, the oldest first.
+    """
     host = routes.Host(front=key.front, name=key.name, one_label=key.one_label)
-    losses: dict[str, list[Loss]] = {}
-    candidates: list[tuple[tuple[int, ...], Ranked, str]] = []
+    conflicts: dict[str, list[RouteConflict]] = {}
+    # (rank, rule, source) of each rule that fits into the host's limits.
+    candidates: list[tuple[tuple[int, ...], RankedRule, str]] = []
     size = 0
     certificate_source = ""
     for source, part in parts:
         host.ends_search |= part.ends_search
         needed = sum(len(rule.encoded) for rule in part.rules)
         if size + needed > HOST_BYTES_MAX or len(candidates) + len(part.rules) > HOST_RULES_MAX:
-            losses[source] = [Loss(key, "")]
+            conflicts[source] = [RouteConflict(key, "")]
             continue
         size += needed
         candidates += ((rule.rank, rule, source) for rule in part.rules)
@@ -360,21 +398,22 @@ def _merged(key: HostKey, parts: list[tuple[str, HostPart]]) -> tuple[bytes, dic
             host.certificate = part.certificate
             certificate_source = source
         elif part.certificate and part.certificate != host.certificate:
-            losses[source] = [Loss(key, certificate_source)]
-    served: list[tuple[Ranked, str]] = []
+            conflicts[source] = [RouteConflict(key, certificate_source)]
+    served: list[tuple[RankedRule, str]] = []
+    # The rank and the source of the first rule with each set of match conditions.
     winners: dict[bytes, tuple[tuple[int, ...], str]] = {}
     for rank, rule, source in sorted(candidates, key=itemgetter(0)):
         if rule.is_widened:
-            # Nobody has asked for its matches, so it conflicts with no other rule.
+            # No user has written its match conditions, so it conflicts with no other rule.
             served.append((rule, source))
         elif (winner := winners.get(rule.match)) is None:
             winners[rule.match] = rank, source
             served.append((rule, source))
         elif winner[0] == rank and winner[1] != source:
-            # A rule of a later rank, such as a default backend, is meant to give way.
-            losses.setdefault(source, []).append(Loss(key, winner[1], rule.match))
+            # Only equal ranks conflict. A rule with a later rank, such as a default backend, is a fallback.
+            conflicts.setdefault(source, []).append(RouteConflict(key, winner[1], rule.match))
     if any(rule.is_widened for rule, _ in served):
         outlines = [RuleOutline(source, rule.start, rule.is_widened) for rule, source in served]
         served = [served[index] for index in serving_order(outlines)]
     body = b"".join([host.SerializeToString(), *(rule.encoded for rule, _ in served)])
-    return b"".join((_HOST_FIELD, varint(len(body)), body)), losses
+    return b"".join((_HOST_FIELD, varint(len(body)), body)), conflicts

@@ -1,4 +1,8 @@
-"""Reads TLS Secrets into certificates that a proxy can load."""
+"""Validates TLS Secrets, and converts them into certificates that the nodes' HTTP proxy can load.
+
+The leader's controllers of Ingresses, Gateways and certificates share one `TlsSecrets`, which caches the
+results.
+"""
 
 import base64
 import re
@@ -23,22 +27,24 @@ PEM_BYTES_MAX: Final = 128 * 1024
 # OpenSSL refuses smaller keys at the security level that distributions set.
 _RSA_BITS: Final = range(2048, 8193)
 _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
-# The identifiers of RSA, of elliptic curves and of Ed25519, one of which begins a key in PKCS #8.
+# The DER-encoded OIDs of RSA, elliptic curves and Ed25519. A PKCS #8 key names its algorithm near its start.
 _ALGORITHMS: Final = tuple(map(bytes.fromhex, ("06092a864886f70d010101", "06072a8648ce3d0201", "06032b6570")))
-_OTHER_KEY: Final = "tls.key is not a key of RSA, P-256, P-384, P-521 or Ed25519"
+_UNSUPPORTED_KEY_MESSAGE: Final = "tls.key is not a key of RSA, P-256, P-384, P-521 or Ed25519"
 _BLOCK: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----([A-Za-z0-9+/=\s]*)-----END \1-----")
-_UNREADABLE: Final = (
+# What the library `cryptography` raises for a malformed certificate or key.
+_PARSE_ERRORS: Final = (
     ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension,
     x509.UnsupportedGeneralNameType,
 )  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
-class Checked:
-    """A certificate with its key."""
+class CheckedCertificate:
+    """A certificate chain and its private key, which have passed validation."""
 
+    # The message for the proxies. Its name is the Secret's NAMESPACE/NAME.
     certificate: routes.Certificate
-    # The DNS names that it is for, in lower case. Without any, its common name.
+    # The certificate's DNS names, in lower case. If it has none, its common name.
     names: frozenset[str]
     # When it expires, in seconds since the Unix epoch.
     not_after: int
@@ -51,22 +57,22 @@ class Checked:
             return "has expired"
         return "is not valid yet" if now < self.not_before else ""
 
-    def next_change(self, now: int) -> int | None:
-        """Returns the time at which `why_invalid` has its next new answer, or None if it never has one."""
+    def next_validity_change(self, now: int) -> int | None:
+        """Returns the next time at which the result of `why_invalid` changes, or None if it never does."""
         return next((each for each in (self.not_before, self.not_after) if each > now), None)
 
     def covers(self, host: str) -> bool:
-        """Whether the certificate is for a name, or for a wildcard."""
+        """Whether the certificate is valid for a host name, which may itself be a wildcard."""
         return host in self.names or f"*.{host.partition('.')[2]}" in self.names
 
 
-def check(secret: core.Secret) -> Checked:
-    """Reads `tls.crt` and `tls.key`, whatever the Secret's type and the order of the chain.
+def check_tls_secret(secret: core.Secret) -> CheckedCertificate:
+    """Validates `tls.crt` and `tls.key`, whatever the Secret's type and the order of the chain.
 
     Raises: BadRequest, whose message quotes nothing of the Secret.
     """
-    key = _key(_blocks(secret, "tls.key", b"PRIVATE KEY")[0])
-    blocks = _blocks(secret, "tls.crt", b"CERTIFICATE")
+    key = _load_private_key(_pem_blocks(secret, "tls.key", b"PRIVATE KEY")[0])
+    blocks = _pem_blocks(secret, "tls.crt", b"CERTIFICATE")
     try:
         chain = list(dict.fromkeys(map(x509.load_pem_x509_certificate, blocks)))
         leaf = next((each for each in chain if each.public_key() == key.public_key()), None)
@@ -74,19 +80,20 @@ def check(secret: core.Secret) -> Checked:
             raise BadRequest("tls.key is not the key of a certificate in tls.crt")
         chain.sort(key=lambda each: each is not leaf)
         _check_strength(chain)
-        names, not_after = _names(leaf), int(leaf.not_valid_after_utc.timestamp())
+        names = _dns_names(leaf)
+        not_after = int(leaf.not_valid_after_utc.timestamp())
         not_before = int(leaf.not_valid_before_utc.timestamp())
-    except _UNREADABLE:
+    except _PARSE_ERRORS:
         raise BadRequest("tls.crt has a certificate that cannot be read") from None
     pem = b"".join(each.public_bytes(serialization.Encoding.PEM) for each in chain) + key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     name = f"{secret.metadata.namespace}/{secret.metadata.name}"
-    return Checked(routes.Certificate(name=name, pem=pem), names, not_after, not_before)
+    return CheckedCertificate(routes.Certificate(name=name, pem=pem), names, not_after, not_before)
 
 
-def _blocks(secret: core.Secret, field: str, label: bytes) -> list[bytes]:
-    """The PEM blocks of one kind, without the text, indentation and line ends that editors add."""
+def _pem_blocks(secret: core.Secret, field: str, label: bytes) -> list[bytes]:
+    """Returns the PEM blocks whose label ends with `label`, without surrounding text or extra whitespace."""
     text = secret.data.get(field, b"")
     if not text:
         raise BadRequest(f"it has no {field}")
@@ -104,13 +111,14 @@ def _blocks(secret: core.Secret, field: str, label: bytes) -> list[bytes]:
     return blocks
 
 
-def _key(block: bytes) -> PrivateKeyTypes:
+def _load_private_key(block: bytes) -> PrivateKeyTypes:
     try:
         if not _is_supported(block):
-            raise BadRequest(_OTHER_KEY)
-        # OpenSSL's test of the primes would hold the loop for up to seconds. The master never uses the key.
+            raise BadRequest(_UNSUPPORTED_KEY_MESSAGE)
+        # OpenSSL's test of the primes would block the event loop for up to seconds. The master never signs
+        # with the key.
         key = serialization.load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
-    except _UNREADABLE:
+    except _PARSE_ERRORS:
         raise BadRequest("tls.key cannot be read") from None
     if isinstance(key, rsa.RSAPrivateKey):
         if key.key_size not in _RSA_BITS:
@@ -121,16 +129,19 @@ def _key(block: bytes) -> PrivateKeyTypes:
     elif not isinstance(key, ed25519.Ed25519PrivateKey) and not (
         isinstance(key, ec.EllipticCurvePrivateKey) and isinstance(key.curve, _CURVES)
     ):
-        raise BadRequest(_OTHER_KEY)
+        raise BadRequest(_UNSUPPORTED_KEY_MESSAGE)
     return key
 
 
 def _is_supported(block: bytes) -> bool:
-    """Goes by a key's first bytes, because loading one for Diffie-Hellman would hold the loop for seconds."""
+    """Whether a PEM key has a supported algorithm, going only by its first bytes.
+
+    Loading a Diffie-Hellman key in order to find out would block the event loop for seconds.
+    """
     begin, body, _ = block.splitlines()
     if begin.startswith((b"-----BEGIN RSA P", b"-----BEGIN EC P")):
         return True
-    # The first identifier follows two sequences and the version.
+    # In DER: SEQUENCE with its length, INTEGER (the version), SEQUENCE with its length, and then the OID.
     start = re.match(
         rb"\x30(?:[^\x80-\xff]|\x81.|\x82..)\x02\x01.\x30[^\x80-\xff](.*)",
         base64.b64decode(body[:32]),
@@ -144,14 +155,14 @@ def _check_strength(chain: Sequence[x509.Certificate]) -> None:
         key = each.public_key()
         if isinstance(key, rsa.RSAPublicKey) and key.key_size < _RSA_BITS.start:
             raise BadRequest(f"tls.crt has a certificate with an RSA key of only {key.key_size} bits")
-        # Nobody checks the signature of a root.
+        # Clients do not verify the signature of a self-signed root, so a weak one does no harm.
         if each.issuer != each.subject and isinstance(
             each.signature_hash_algorithm, hashes.SHA1 | hashes.MD5
         ):
             raise BadRequest("tls.crt has a certificate that is signed with SHA-1 or MD5")
 
 
-def _names(leaf: x509.Certificate) -> frozenset[str]:
+def _dns_names(leaf: x509.Certificate) -> frozenset[str]:
     listed = [
         name
         for each in leaf.extensions
@@ -163,27 +174,28 @@ def _names(leaf: x509.Certificate) -> frozenset[str]:
 
 
 class TlsSecrets:
-    """Checks each version of a Secret once. To hear of changes, subscribe to `informer`."""
+    """Validates each version of a Secret once. To be notified of changes, subscribe to `informer`."""
 
     def __init__(self, secrets: Informer[core.Secret]) -> None:
         self.informer = secrets
-        self._known: dict[tuple[str, str], tuple[str, Checked | str]] = {}
+        # (namespace, name) -> (resourceVersion, the result of `load`).
+        self._results: dict[tuple[str, str], tuple[str, CheckedCertificate | str]] = {}
         secrets.subscribe(self._changed)
 
     def _changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
         if old is not None:
-            self._known.pop((old.metadata.namespace, old.metadata.name), None)
+            self._results.pop((old.metadata.namespace, old.metadata.name), None)
 
-    def load(self, namespace: str, name: str) -> Checked | str:
-        """The certificate of a Secret, or a sentence without a full stop that says why it has none."""
+    def load(self, namespace: str, name: str) -> CheckedCertificate | str:
+        """Returns a Secret's certificate, or why it has none, as a sentence without a full stop."""
         secret = self.informer.get(namespace, name)
         if secret is None:
             return f'The Secret "{name}" does not exist in the namespace "{namespace}"'
-        version, found = self._known.get((namespace, name), ("", ""))
+        version, found = self._results.get((namespace, name), ("", ""))
         if version != secret.metadata.resourceVersion:
             try:
-                found = check(secret)
+                found = check_tls_secret(secret)
             except BadRequest as error:
                 found = f'The Secret "{name}" is not usable: {error.message}'
-            self._known[namespace, name] = secret.metadata.resourceVersion, found
+            self._results[namespace, name] = secret.metadata.resourceVersion, found
         return found

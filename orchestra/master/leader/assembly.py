@@ -36,7 +36,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         masters = _insight_masters(backend, settings)
 
         async def run_insight() -> None:
-            sources = Sources(plane.hub, plane.controllers.context.selections, lambda: plane.edge_waker.edge)
+            sources = Sources(plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge)
             term = Term(parts.objects, sources, server.insight.history, masters, server.usage)
             await server.insight.lead(term, settings.history_seconds)
 

@@ -10,7 +10,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.edge.loader import EdgeWaker
+from orchestra.control.edge.loader import EdgeLoader
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.gateways import GROUP
@@ -59,7 +59,7 @@ async def world():
 async def leading(world):
     """One term of a leader. Yields its waker and its feed, once the model is complete."""
     feed = RouteFeed(Sessions(world.liveness, world.clock))
-    waker = EdgeWaker(world.group.context, feed)
+    waker = EdgeLoader(world.group.context, feed)
     async with Supervisor("term") as tasks:
         tasks.start("edge", waker.run)
         await asyncio.wait_for(feed.completed.wait(), 60)

@@ -8,7 +8,7 @@ from cryptography import x509
 
 from orchestra.base.errors import BadRequest
 from orchestra.control.edge.certificates.plan import Held
-from orchestra.control.edge.tls_secrets import Checked, check
+from orchestra.control.edge.tls_secrets import CheckedCertificate, check_tls_secret
 from orchestra.objects.copying import copy_of
 from orchestra.objects.network.https import is_for_cert_manager
 from orchestra.pb import core, meta
@@ -22,7 +22,7 @@ def _base64(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def held_of(checked: Checked, issuer: str) -> Held:
+def held_of(checked: CheckedCertificate, issuer: str) -> Held:
     """What plans need to know of a certificate."""
     leaf = x509.load_pem_x509_certificate(checked.certificate.pem)
     serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
@@ -60,7 +60,7 @@ def filled(
 
 def received(chain: bytes, site_key: bytes, hosts: tuple[str, ...], issuer: str) -> Held:
     """Checks what an authority has issued. Raises: BadRequest."""
-    held = held_of(check(core.Secret(data={"tls.crt": chain, "tls.key": site_key})), issuer)
+    held = held_of(check_tls_secret(core.Secret(data={"tls.crt": chain, "tls.key": site_key})), issuer)
     if held.hosts != set(hosts):
         raise BadRequest("it is for other hosts than the order")
     return held

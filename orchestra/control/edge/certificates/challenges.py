@@ -7,7 +7,14 @@ from typing import Final
 
 from orchestra.control.edge.certificates.acme_client import AcmeError
 from orchestra.control.edge.context import Edge
-from orchestra.control.edge.route_table import HostKey, HostPart, Routes, Tier, nodes_front, ranked
+from orchestra.control.edge.route_table import (
+    HostKey,
+    HostPart,
+    SourceRoutes,
+    Tier,
+    node_front_name,
+    rank_rule,
+)
 from orchestra.pb import routes_v1_pb2 as routes
 
 _PATH: Final = "/.well-known/acme-challenge/"
@@ -28,29 +35,29 @@ def _fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
         for front in edge.table.fronts()
         if front.port == 80
         and not front.tls
-        and (front.name.startswith((f"{namespace}/", nodes_front(80))) or front.name[:-3] in owners)
+        and (front.name.startswith((f"{namespace}/", node_front_name(80))) or front.name[:-3] in owners)
     ]
 
 
 async def _why_unanswered(edge: Edge, source: str, fronts: Sequence[str]) -> str:
     changed = asyncio.Event()
-    unsubscribe = edge.serving_changed.subscribe(lambda fronts: changed.set())
+    unsubscribe = edge.front_status_changed.subscribe(lambda fronts: changed.set())
     try:
         async with asyncio.timeout(_APPLY_SECONDS):
-            await edge.applied()
-            while not all(edge.proxies.serving(front).is_known for front in fronts):
+            await edge.wait_applied()
+            while not all(edge.proxies.front_status(front).is_known for front in fronts):
                 changed.clear()
                 await changed.wait()
-            await edge.applied()
+            await edge.wait_applied()
     except TimeoutError:
         return f"a node has not applied it within {_APPLY_SECONDS} s"
     finally:
         unsubscribe()
-    if any(not loss.winner for loss in edge.table.losses(source)):
+    if any(not loss.winner for loss in edge.table.conflicts_of(source)):
         return "the host has too many rules"
-    serving = [edge.proxies.serving(front) for front in fronts]
-    return edge.proxies.refusal(source) or (
-        "" if any(each.nodes for each in serving) else serving[0].why_none
+    serving = [edge.proxies.front_status(front) for front in fronts]
+    return edge.proxies.refusal_reason(source) or (
+        "" if any(each.nodes for each in serving) else serving[0].why_unserved
     )
 
 
@@ -66,14 +73,14 @@ async def answering(
     fronts = _fronts(edge, key[0], [host for host, _, _ in answers])
     own = []
     if not fronts:
-        fronts = [nodes_front(80)]
-        own = [routes.Front(name=nodes_front(80), port=80)]
+        fronts = [node_front_name(80)]
+        own = [routes.Front(name=node_front_name(80), port=80)]
     hosts: dict[HostKey, HostPart] = {}
     for host, token, text in answers:
         path = routes.Match(type=routes.Match.EXACT, value=_PATH + token)
         rule = routes.Rule(source=source, path=path, answer=routes.Answer(status=200, text=text))
-        hosts |= {HostKey(front, host): HostPart([ranked(rule, Tier.CHALLENGE)]) for front in fronts}
-    edge.table.put(Routes(source, _YOUNGEST, hosts, own))
+        hosts |= {HostKey(front, host): HostPart([rank_rule(rule, Tier.CHALLENGE)]) for front in fronts}
+    edge.table.put(SourceRoutes(source, _YOUNGEST, hosts, own))
     try:
         if why := await _why_unanswered(edge, source, fronts):
             raise Unanswered(f"the authority's challenge cannot be answered on port 80: {why}")

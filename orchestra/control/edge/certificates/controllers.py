@@ -68,7 +68,7 @@ async def _keep(edge: Edge) -> None:
             await _Follower(edge, askers).follow(tasks, stack)
             stack.callback(edge.secrets.informer.subscribe(keeper.secret_changed))
             # Routes name hosts too.
-            await edge.completed()
+            await edge.wait_initial_sync()
             await keeper.start()
             tasks.start("keeper", Controller("tls-certificate", keeper, _WORKERS).run)
             tasks.start("standings", Controller("tls-certificate", standings, _WORKERS).run)

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from orchestra.base.records import dataclass
 from orchestra.control.edge.certificates.desired_certificates import Wishes
 from orchestra.control.edge.certificates.rate_limits import DAY, NOTHING, Changes, Record, Records
-from orchestra.control.edge.route_table import Table, wildcard_over
+from orchestra.control.edge.route_table import RouteTable, parent_wildcard
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.network.https import RETRY, STANDINGS
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
@@ -46,7 +46,7 @@ class Askers:
     retried: called for each Secret of an object whose annotation RETRY has a new value.
     """
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: RouteTable) -> None:
         self._table = table
         self.secret_changed: Callable[[SecretKey], None] = lambda key: None
         self.object_changed: Callable[[Ref], None] = lambda ref: None
@@ -76,7 +76,7 @@ class Askers:
             since = (now if before else its.creationTimestamp.seconds, next(self._numbers))
             for host in new.named - old.named:
                 self._namers.setdefault(host, {})[ref] = since
-                self._covered.setdefault(wildcard_over(host), set()).add(host)
+                self._covered.setdefault(parent_wildcard(host), set()).add(host)
         if old == new:
             return
         for host in old.named - new.named:
@@ -95,12 +95,12 @@ class Askers:
         del self._namers[host][ref]
         if not self._namers[host]:
             del self._namers[host]
-            self._covered[wildcard := wildcard_over(host)].remove(host)
+            self._covered[wildcard := parent_wildcard(host)].remove(host)
             if not self._covered[wildcard]:
                 del self._covered[wildcard]
 
     def _tell_rivals(self, namespace: str, hosts: Iterable[str]) -> None:
-        names = {name for host in hosts for name in (host, wildcard_over(host))}
+        names = {name for host in hosts for name in (host, parent_wildcard(host))}
         for rival in {
             ref for name in names for ref in self._namers.get(name, ()) if ref.namespace != namespace
         }:
@@ -137,7 +137,7 @@ class Askers:
         if host.startswith("*."):
             return self._wildcard_holder(host, namespace, holders)
         holder = self._recorded(host, namespace, holders)
-        holder = holder or self._recorded(_ISSUED + wildcard_over(host), namespace, holders)
+        holder = holder or self._recorded(_ISSUED + parent_wildcard(host), namespace, holders)
         return holder or min(self._claims(host, namespace))[1]
 
     def _wildcard_holder(self, wildcard: str, namespace: str, holders: Records) -> str:

@@ -13,7 +13,7 @@ from orchestra.base.log import get_logger
 from orchestra.control.controllers.framework.contract import Key, key_of
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.edge.context import Edge
-from orchestra.control.edge.front_services import is_ours
+from orchestra.control.edge.front_services import is_front_service
 from orchestra.control.edge.gateways.caches import run_with_caches
 from orchestra.control.edge.gateways.plans.inputs import (
     GATEWAY,
@@ -31,7 +31,7 @@ from orchestra.control.edge.gateways.plans.patterns import compile_ahead, has_pa
 from orchestra.control.edge.gateways.plans.planner import KINDS, Planner
 from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
 from orchestra.control.edge.gateways.status_writer import OWN_CLASS, StatusReconciler, own_class, service_name
-from orchestra.control.edge.tls_secrets import Checked
+from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.pb import core, custom
 from orchestra.store.informer import Informer, latest
@@ -66,13 +66,17 @@ class _Planning:
         # Each Gateway, by the key of its Service.
         self._by_service: dict[Key, Ref] = {}
         cluster = Cluster(
-            self._services.get, self._labels, self._certificate, lambda: edge.services.has_pool, is_ours
+            self._services.get,
+            self._labels,
+            self._certificate,
+            lambda: edge.front_services.has_pool,
+            is_front_service,
         )
         self._planner = Planner(edge.table, cluster, self._ports, self._queue.add)
 
     async def run(self, caught_up: Callable[[], None]) -> None:
         edge = self._edge
-        shared = (self._namespaces, edge.secrets.informer, *edge.services.informers)
+        shared = (self._namespaces, edge.secrets.informer, *edge.front_services.informers)
         caches: tuple[Informer, ...] = (*self._caches.values(), *shared)
         for cache in caches:
             await cache.synced.wait()
@@ -117,9 +121,9 @@ class _Planning:
             self._namespaces.subscribe(partial(self._built_in_changed, "Namespace")),
             edge.secrets.informer.subscribe(partial(self._built_in_changed, "Secret")),
             self._cidrs.subscribe(lambda old, new: self._changed(POOL)),
-            *edge.services.subscribe(self._front_service_changed),
-            edge.serving_changed.subscribe(self._serving_changed),
-            edge.verdict_changed.subscribe(self._verdict_changed),
+            *edge.front_services.subscribe(self._front_service_changed),
+            edge.front_status_changed.subscribe(self._front_status_changed),
+            edge.rejections_changed.subscribe(self._rejections_changed),
         ]
 
     async def _plan_all(self) -> None:
@@ -163,7 +167,7 @@ class _Planning:
         namespace = self._namespaces.get("", name)
         return {} if namespace is None else namespace.metadata.labels
 
-    def _certificate(self, namespace: str, name: str) -> Checked | str | None:
+    def _certificate(self, namespace: str, name: str) -> CheckedCertificate | str | None:
         secrets = self._edge.secrets
         return None if secrets.informer.get(namespace, name) is None else secrets.load(namespace, name)
 
@@ -196,7 +200,7 @@ class _Planning:
         if (ref := self._by_service.get(key)) in self._planner.gateways:
             self._queue.add(ref)
 
-    def _serving_changed(self, fronts: Collection[str] | None) -> None:
+    def _front_status_changed(self, fronts: Collection[str] | None) -> None:
         """A Gateway's own front concerns only that Gateway, and a port of the nodes may concern all."""
         if fronts is None or any(front.count("/") != 2 for front in fronts):
             self._queue_gateways()
@@ -208,7 +212,7 @@ class _Planning:
         for ref in self._planner.gateways:
             self._queue.add(ref)
 
-    def _verdict_changed(self, name: str) -> None:
+    def _rejections_changed(self, name: str) -> None:
         words = name.split("/")
         if len(words) == 2:
             # It is a certificate.

@@ -13,7 +13,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ReconcileResult
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.edge.context import Edge
-from orchestra.control.edge.front_services import is_ours
+from orchestra.control.edge.front_services import is_front_service
 from orchestra.control.edge.gateways.plans import statuses
 from orchestra.control.edge.gateways.plans.gateways import GatewayPlan
 from orchestra.control.edge.gateways.plans.inputs import GATEWAY, GATEWAY_CLASS, Given, Json, Ref
@@ -78,7 +78,7 @@ class StatusReconciler:
         queue: WorkQueue[Ref],
     ) -> None:
         self.queue = queue
-        self.informers = edge.services.informers
+        self.informers = edge.front_services.informers
         self._edge = edge
         self._planner = planner
         self._caches = caches
@@ -106,8 +106,8 @@ class StatusReconciler:
         else:
             plan = self._planner.routes.get(key)
             source = str(key)
-            refusal = self._edge.proxies.refusal(source)
-            losses = self._edge.table.losses(source)
+            refusal = self._edge.proxies.refusal_reason(source)
+            losses = self._edge.table.conflicts_of(source)
             await self._write(obj, lambda before: statuses.route_status(before, plan, refusal, losses, now))
         return DONE
 
@@ -133,12 +133,14 @@ class StatusReconciler:
         service = await self._keep_service(plan) if plan.fronts else ""
         proxies = self._edge.proxies
         fronts = (*plan.fronts.values(), *plan.shared.values())
-        serving = {front.name: proxies.serving(front.name) for front in fronts}
+        serving = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
         is_known = all(each.is_known for each in serving.values())
         # After a change of leader, a Gateway keeps its status until the nodes have reported.
         if is_known or not statuses.is_programmed(_status(obj), obj.metadata.generation):
-            reach = reach_of(plan, Observed(serving, service, proxies.refusal, now_ns // NS_PER_SECOND))
+            reach = reach_of(
+                plan, Observed(serving, service, proxies.refusal_reason, now_ns // NS_PER_SECOND)
+            )
             attached = partial(self._planner.attached, key)
             await self._write(obj, lambda before: statuses.gateway_status(before, plan, reach, attached, now))
         delays_ns = [_RETRY_NS] if isinstance(service, str) and service else []
@@ -150,7 +152,7 @@ class StatusReconciler:
     def _is_orphaned(self, key: Ref, obj: custom.CustomObject) -> bool:
         """Whether a Gateway that was ours has no class now, so that no controller corrects its status."""
         service = self._edge.context.informers.of(SERVICE).get(key.namespace, service_name(key.name))
-        if service is None or not is_ours(service):
+        if service is None or not is_front_service(service):
             return False
         classes = self._caches.get(GATEWAY_CLASS)
         return classes is None or classes.get("", Given.of(key, obj).spec["gatewayClassName"]) is None
@@ -160,7 +162,7 @@ class StatusReconciler:
         metadata = _service_metadata(plan.given)
         wished = plan.wished[0] if plan.wished else ""
         try:
-            return await self._edge.services.keep(metadata, [*plan.fronts.values()], wished)
+            return await self._edge.services.apply(metadata, [*plan.fronts.values()], wished)
         except (AlreadyExists, Forbidden, InternalError, Invalid) as error:
             return error.message
 

@@ -1,4 +1,9 @@
-"""Runs the controllers of Ingresses."""
+"""Runs the three reconcilers of Orchestra's ingress controller. `edge/loader.py` calls `run` on the leader.
+
+`routing` puts the routes of each Ingress into the route table, which the leader sends to the nodes' HTTP
+proxies. `status` writes addresses and Events. `fronts` maintains the ports on which the proxies listen (their
+"fronts"), with the default certificate and the Service for them.
+"""
 
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -8,27 +13,31 @@ from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.ingress.fronts import FrontsReconciler
 from orchestra.control.edge.ingress.routing import RoutingReconciler
-from orchestra.control.edge.ingress.status import StatusReconciler
+from orchestra.control.edge.ingress.status import IngressStatusReconciler
 
 
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
-    """Serves the Ingresses until it is cancelled."""
+    """Serves the Ingresses until it is cancelled.
+
+    edge: the route table and the other state that the controllers of HTTP routing share.
+    caught_up: called once the table has the routes of all existing Ingresses.
+    """
     context = edge.context
     fronts = FrontsReconciler(edge)
-    status = StatusReconciler(edge)
+    status = IngressStatusReconciler(edge)
     routing = RoutingReconciler(edge, fronts, status)
     edge.ingress_problems = status.problems_of
     with ExitStack() as subscriptions:
         for unsubscribe in (*fronts.subscribe(), *status.subscribe(), *routing.subscribe()):
             subscriptions.callback(unsubscribe)
         async with Supervisor("ingress", rng=context.objects.rng) as tasks:
-            # With a second worker, small Ingresses pass a large one.
+            # There are two workers, so that the translation of a large Ingress does not delay small ones.
             tasks.start("routing", Controller("ingress", routing, 2).run)
             await routing.caught_up.wait()
-            fronts.put()
+            fronts.update_table()
             caught_up()
             tasks.start("fronts", Controller("ingress", fronts, 2).run)
             tasks.start("status", Controller("ingress", status, context.settings.workers).run)
-            tasks.start("new", status.await_nodes)
+            tasks.start("new", status.queue_new_when_applied)
             tasks.start("sweep", status.sweep)
             await tasks.wait_for_failure()

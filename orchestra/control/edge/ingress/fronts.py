@@ -1,4 +1,9 @@
-"""What all Ingresses share: the nodes' ports 80 and 443, the default certificate, and the Service."""
+"""Maintains what all Ingresses share: the proxies' ports 80 and 443, the default certificate, and a Service.
+
+A front is a port on which the nodes' proxies listen. The two fronts are in the route table only while
+Orchestra serves at least one Ingress. The Service gives them a load-balancer address, and exists only if the
+cluster has a pool of such addresses. `controllers.py` runs the reconciler.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -7,10 +12,10 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.framework.contract import DONE, Key, ReconcileResult, key_of
 from orchestra.control.edge.context import Edge
-from orchestra.control.edge.ingress.translation import HTTP, HTTPS
-from orchestra.control.edge.route_table import Routes
-from orchestra.control.edge.tls_secrets import Checked, check
-from orchestra.objects.kinds import SERVICE_CIDR, ApiObject
+from orchestra.control.edge.ingress.translation import HTTP_FRONT, HTTPS_FRONT
+from orchestra.control.edge.route_table import SourceRoutes
+from orchestra.control.edge.tls_secrets import CheckedCertificate, check_tls_secret
+from orchestra.objects.kinds import SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.security.pki.certificates import self_signed
@@ -18,15 +23,17 @@ from orchestra.security.pki.keys import new_key
 from orchestra.store.informer import latest
 
 SERVICE_KEY: Final = ("kube-system", "orchestra-ingress")
+# The Secret with the default certificate. A user may replace its content.
 SECRET_KEY: Final = ("kube-system", "orchestra-ingress-tls")
+# The owner of the two fronts in the route table, as KIND/NAMESPACE/NAME.
 _SOURCE: Final = "IngressClass//orchestra"
 _FRONTS: Final = (
-    routes.Front(name=HTTP, port=80),
-    routes.Front(name=HTTPS, port=443, tls=True, default_certificate="/".join(SECRET_KEY)),
+    routes.Front(name=HTTP_FRONT, port=80),
+    routes.Front(name=HTTPS_FRONT, port=443, tls=True, default_certificate="/".join(SECRET_KEY)),
 )
 
 
-def _new_secret() -> core.Secret:
+def _self_signed_secret() -> core.Secret:
     key = new_key()
     return core.Secret(
         metadata=meta.ObjectMeta(namespace=SECRET_KEY[0], name=SECRET_KEY[1]),
@@ -39,95 +46,103 @@ def _new_secret() -> core.Secret:
 
 
 class FrontsReconciler:
-    """Keeps them while an Ingress is served. Its keys are those of the Secret and of the Service."""
+    """Maintains the fronts, the Secret and the Service. Its only keys are SECRET_KEY and SERVICE_KEY."""
 
     def __init__(self, edge: Edge) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
-        self.informers = (*edge.services.informers, edge.secrets.informer)
+        self.informers = (*edge.front_services.informers, edge.secrets.informer)
         self._edge = edge
         self._recorder = edge.context.recorder("ingress-controller")
+        # Whether Orchestra serves any Ingress.
         self._is_needed = False
-        # It serves while the Secret is missing or unusable, so that no route waits for a write.
-        self._spare = _new_secret()
-        self._checked_spare = check(self._spare)
+        # A self-signed certificate in memory. It is used while the Secret is missing or unusable, so that no
+        # route has to wait for a write to the store.
+        self._fallback_secret = _self_signed_secret()
+        self._fallback_certificate = check_tls_secret(self._fallback_secret)
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Returns the functions that unsubscribe."""
+        """Registers the event handlers, and returns the functions that unsubscribe them."""
         edge = self._edge
         return [
             edge.secrets.informer.subscribe(self._secret_changed),
-            edge.serving_changed.subscribe(lambda fronts: self.queue.add(SERVICE_KEY)),
+            edge.front_status_changed.subscribe(lambda fronts: self.queue.add(SERVICE_KEY)),
             edge.context.informers.of(SERVICE_CIDR).subscribe(lambda old, new: self.queue.add(SERVICE_KEY)),
-            edge.services.informers[0].subscribe(self._service_changed),
-            *edge.services.subscribe(lambda key: self.queue.add(key) if key == SERVICE_KEY else None),
+            edge.context.informers.of(SERVICE).subscribe(self._service_changed),
+            *edge.front_services.subscribe(self._own_service_changed),
         ]
 
     def all_keys(self) -> list[Key]:
-        """The Secret and the Service."""
+        """Returns the keys of the Secret and of the Service."""
         return [SECRET_KEY, SERVICE_KEY]
 
-    def default_certificate(self) -> Checked:
-        """The certificate for the names that have none."""
+    def default_certificate(self) -> CheckedCertificate:
+        """Returns the certificate for the host names that have none of their own."""
         found = self._edge.secrets.load(*SECRET_KEY)
-        return self._checked_spare if isinstance(found, str) else found
+        return self._fallback_certificate if isinstance(found, str) else found
 
-    def need(self, is_needed: bool) -> None:
-        """Says whether any Ingress is served."""
+    def set_needed(self, is_needed: bool) -> None:
+        """Records whether Orchestra serves any Ingress, and adds or removes the fronts accordingly."""
         if is_needed != self._is_needed:
             self._is_needed = is_needed
-            self.put()
+            self.update_table()
             for key in self.all_keys():
                 self.queue.add(key)
 
-    def put(self) -> None:
-        """Brings the table up to date."""
+    def update_table(self) -> None:
+        """Puts the fronts and the default certificate into the route table, or removes them."""
         if self._is_needed:
             certificates = [self.default_certificate().certificate]
-            # It counts as older than every Gateway that asks for the same ports.
-            self._edge.table.put(Routes(_SOURCE, 0, fronts=_FRONTS, certificates=certificates))
+            # With the creation time 0, this definition wins over that of any Gateway for the same ports.
+            self._edge.table.put(SourceRoutes(_SOURCE, 0, fronts=_FRONTS, certificates=certificates))
         else:
             self._edge.table.remove(_SOURCE)
 
     def _secret_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if self._is_needed and key_of(latest(old, new)) == SECRET_KEY:
             if new is None:
-                self._spare = _new_secret()
-                self._checked_spare = check(self._spare)
-            self.put()
+                self._fallback_secret = _self_signed_secret()
+                self._fallback_certificate = check_tls_secret(self._fallback_secret)
+            self.update_table()
             self.queue.add(SECRET_KEY)
 
+    def _own_service_changed(self, key: Key) -> None:
+        if key == SERVICE_KEY:
+            self.queue.add(key)
+
     def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        """A user's Service of the same name may be gone."""
+        """Reconciles after a deletion, because a user's Service may have occupied the name until now."""
         if new is None and old is not None and key_of(old) == SERVICE_KEY:
             self.queue.add(SERVICE_KEY)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Stores the default certificate unless a user has, or keeps the Service."""
+        """Creates the Secret if it is missing, or creates, updates or deletes the Service."""
         edge = self._edge
         metadata = meta.ObjectMeta(namespace=key[0], name=key[1])
         try:
             if key == SECRET_KEY:
-                await self._keep_secret()
-            elif self._is_needed and edge.services.has_pool:
-                await edge.services.keep(metadata, _FRONTS)
+                await self._reconcile_secret()
+            elif self._is_needed and edge.front_services.has_pool:
+                await edge.front_services.apply(metadata, _FRONTS)
             else:
-                await edge.services.remove(*key)
+                await edge.front_services.remove(*key)
         except AlreadyExists as error:
-            if key == SERVICE_KEY and (taken := edge.services.informers[0].get(*key)) is not None:
+            # A Secret that was created meanwhile is fine.
+            if key == SERVICE_KEY:
+                users_service = edge.context.informers.of(SERVICE).get(*key)
+                if users_service is None:
+                    raise
                 self._recorder.record(
-                    taken, "Warning", "NameTaken", f"Ingresses get no address: {error.message}"
+                    users_service, "Warning", "NameTaken", f"Ingresses get no address: {error.message}"
                 )
-            elif key == SERVICE_KEY:
-                raise
         return DONE
 
-    async def _keep_secret(self) -> None:
+    async def _reconcile_secret(self) -> None:
+        if not self._is_needed:
+            return
         secret = self._edge.secrets.informer.get(*SECRET_KEY)
-        if self._is_needed and secret is None:
-            await self._edge.context.objects.create(self._spare)
-        elif (
-            self._is_needed
-            and secret is not None
-            and isinstance(why := self._edge.secrets.load(*SECRET_KEY), str)
-        ):
-            self._recorder.record(secret, "Warning", "InvalidCertificate", why)
+        if secret is None:
+            await self._edge.context.objects.create(self._fallback_secret)
+            return
+        certificate_or_error = self._edge.secrets.load(*SECRET_KEY)
+        if isinstance(certificate_or_error, str):
+            self._recorder.record(secret, "Warning", "InvalidCertificate", certificate_or_error)

@@ -1,10 +1,17 @@
-"""Keeps the routes of each served Ingress in the table."""
+"""The reconciler that keeps the leader's route table up to date with the Ingresses of Orchestra's classes.
+
+It translates an Ingress again when the Ingress or one of its dependencies changes, and passes the result to
+the reconciler in `status.py`. `controllers.py` runs it.
+
+An Ingress "secures" a host if it has a usable certificate for that host. All Ingresses of the same namespace
+then redirect the host from HTTP to HTTPS, so they depend on each other through their hosts.
+"""
 
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.workqueue import WorkQueue
@@ -12,45 +19,47 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, Key, ReconcileResult, key_of
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.ingress.fronts import SECRET_KEY, FrontsReconciler
-from orchestra.control.edge.ingress.status import StatusReconciler
+from orchestra.control.edge.ingress.status import IngressStatusReconciler
 from orchestra.control.edge.ingress.translation import (
-    Facts,
+    IngressDependencies,
     Problem,
     Translation,
+    refuse_if_too_large,
     size_of,
     source_of,
-    too_large,
     translate,
 )
-from orchestra.control.edge.tls_secrets import Checked
+from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE
 from orchestra.objects.network.ingress_classes import class_of, served_names
-from orchestra.pb import networking
+from orchestra.pb import core, networking
 from orchestra.store.informer import latest
 
-# An Ingress with more paths is translated in a thread, and so is one with patterns.
-_SMALL: Final = 100
-_PATTERNS: Final = ("/use-regex", "/rewrite-target")
-# What an Ingress depends on: "service", "secret" or "host", a namespace, and a name.
-_Need = tuple[str, str, str]
+# An Ingress with more paths than this is translated in a thread.
+_INLINE_PATHS_MAX: Final = 100
+# So is an Ingress with an annotation that ends like this, because its paths may be regular expressions.
+_REGEX_ANNOTATION_SUFFIXES: Final = ("/use-regex", "/rewrite-target")
+# A dependency of an Ingress: ("service", "secret" or "host"; namespace; name).
+_Dependency = tuple[str, str, str]
 
 
-def _needs(ingress: networking.Ingress) -> tuple[_Need, ...]:
+def _dependencies_of(ingress: networking.Ingress) -> tuple[_Dependency, ...]:
     spec = ingress.spec
     namespace = ingress.metadata.namespace
     backends = [path.backend for rule in spec.rules for path in rule.ingressRuleValue.http.paths]
-    found = [
-        *(("service", namespace, each.service.name) for each in (spec.defaultBackend, *backends)),
-        *(("secret", *((namespace, tls.secretName) if tls.secretName else SECRET_KEY)) for tls in spec.tls),
-        *(("host", namespace, rule.host) for rule in spec.rules),
-    ]
-    return tuple(need for need in dict.fromkeys(found) if need[2])
+    dependencies = [("service", namespace, each.service.name) for each in (spec.defaultBackend, *backends)]
+    for tls in spec.tls:
+        # An entry without a secretName uses the default certificate.
+        secret_key = (namespace, tls.secretName) if tls.secretName else SECRET_KEY
+        dependencies.append(("secret", *secret_key))
+    dependencies += [("host", namespace, rule.host) for rule in spec.rules]
+    return tuple((kind, namespace, name) for kind, namespace, name in dict.fromkeys(dependencies) if name)
 
 
 class RoutingReconciler:
-    """Writes to no store, so that nothing but the translation comes between an Ingress and the nodes."""
+    """Reconciles Ingresses into the route table. It never writes to the store, so no write delays a route."""
 
-    def __init__(self, edge: Edge, fronts: FrontsReconciler, status: StatusReconciler) -> None:
+    def __init__(self, edge: Edge, fronts: FrontsReconciler, status: IngressStatusReconciler) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
         self._ingresses = edge.context.informers.of(INGRESS)
         self._classes = edge.context.informers.of(INGRESS_CLASS)
@@ -60,34 +69,38 @@ class RoutingReconciler:
         self._fronts = fronts
         self._status = status
         self._served_classes = served_names(self._classes.list())
-        # For each served Ingress: what it needs, and the hosts that it has a usable certificate for.
-        self._needs: dict[Key, tuple[_Need, ...]] = {}
-        self._secures: dict[Key, frozenset[str]] = {}
-        self._dependents: dict[_Need, dict[Key, None]] = {}
-        # How many Ingresses of a namespace secure a host.
-        self._secured: Counter[Key] = Counter()
-        # The Ingresses that the table has to have before it is complete. After a crash it has some already.
-        left = (source.split("/") for source in edge.table.sources("Ingress"))
-        self._behind = dict.fromkeys(
-            [*map(key_of, self._ingresses.list()), *((ns, name) for _, ns, name in left)]
+        # The dependencies of each served Ingress. Its keys are exactly the served Ingresses.
+        self._dependencies: dict[Key, tuple[_Dependency, ...]] = {}
+        # The hosts that each Ingress secures.
+        self._secured_hosts: dict[Key, frozenset[str]] = {}
+        # The reverse of `_dependencies`. The inner dictionaries serve as ordered sets.
+        self._dependents: dict[_Dependency, dict[Key, None]] = {}
+        # (namespace, host) -> how many Ingresses of the namespace secure the host.
+        self._securing_counts: Counter[Key] = Counter()
+        # The Ingresses to reconcile before the table is complete. After a crash of this controller, the table
+        # may still have the routes of Ingresses that were deleted meanwhile.
+        in_table = (source.split("/") for source in edge.table.sources("Ingress"))
+        self._initial_keys = dict.fromkeys(
+            [*map(key_of, self._ingresses.list()), *((ns, name) for _, ns, name in in_table)]
         )
-        self._working = 0
+        self._running_reconciles = 0
+        # Set once all keys in `_initial_keys` are reconciled.
         self.caught_up = asyncio.Event()
-        if not self._behind:
+        if not self._initial_keys:
             self.caught_up.set()
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Returns the functions that unsubscribe."""
+        """Registers the event handlers, and returns the functions that unsubscribe them."""
         return [
             self._ingresses.subscribe(self._ingress_changed),
             self._classes.subscribe(self._class_changed),
-            self._services.subscribe(partial(self._needed_changed, "service")),
-            self._edge.secrets.informer.subscribe(partial(self._needed_changed, "secret")),
+            self._services.subscribe(self._service_changed),
+            self._edge.secrets.informer.subscribe(self._secret_changed),
         ]
 
     def all_keys(self) -> list[Key]:
-        """The Ingresses that the table lacks."""
-        return list(self._behind)
+        """Returns the Ingresses that have to be reconciled before the table is complete."""
+        return list(self._initial_keys)
 
     def _ingress_changed(self, old: networking.Ingress | None, new: networking.Ingress | None) -> None:
         if (
@@ -102,62 +115,73 @@ class RoutingReconciler:
         self, old: networking.IngressClass | None, new: networking.IngressClass | None
     ) -> None:
         served = served_names(self._classes.list())
-        changed, self._served_classes = served ^ self._served_classes, served
-        for ingress in self._ingresses.list() if changed else ():
+        changed = served ^ self._served_classes
+        self._served_classes = served
+        if not changed:
+            return
+        for ingress in self._ingresses.list():
             if class_of(ingress) in changed:
                 self.queue.add(key_of(ingress))
 
-    def _needed_changed(self, kind: str, old: Any | None, new: Any | None) -> None:
-        if kind == "secret" or old is None or new is None or old.spec != new.spec:
-            self._again(self._dependents.get((kind, *key_of(latest(old, new))), ()))
+    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
+        if old is None or new is None or old.spec != new.spec:
+            self._enqueue(self._dependents.get(("service", *key_of(latest(old, new))), ()))
 
-    def _again(self, keys: Iterable[Key]) -> None:
+    def _secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
+        self._enqueue(self._dependents.get(("secret", *key_of(latest(old, new))), ()))
+
+    def _enqueue(self, keys: Iterable[Key]) -> None:
         for key in keys:
             self.queue.add(key)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Puts the Ingress's routes into the table, or removes them."""
-        self._behind.pop(key, None)
-        self._working += 1
+        self._initial_keys.pop(key, None)
+        self._running_reconciles += 1
         try:
             ingress = self._ingresses.get(*key)
             if ingress is not None and class_of(ingress) in self._served_classes:
                 return await self._serve(key, ingress)
             self._edge.table.remove(source_of(*key))
-            self._depend(key, None)
-            self._secure(key, frozenset())
-            self._status.release(key)
+            self._set_dependencies(key, None)
+            self._set_secured_hosts(key, frozenset())
+            self._status.untrack(key)
             return DONE
         finally:
-            self._working -= 1
-            self._fronts.need(bool(self._needs))
-            if not self._behind and not self._working:
+            self._running_reconciles -= 1
+            self._fronts.set_needed(bool(self._dependencies))
+            if not self._initial_keys and not self._running_reconciles:
                 self.caught_up.set()
 
     async def _serve(self, key: Key, ingress: networking.Ingress) -> ReconcileResult:
-        translation = too_large(ingress)
+        """Translates an Ingress into the table, and requeues it for when a certificate's validity changes."""
+        translation = refuse_if_too_large(ingress)
         certificates = {}
-        self._depend(key, _needs(ingress) if translation is None else ())
+        self._set_dependencies(key, _dependencies_of(ingress) if translation is None else ())
         if translation is None:
-            certificates = await self._certificates(ingress)
+            certificates = await self._load_certificates(ingress)
             translation = await self._translate(key, ingress, certificates)
         self._edge.table.put(translation.routes)
-        self._secure(key, translation.secured)
+        self._set_secured_hosts(key, translation.secured_hosts)
         now_ns = self._edge.context.clock.wall_ns()
         now = now_ns // NS_PER_SECOND
-        usable = {name: each for name, each in certificates.items() if isinstance(each, Checked)}
+        usable = {name: each for name, each in certificates.items() if isinstance(each, CheckedCertificate)}
         for name, certificate in usable.items():
             if why := certificate.why_invalid(now):
                 message = f'The certificate of the Secret "{name or "/".join(SECRET_KEY)}" {why}'
                 translation.problems.append(Problem("InvalidCertificate", message))
-        self._status.serve(key, ingress, translation)
-        change = min(filter(None, (each.next_change(now) for each in usable.values())), default=None)
-        return DONE if change is None else ReconcileResult(change * NS_PER_SECOND - now_ns)
+        self._status.track(key, ingress, translation)
+        change_at = min(
+            filter(None, (each.next_validity_change(now) for each in usable.values())), default=None
+        )
+        return DONE if change_at is None else ReconcileResult(change_at * NS_PER_SECOND - now_ns)
 
-    async def _certificates(self, ingress: networking.Ingress) -> dict[str, Checked | str]:
-        found: dict[str, Checked | str] = {}
+    async def _load_certificates(self, ingress: networking.Ingress) -> dict[str, CheckedCertificate | str]:
+        """Returns the certificate for each secretName, or why it has none."""
+        found: dict[str, CheckedCertificate | str] = {}
         for name in dict.fromkeys(tls.secretName for tls in ingress.spec.tls):
             if found:
+                # Validating a Secret takes time, so yield to the event loop between two of them.
                 await asyncio.sleep(0)
             namespace = ingress.metadata.namespace
             found[name] = (
@@ -166,48 +190,57 @@ class RoutingReconciler:
         return found
 
     async def _translate(
-        self, key: Key, ingress: networking.Ingress, certificates: dict[str, Checked | str]
+        self, key: Key, ingress: networking.Ingress, certificates: dict[str, CheckedCertificate | str]
     ) -> Translation:
         services = {}
         secured = set()
-        for kind, namespace, name in self._needs[key]:
-            if kind == "service" and (service := self._services.get(namespace, name)) is not None:
-                services[name] = service
-            elif kind == "host" and self._secured[namespace, name] > (name in self._secures.get(key, ())):
-                secured.add(name)
-        is_long = size_of(ingress) > _SMALL or any(
-            each.endswith(_PATTERNS) for each in ingress.metadata.annotations
+        for kind, namespace, name in self._dependencies[key]:
+            if kind == "service":
+                if (service := self._services.get(namespace, name)) is not None:
+                    services[name] = service
+            elif kind == "host":
+                # Only other Ingresses count, because this one may be about to lose its certificate.
+                own_count = 1 if name in self._secured_hosts.get(key, ()) else 0
+                if self._securing_counts[namespace, name] > own_count:
+                    secured.add(name)
+        is_slow = size_of(ingress) > _INLINE_PATHS_MAX or any(
+            each.endswith(_REGEX_ANNOTATION_SUFFIXES) for each in ingress.metadata.annotations
         )
         return await compute_in_thread_if(
-            is_long, partial(translate, ingress, Facts(services, certificates, secured)), "ingress"
+            is_slow,
+            partial(translate, ingress, IngressDependencies(services, certificates, secured)),
+            "ingress",
         )
 
-    def _depend(self, key: Key, needs: tuple[_Need, ...] | None) -> None:
-        for need in self._needs.pop(key, ()):
-            del self._dependents[need][key]
-            if not self._dependents[need]:
-                del self._dependents[need]
-        if needs is not None:
-            self._needs[key] = needs
-            for need in needs:
-                self._dependents.setdefault(need, {})[key] = None
+    def _set_dependencies(self, key: Key, dependencies: tuple[_Dependency, ...] | None) -> None:
+        """Replaces the dependencies of an Ingress. None means that the Ingress is not served."""
+        for dependency in self._dependencies.pop(key, ()):
+            del self._dependents[dependency][key]
+            if not self._dependents[dependency]:
+                del self._dependents[dependency]
+        if dependencies is not None:
+            self._dependencies[key] = dependencies
+            for dependency in dependencies:
+                self._dependents.setdefault(dependency, {})[key] = None
 
-    def _secure(self, key: Key, hosts: frozenset[str]) -> None:
-        """Notes the hosts that an Ingress secures. The others of its namespace redirect there too."""
-        before = self._secures.pop(key, frozenset())
+    def _set_secured_hosts(self, key: Key, hosts: frozenset[str]) -> None:
+        """Records the hosts that an Ingress secures, and requeues the Ingresses whose redirects change."""
+        before = self._secured_hosts.pop(key, frozenset())
         if hosts:
-            self._secures[key] = hosts
+            self._secured_hosts[key] = hosts
         for host in sorted(before ^ hosts):
-            place = key[0], host
-            self._secured[place] += 1 if host in hosts else -1
-            if self._secured[place] == (host in hosts):
-                others = [
+            host_key = key[0], host
+            is_added = host in hosts
+            self._securing_counts[host_key] += 1 if is_added else -1
+            # The host has got its first securing Ingress, or has lost its last one.
+            if self._securing_counts[host_key] == (1 if is_added else 0):
+                affected = [
                     each
-                    for each in self._dependents.get(("host", *place), ())
+                    for each in self._dependents.get(("host", *host_key), ())
                     if each != key or host in before
                 ]
-                self._again(others)
+                self._enqueue(affected)
                 if not self.caught_up.is_set():
-                    self._behind.update(dict.fromkeys(others))
-            if not self._secured[place]:
-                del self._secured[place]
+                    self._initial_keys.update(dict.fromkeys(affected))
+            if not self._securing_counts[host_key]:
+                del self._securing_counts[host_key]

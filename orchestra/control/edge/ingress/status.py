@@ -1,4 +1,9 @@
-"""Writes the addresses of served Ingresses into their status, and their problems as events."""
+"""The reconciler that writes the addresses of Ingresses into their status, and their problems into Events.
+
+`routing.py` passes it the translation of each Ingress that Orchestra serves, and `controllers.py` runs it.
+The addresses are the same for all Ingresses. They follow from the nodes whose proxies serve the two "fronts",
+that is, the listening ports for HTTP and HTTPS. When they change, a rate-limited sweep updates all Ingresses.
+"""
 
 import asyncio
 import contextlib
@@ -11,89 +16,109 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import DONE, Key, ReconcileResult, key_of
 from orchestra.control.edge.context import Edge
-from orchestra.control.edge.front_services import is_ours
+from orchestra.control.edge.front_services import is_front_service
 from orchestra.control.edge.ingress.fronts import SERVICE_KEY
 from orchestra.control.edge.ingress.translation import (
-    CHALLENGES,
-    HTTP,
-    HTTPS,
+    ACME_CHALLENGE_PATH,
+    HTTP_FRONT,
+    HTTPS_FRONT,
     Problem,
     Translation,
     source_of,
 )
-from orchestra.control.edge.proxies import Serving
-from orchestra.control.edge.route_table import HOST_BYTES_MAX, HOST_RULES_MAX, Loss
+from orchestra.control.edge.proxies import FrontStatus
+from orchestra.control.edge.route_table import HOST_BYTES_MAX, HOST_RULES_MAX, RouteConflict
 from orchestra.objects.kinds import INGRESS, SERVICE
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import latest
 
-# New addresses have to last this long for each Ingress, so that a flapping node costs few writes.
-SETTLE_SECONDS_EACH: Final = 0.01
+# A sweep begins once the addresses have been stable for this long times the number of Ingresses, up to the
+# maximum. So a flapping node causes few writes.
+SETTLE_SECONDS_PER_INGRESS: Final = 0.01
 SETTLE_SECONDS_MAX: Final = 30.0
-# After so many restarts of that wait they are written all the same.
+# After this many waits, the sweep begins even if the addresses are still changing.
 _SETTLE_TRIES: Final = 10
+# A sweep pauses after it has queued this many Ingresses, or has compared _SWEEP_COMPARISONS of them.
 _SWEEP_BATCH = 20
+_SWEEP_COMPARISONS = 500
 _SWEEP_PAUSE_SECONDS = 0.1
-# How long the address of a new Ingress waits for the nodes to serve it.
+# How long at most the status of a new Ingress is held back while the nodes apply its routes.
 _APPLY_SECONDS: Final = 3.0
-# How long a problem has to last for an event. A chart's Service or Secret may come just after its Ingress.
-_PATIENCE_SECONDS: Final = 1.0
+# How long a problem has to last before it gets an Event. A Helm chart may create a Service or a Secret just
+# after its Ingress.
+_EVENT_DELAY_SECONDS: Final = 1.0
+# Of each Ingress, at most this many translation problems and this many conflicts are reported.
 _EVENTS_MAX: Final = 10
 
 
-class Reach(NamedTuple):
-    """How clients reach the Ingresses."""
+class StatusReport(NamedTuple):
+    """The status and the warnings to report: either those common to all Ingresses, or those of one."""
 
     status: networking.IngressStatus
     problems: tuple[Problem, ...]
 
 
-def reach_of(http: Serving, https: Serving, service: core.Service | None) -> Reach:
-    """The load balancer's addresses if it has any, and else those of the nodes that serve both ports."""
+def common_report(http: FrontStatus, https: FrontStatus, service: core.Service | None) -> StatusReport:
+    """Returns the status and the warnings that are common to all Ingresses.
+
+    The status has the addresses of the load-balancer Service if it has any, and otherwise those of the nodes
+    that serve both ports. If no node serves both, it has the nodes that serve one.
+    """
     status = networking.IngressStatus()
     if not http.nodes and not https.nodes:
-        return Reach(status, (Problem("NotServed", f"No node serves Ingresses: {http.why_none}"),))
+        return StatusReport(status, (Problem("NotServed", f"No node serves Ingresses: {http.why_unserved}"),))
     problems = tuple(
-        Problem("NotServed", f"No node serves {name}: {each.why_none}")
+        Problem("NotServed", f"No node serves {name}: {each.why_unserved}")
         for name, each in (("HTTP", http), ("HTTPS", https))
         if not each.nodes
     )
-    ports: dict[tuple[str, ...], list[int]] = {}
+    # The ports on which each node serves HTTP and HTTPS, by the node's addresses.
+    node_ports: dict[tuple[str, ...], list[int]] = {}
     for node in (*http.nodes, *https.nodes):
-        ports.setdefault(node.outer_addresses, []).append(node.port)
-    is_routed = any(not ip_address(each).is_loopback for addresses in ports for each in addresses)
-    for each in service.status.loadBalancer.ingress if service is not None and is_routed else ():
-        status.loadBalancer.ingress.add(ip=each.ip or None, hostname=each.hostname or None)
+        node_ports.setdefault(node.public_addresses, []).append(node.port)
+    # The load balancer's address is shown only if some node has an address other than loopback.
+    is_routed = any(not ip_address(each).is_loopback for addresses in node_ports for each in addresses)
+    if service is not None and is_routed:
+        for each in service.status.loadBalancer.ingress:
+            status.loadBalancer.ingress.add(ip=each.ip or None, hostname=each.hostname or None)
     if not status.loadBalancer.ingress:
-        most = max(map(len, ports.values()))
-        for addresses, its_ports in ports.items():
-            for address in addresses if len(its_ports) >= min(most, 2) else ():
+        required_count = min(max(map(len, node_ports.values())), 2)
+        for addresses, ports in node_ports.items():
+            if len(ports) < required_count:
+                continue
+            for address in addresses:
                 entry = status.loadBalancer.ingress.add(ip=address)
-                for port in sorted(set(its_ports)) if set(its_ports) != {80, 443} else ():
-                    entry.ports.add(port=port, protocol="TCP")
-    return Reach(status, problems)
+                if set(ports) != {80, 443}:
+                    for port in sorted(set(ports)):
+                        entry.ports.add(port=port, protocol="TCP")
+    return StatusReport(status, problems)
 
 
 @dataclass(slots=True)
-class _Served:
-    """What is known of a served Ingress."""
+class _ServedIngress:
+    """The reconciler's state for an Ingress that Orchestra serves."""
 
     uid: str
-    # Its encoded status, as it was last written or found. No other status is cleared when the class changes.
+    # Its encoded status, as last written or first seen. When the Ingress moves to another class, its status
+    # is cleared only if it still equals this one.
     status: bytes
+    # The problems that its translation has found.
     problems: tuple[Problem, ...] = ()
+    # A refused Ingress gets no address.
     is_refused: bool = False
+    # The NAMESPACE/NAME of each TLS Secret that it uses.
     certificates: tuple[str, ...] = ()
     # False until the nodes have applied its first routes.
     is_applied: bool = False
-    # The problems that events have told of, and since when it has had others (by the loop's clock).
-    told: frozenset[Problem] = frozenset()
-    noticed: float | None = None
+    # The current problems for which an Event was recorded.
+    reported_problems: frozenset[Problem] = frozenset()
+    # Since when it has problems without an Event, by the event loop's clock, or None.
+    unreported_since: float | None = None
 
 
-class StatusReconciler:
-    """Touches only the Ingresses that serve() has named."""
+class IngressStatusReconciler:
+    """Writes the status and Events of the Ingresses passed to `track()`. It never touches other Ingresses."""
 
     def __init__(self, edge: Edge) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
@@ -102,155 +127,169 @@ class StatusReconciler:
         self.informers = (self._ingresses, self._services)
         self._edge = edge
         self._recorder = edge.context.recorder("ingress-controller")
-        self._served: dict[Key, _Served] = {}
-        self._released: dict[Key, _Served] = {}
-        # None until every ready node has reported.
-        self._reach: Reach | None = None
-        self._reach_changed = asyncio.Event()
-        # The Ingresses without an address that wait for the nodes: to apply their routes, and to report.
-        self._new: dict[Key, _Served] = {}
+        self._served: dict[Key, _ServedIngress] = {}
+        # The Ingresses that are no longer served, and whose status may still have to be cleared.
+        self._untracked: dict[Key, _ServedIngress] = {}
+        # The report that is common to all Ingresses. It is None until every ready proxy node has reported.
+        self._common_report: StatusReport | None = None
+        # Starts a sweep.
+        self._needs_sweep = asyncio.Event()
+        # The new Ingresses that wait for the nodes to apply their routes.
+        self._new: dict[Key, _ServedIngress] = {}
         self._has_new = asyncio.Event()
-        self._unreached: dict[Key, None] = {}
+        # The Ingresses to reconcile as soon as `_common_report` is known, without waiting for a sweep.
+        self._awaiting_report: dict[Key, None] = {}
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Returns the functions that unsubscribe."""
+        """Registers the event handlers, and returns the functions that unsubscribe them."""
         return [
-            self._edge.serving_changed.subscribe(self._serving_changed),
-            self._edge.verdict_changed.subscribe(self._verdict_changed),
+            self._edge.front_status_changed.subscribe(self._front_status_changed),
+            self._edge.rejections_changed.subscribe(self._rejections_changed),
             self._services.subscribe(self._service_changed),
             self._ingresses.subscribe(self._ingress_changed),
         ]
 
     def all_keys(self) -> list[Key]:
-        """None, because serve() and release() have queued them."""
+        """Returns no keys, because `track()` and `untrack()` queue all of them."""
         return []
 
-    def serve(self, key: Key, ingress: networking.Ingress, translation: Translation) -> None:
-        """Takes the outcome of an Ingress's translation."""
-        self._released.pop(key, None)
+    def track(self, key: Key, ingress: networking.Ingress, translation: Translation) -> None:
+        """Records the latest translation of an Ingress that Orchestra serves."""
+        self._untracked.pop(key, None)
         served = self._served.get(key)
         if served is None or served.uid != ingress.metadata.uid:
             is_first = not self._served
-            served = self._served[key] = _Served(ingress.metadata.uid, ingress.status.SerializeToString())
+            served = self._served[key] = _ServedIngress(
+                ingress.metadata.uid, ingress.status.SerializeToString()
+            )
             self._new[key] = served
             self._has_new.set()
             if is_first:
-                self._look()
+                self._update_common_report()
         served.problems = tuple(translation.problems[:_EVENTS_MAX])
         served.is_refused = translation.is_refused
         served.certificates = tuple(each.name for each in translation.routes.certificates)
         if served.is_applied:
             self.queue.add(key)
 
-    def release(self, key: Key) -> None:
-        """An Ingress is gone, or is not of a served class."""
-        self._unreached.pop(key, None)
+    def untrack(self, key: Key) -> None:
+        """Stops tracking an Ingress that was deleted, or whose class Orchestra does not serve."""
+        self._awaiting_report.pop(key, None)
         if (served := self._served.pop(key, None)) is not None:
-            self._released[key] = served
+            self._untracked[key] = served
             self.queue.add(key)
 
     def problems_of(self, key: Key) -> tuple[Problem, ...]:
-        """Returns the present problems of an Ingress, whether or not events have told of them yet."""
+        """Returns the current problems of an Ingress, including those that have no Event yet."""
         if (served := self._served.get(key)) is None:
             return ()
-        return self._wanted(key, served, self._reach or Reach(networking.IngressStatus(), ())).problems
+        return self._report_for(
+            key, served, self._common_report or StatusReport(networking.IngressStatus(), ())
+        ).problems
 
     def _ingress_changed(self, old: networking.Ingress | None, new: networking.Ingress | None) -> None:
-        # An emptied status is written again. Any other stays until the next sweep, so that two controllers
-        # that both serve an Ingress do not fight over it.
+        # An emptied status is written again at once. Any other status stays until the next sweep, so that two
+        # ingress controllers that both serve an Ingress do not overwrite each other in a tight loop.
         if new is not None and not new.status.loadBalancer.ingress and key_of(new) in self._served:
             self.queue.add(key_of(new))
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         if key_of(latest(old, new)) == SERVICE_KEY:
-            self._look()
+            self._update_common_report()
 
-    def _serving_changed(self, fronts: Collection[str] | None) -> None:
-        if fronts is None or HTTP in fronts or HTTPS in fronts:
-            self._look()
+    def _front_status_changed(self, fronts: Collection[str] | None) -> None:
+        if fronts is None or HTTP_FRONT in fronts or HTTPS_FRONT in fronts:
+            self._update_common_report()
 
-    def _verdict_changed(self, name: str) -> None:
+    def _rejections_changed(self, name: str) -> None:
+        """Handles a changed conflict or refusal. `name` is KIND/NAMESPACE/NAME, or a Secret's key."""
         match name.split("/"):
             case ["Ingress", namespace, ingress]:
                 self.queue.add((namespace, ingress))
             case [_, _]:
-                # A certificate is rarely refused, so the next sweep may find its Ingresses.
-                self._reach_changed.set()
+                # A proxy rarely refuses a certificate, so a sweep is good enough to find its Ingresses.
+                self._needs_sweep.set()
 
-    def _look(self) -> None:
-        """Finds out how the Ingresses are reached now."""
-        before, self._reach = self._reach, None
+    def _update_common_report(self) -> None:
+        """Computes the common report again, and starts a sweep if it has changed."""
+        before = self._common_report
+        self._common_report = None
         if self._served:
-            http = self._edge.proxies.serving(HTTP)
-            https = self._edge.proxies.serving(HTTPS)
+            http = self._edge.proxies.front_status(HTTP_FRONT)
+            https = self._edge.proxies.front_status(HTTPS_FRONT)
             service = self._services.get(*SERVICE_KEY)
             if http.is_known and https.is_known:
-                self._reach = reach_of(http, https, service if service and is_ours(service) else None)
-        if self._reach is not None and self._reach != before:
-            self._reach_changed.set()
-            for key in self._unreached:
+                self._common_report = common_report(
+                    http, https, service if service and is_front_service(service) else None
+                )
+        if self._common_report is not None and self._common_report != before:
+            self._needs_sweep.set()
+            for key in self._awaiting_report:
                 self.queue.add(key)
-            self._unreached.clear()
+            self._awaiting_report.clear()
 
-    async def await_nodes(self) -> None:
-        """Holds the status of new Ingresses back until their routes work. Endless."""
+    async def queue_new_when_applied(self) -> None:
+        """Holds back the status of new Ingresses until the nodes serve their routes. Runs until cancelled."""
         while True:
             await self._has_new.wait()
             self._has_new.clear()
             new, self._new = self._new, {}
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_APPLY_SECONDS):
-                    await self._edge.applied()
+                    await self._edge.wait_applied()
             for key, served in new.items():
                 served.is_applied = True
                 self.queue.add(key)
 
     async def sweep(self) -> None:
-        """Gives all Ingresses the addresses that have settled, 200 a second. Endless."""
+        """Queues the outdated Ingresses, 200 a second, after the addresses change. Runs until cancelled."""
         while True:
-            await self._reach_changed.wait()
+            await self._needs_sweep.wait()
             for _ in range(_SETTLE_TRIES):
-                self._reach_changed.clear()
-                await asyncio.sleep(min(len(self._served) * SETTLE_SECONDS_EACH, SETTLE_SECONDS_MAX))
-                if not self._reach_changed.is_set():
+                self._needs_sweep.clear()
+                await asyncio.sleep(min(len(self._served) * SETTLE_SECONDS_PER_INGRESS, SETTLE_SECONDS_MAX))
+                if not self._needs_sweep.is_set():
                     break
             queued = 0
             for count, key in enumerate(tuple(self._served), 1):
                 if self._is_outdated(key):
                     self.queue.add(key)
                     queued += 1
-                if queued == _SWEEP_BATCH or not count % 500:
+                if queued == _SWEEP_BATCH or count % _SWEEP_COMPARISONS == 0:
                     await asyncio.sleep(_SWEEP_PAUSE_SECONDS)
                     queued = 0
 
     def _is_outdated(self, key: Key) -> bool:
         served = self._served.get(key)
         ingress = self._ingresses.get(*key)
-        if served is None or ingress is None or self._reach is None:
+        if served is None or ingress is None or self._common_report is None:
             return False
-        status, problems = self._wanted(key, served, self._reach)
-        return not _same(ingress.status, status) or frozenset(problems) != served.told
+        status, problems = self._report_for(key, served, self._common_report)
+        return (
+            not _has_same_addresses(ingress.status, status) or frozenset(problems) != served.reported_problems
+        )
 
-    def _wanted(self, key: Key, served: _Served, reach: Reach) -> Reach:
+    def _report_for(self, key: Key, served: _ServedIngress, common: StatusReport) -> StatusReport:
+        """Returns the report for one Ingress: the common report, and the Ingress's own problems."""
         source = source_of(*key)
         proxies = self._edge.proxies
-        why = proxies.refusal(source)
-        problems = [*served.problems, *reach.problems]
+        why = proxies.refusal_reason(source)
+        problems = [*served.problems, *common.problems]
         if why:
             problems.append(
                 Problem("RefusedByProxy", f"The proxy answers 500 for a rule that it cannot serve: {why}")
             )
         for name in served.certificates:
-            if refusal := proxies.refusal(name):
+            if refusal := proxies.refusal_reason(name):
                 problems.append(
                     Problem("RefusedByProxy", f"The proxy cannot load the Secret {name}: {refusal}")
                 )
-        problems += islice(_conflicts(self._edge.table.losses(source)), _EVENTS_MAX)
-        status = networking.IngressStatus() if served.is_refused else reach.status
-        return Reach(status, tuple(dict.fromkeys(problems)))
+        problems += islice(_conflict_problems(self._edge.table.conflicts_of(source)), _EVENTS_MAX)
+        status = networking.IngressStatus() if served.is_refused else common.status
+        return StatusReport(status, tuple(dict.fromkeys(problems)))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Writes the status if it differs, and tells of new problems."""
+        """Writes the status if it differs, and records Events for new problems."""
         ingress = self._ingresses.get(*key)
         served = self._served.get(key)
         if served is None:
@@ -258,25 +297,28 @@ class StatusReconciler:
             return DONE
         if ingress is None or ingress.metadata.uid != served.uid or not served.is_applied:
             return DONE
-        if self._reach is None:
+        if self._common_report is None:
             if not ingress.status.loadBalancer.ingress or served.problems:
-                self._unreached[key] = None
+                self._awaiting_report[key] = None
             return DONE
-        status, problems = self._wanted(key, served, self._reach)
-        self._tell(key, ingress, served, problems)
-        if not _same(ingress.status, status):
+        status, problems = self._report_for(key, served, self._common_report)
+        self._record_events(key, ingress, served, problems)
+        if not _has_same_addresses(ingress.status, status):
             await self._write(ingress, status)
         served.status = status.SerializeToString()
         return DONE
 
     async def _clear(self, key: Key, ingress: networking.Ingress | None) -> None:
-        released = self._released.get(key)
-        if released is not None and ingress is not None and ingress.metadata.uid == released.uid:
-            is_own = _same(ingress.status, networking.IngressStatus.FromString(released.status))
+        """Clears the status of an untracked Ingress, unless another controller has changed it."""
+        untracked = self._untracked.get(key)
+        if untracked is not None and ingress is not None and ingress.metadata.uid == untracked.uid:
+            is_own = _has_same_addresses(
+                ingress.status, networking.IngressStatus.FromString(untracked.status)
+            )
             if is_own and ingress.status.loadBalancer.ingress:
                 await self._write(ingress, networking.IngressStatus())
-        if self._released.get(key) is released:
-            self._released.pop(key, None)
+        if self._untracked.get(key) is untracked:
+            self._untracked.pop(key, None)
 
     async def _write(self, ingress: networking.Ingress, status: networking.IngressStatus) -> None:
         # The write carries the resourceVersion, because the Ingress may have another class by now.
@@ -284,47 +326,50 @@ class StatusReconciler:
         written = await self._edge.context.objects.update(wanted, subresource="status")
         await self._ingresses.wait_revision(int(written.metadata.resourceVersion))
 
-    def _tell(
-        self, key: Key, ingress: networking.Ingress, served: _Served, problems: tuple[Problem, ...]
+    def _record_events(
+        self, key: Key, ingress: networking.Ingress, served: _ServedIngress, problems: tuple[Problem, ...]
     ) -> None:
-        """Records each problem once, and the end of the last one."""
+        """Records a warning for each new problem, and the Event `Served` when the last problem has ended."""
         present = frozenset(problems)
         now = asyncio.get_running_loop().time()
-        if present - served.told:
-            if served.noticed is None:
-                served.noticed = now
-            if (left := served.noticed + _PATIENCE_SECONDS - now) > 0.001:
-                self.queue.add_after(key, left)
+        if present - served.reported_problems:
+            if served.unreported_since is None:
+                served.unreported_since = now
+            remaining = served.unreported_since + _EVENT_DELAY_SECONDS - now
+            # A timer may fire slightly early.
+            if remaining > 0.001:
+                self.queue.add_after(key, remaining)
                 return
         for problem in problems:
-            if problem not in served.told:
+            if problem not in served.reported_problems:
                 self._recorder.record(ingress, "Warning", *problem)
-        if served.told and not present:
+        if served.reported_problems and not present:
             self._recorder.record(ingress, "Normal", "Served", "All rules are served")
-        served.told = present
-        served.noticed = None
+        served.reported_problems = present
+        served.unreported_since = None
 
 
-def _same(one: networking.IngressStatus, other: networking.IngressStatus) -> bool:
+def _has_same_addresses(one: networking.IngressStatus, other: networking.IngressStatus) -> bool:
     return one.loadBalancer.ingress == other.loadBalancer.ingress
 
 
 def _path_of(match: bytes) -> str:
+    """Returns the path of an encoded Rule, shortened for a message."""
     return routes.Rule.FromString(match).path.value[:128] or "/"
 
 
-def _conflicts(losses: list[Loss]) -> Iterator[Problem]:
-    """The problems of what an Ingress has lost to others. HTTP and HTTPS have the same ones."""
-    for loss in losses:
-        host = loss.host.name or "all hosts"
-        kind, _, name = loss.winner.partition("/")
-        if not loss.winner:
+def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
+    """Yields a problem for each conflict that an Ingress has lost. HTTP and HTTPS yield the same ones."""
+    for conflict in conflicts:
+        host = conflict.host.name or "all hosts"
+        kind, _, name = conflict.winner.partition("/")
+        if not conflict.winner:
             limits = f"{HOST_RULES_MAX} rules or {HOST_BYTES_MAX >> 20} MiB"
             yield Problem(
                 "Conflict", f"The rules for {host} are left out: that host would have more than {limits}"
             )
-        elif loss.match is None:
+        elif conflict.match is None:
             yield Problem("Conflict", f"The certificate for {host} is that of the older {kind} {name}")
-        elif (path := _path_of(loss.match)) != CHALLENGES or loss.host.front == HTTPS:
-            # Over HTTP, that path comes with each redirect to HTTPS.
+        elif (path := _path_of(conflict.match)) != ACME_CHALLENGE_PATH or conflict.host.front == HTTPS_FRONT:
+            # The ACME challenge path is skipped for HTTP: the translation adds it to each redirect to HTTPS.
             yield Problem("Conflict", f"The path {path} of {host} belongs to the older {kind} {name}")

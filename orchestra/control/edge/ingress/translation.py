@@ -1,4 +1,11 @@
-"""Translates one Ingress into routes. It reads only its arguments, so a large one can take a thread."""
+"""Translates one Ingress into routes for the nodes' HTTP proxies (see `routes_v1.proto` and docs/ingress.md).
+
+`routing.py` calls `translate`. It reads only its arguments, so a large Ingress can be translated in a thread.
+
+A front is a port on which the proxies listen, and a source is the route table's name for the object that
+defines a route. A pattern is a regular expression. An Ingress is "refused" if it is too large, or has an
+annotation that Orchestra cannot honor safely, such as one that restricts access.
+"""
 
 import re
 from collections.abc import Collection, Iterator, Mapping
@@ -7,16 +14,16 @@ from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.control.edge.route_table import (
-    PROTOCOLS,
+    BACKEND_PROTOCOLS,
     HostKey,
     HostPart,
-    Ranked,
-    Routes,
+    RankedRule,
+    SourceRoutes,
     Tier,
-    nodes_front,
-    ranked,
+    node_front_name,
+    rank_rule,
 )
-from orchestra.control.edge.tls_secrets import Checked
+from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.objects.cel.patterns import PatternError, compiled
 from orchestra.objects.copying import copy_of
 from orchestra.objects.network.exposing import is_made_by_up
@@ -26,65 +33,67 @@ from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
 
-HTTP = nodes_front(80)
-HTTPS = nodes_front(443)
+HTTP_FRONT = node_front_name(80)
+HTTPS_FRONT = node_front_name(443)
 # The limits of one Ingress.
 PATHS_MAX: Final = 5000
 SECRETS_MAX: Final = 1000
 PATH_LENGTH_MAX: Final = 1024
 
-# In RE2's instructions, each of which takes half a microsecond to compile. A usual pattern has fifty.
+# The limits of one pattern and of all patterns of an Ingress, in RE2's instructions. Each instruction takes
+# half a microsecond to compile, and a usual pattern has fifty.
 _PATTERN_INSTRUCTIONS_MAX = 10_000
 _INSTRUCTIONS_MAX = 1_000_000
-CHALLENGES: Final = "/.well-known/acme-challenge"
-_IS_PATTERN: Final = re.compile(r"[\\\[\](){}*+?|^$]")
+ACME_CHALLENGE_PATH: Final = "/.well-known/acme-challenge"
+_REGEX_METACHARACTER: Final = re.compile(r"[\\\[\](){}*+?|^$]")
 
 
 class _Unranked(NamedTuple):
-    """The arguments of `ranked` for one rule."""
+    """The arguments of `rank_rule` for one rule."""
 
     rule: routes.Rule
     tier: Tier
+    # For a rule that replaces an invalid path: the pattern of that path, by whose length the rule is ranked.
     widens: str | None = None
 
 
 class Problem(NamedTuple):
-    """The reason and the message of a warning."""
+    """The reason and the message of a warning Event."""
 
     reason: str
     message: str
 
 
-class Facts(NamedTuple):
+class IngressDependencies(NamedTuple):
     """The other objects that an Ingress depends on."""
 
-    # Those of its backends that exist, by name.
+    # The Services of its backends that exist, by name.
     services: Mapping[str, core.Service]
     # For each secretName the certificate, or why there is none. "" stands for the default certificate.
-    certificates: Mapping[str, Checked | str]
-    # Its hosts for which an Ingress of its namespace has a usable certificate.
-    secured: Collection[str] = ()
+    certificates: Mapping[str, CheckedCertificate | str]
+    # Its hosts for which another Ingress of its namespace has a usable certificate.
+    secured_hosts: Collection[str] = ()
 
 
 @dataclass(slots=True)
 class Translation:
-    """What an Ingress comes to."""
+    """The result of translating an Ingress."""
 
-    routes: Routes
+    routes: SourceRoutes
     # The hosts for which it has a usable certificate.
-    secured: frozenset[str] = frozenset()
+    secured_hosts: frozenset[str] = frozenset()
     problems: list[Problem] = field(default_factory=list)
-    # None of its backends gets a request.
+    # If true, none of its backends gets a request.
     is_refused: bool = False
 
 
 def source_of(namespace: str, name: str) -> str:
-    """The name of an Ingress in the table."""
+    """Returns the name of an Ingress in the route table."""
     return f"Ingress/{namespace}/{name}"
 
 
 def size_of(ingress: networking.Ingress) -> int:
-    """The number of its paths or of its TLS hosts, whichever is greater."""
+    """Returns the number of an Ingress's paths or of its TLS hosts, whichever is greater."""
     paths = sum(len(rule.ingressRuleValue.http.paths) or 1 for rule in ingress.spec.rules)
     return max(paths, sum(len(tls.hosts) for tls in ingress.spec.tls))
 
@@ -92,48 +101,54 @@ def size_of(ingress: networking.Ingress) -> int:
 def is_pattern(path: networking.HTTPIngressPath, settings: Settings) -> bool:
     """Whether a path of an Ingress with these annotations is a regular expression."""
     takes_patterns = bool(settings.use_regex or settings.rewrite_target)
-    return takes_patterns and path.pathType != "Exact" and _IS_PATTERN.search(path.path) is not None
+    return takes_patterns and path.pathType != "Exact" and _REGEX_METACHARACTER.search(path.path) is not None
 
 
 def _proxy_pattern(path: str) -> str:
-    """As in ingress-nginx, a pattern has to match only the beginning of a path, in any case."""
+    """Converts a path into a pattern for the proxy, which matches a pattern against the whole path.
+
+    As in ingress-nginx, an Ingress's pattern has to match only the beginning of a path, ignoring case.
+    """
     return f"(?i)(?:{path}).*"
 
 
-def too_large(ingress: networking.Ingress) -> Translation | None:
-    """The refusal of an Ingress that is over the limits. Others need translate()."""
+def refuse_if_too_large(ingress: networking.Ingress) -> Translation | None:
+    """Returns a refusal if an Ingress exceeds the limits, and otherwise None. Call it before `translate`."""
     if size_of(ingress) <= PATHS_MAX and len(ingress.spec.tls) <= SECRETS_MAX:
         return None
-    its = ingress.metadata
+    metadata = ingress.metadata
     why = (
         f"An Ingress may have {PATHS_MAX} paths, as many TLS hosts, and {SECRETS_MAX} Secrets: split this one"
     )
-    nothing = Routes(source_of(its.namespace, its.name), its.creationTimestamp.seconds)
-    return Translation(nothing, problems=[Problem("Refused", why)], is_refused=True)
+    no_routes = SourceRoutes(source_of(metadata.namespace, metadata.name), metadata.creationTimestamp.seconds)
+    return Translation(no_routes, problems=[Problem("Refused", why)], is_refused=True)
 
 
-def translate(ingress: networking.Ingress, facts: Facts) -> Translation:
-    """Every rule is served over HTTP and over HTTPS, unless HTTP redirects."""
-    return _Translator(ingress, facts).translate()
+def translate(ingress: networking.Ingress, dependencies: IngressDependencies) -> Translation:
+    """Translates an Ingress. Every rule is served over HTTP and HTTPS, unless HTTP redirects to HTTPS."""
+    return _Translator(ingress, dependencies).translate()
 
 
 class _Translator:
-    def __init__(self, ingress: networking.Ingress, facts: Facts) -> None:
-        # The names that `orchestra up` guesses give way to a user's own, although those are younger.
+    def __init__(self, ingress: networking.Ingress, dependencies: IngressDependencies) -> None:
+        # `orchestra up` generates Ingresses with guessed host names. A user's own Ingress takes precedence
+        # over these, although it is younger.
         self._tier = Tier.DEFAULT if is_made_by_up(ingress) else Tier.ROUTE
-        self._its = ingress.metadata
+        self._metadata = ingress.metadata
         self._spec = ingress.spec
-        self._facts = facts
-        self._source = source_of(self._its.namespace, self._its.name)
-        self._settings: Settings = settings_of(self._its.annotations)
+        self._dependencies = dependencies
+        self._source = source_of(self._metadata.namespace, self._metadata.name)
+        self._settings: Settings = settings_of(self._metadata.annotations)
+        # The RE2 instructions of the patterns compiled so far.
         self._instructions = 0
+        # The dictionary serves as an ordered set.
         self._problems = dict.fromkeys(Problem("Refused", why) for why in self._settings.refusals)
         self._problems.update((Problem("IgnoredAnnotation", why), None) for why in self._settings.warnings)
 
     def _warn(self, reason: str, message: str) -> None:
         self._problems[Problem(reason, message)] = None
 
-    def _spend(self, instructions: int) -> None:
+    def _count_instructions(self, instructions: int) -> None:
         self._instructions += instructions
         if instructions > _PATTERN_INSTRUCTIONS_MAX:
             raise PatternError("the pattern is too complex")
@@ -146,41 +161,51 @@ class _Translator:
         secured = frozenset(host for host, found in certificates.items() if host and found.covers(host))
         hosts: dict[HostKey, HostPart] = {}
         for host in {**rules, **certificates}:
-            served = [(ranked(it.rule, it.tier, widens=it.widens), it.rule) for it in rules.get(host, ())]
-            plain = secure = [each for each, _ in served]
-            if self._redirects(host, host in secured or host in self._facts.secured):
-                plain = [each for pair in served for each in self._to_https(*pair)]
-            if plain:
-                hosts[HostKey(HTTP, host, "*" in host)] = HostPart(plain)
+            served = [(rank_rule(it.rule, it.tier, widens=it.widens), it.rule) for it in rules.get(host, ())]
+            https_rules = [each for each, _ in served]
+            http_rules = https_rules
+            if self._redirects_to_https(host, host in secured or host in self._dependencies.secured_hosts):
+                http_rules = [each for pair in served for each in self._https_redirects(*pair)]
+            is_wildcard = "*" in host
+            if http_rules:
+                hosts[HostKey(HTTP_FRONT, host, one_label=is_wildcard)] = HostPart(http_rules)
             name = certificates[host].certificate.name if host in certificates else ""
-            hosts[HostKey(HTTPS, host, "*" in host)] = HostPart(secure, name)
+            hosts[HostKey(HTTPS_FRONT, host, one_label=is_wildcard)] = HostPart(https_rules, name)
         used = {each.certificate.name: each.certificate for each in certificates.values()}
-        made = Routes(self._source, self._its.creationTimestamp.seconds, hosts, (), list(used.values()))
-        return Translation(made, secured, list(self._problems), bool(self._settings.refusals))
+        source_routes = SourceRoutes(
+            self._source, self._metadata.creationTimestamp.seconds, hosts, (), list(used.values())
+        )
+        return Translation(source_routes, secured, list(self._problems), bool(self._settings.refusals))
 
     def _rules(self) -> dict[str, list[_Unranked]]:
+        """Returns the rules by host name, where "" stands for all hosts."""
         rules: dict[str, list[_Unranked]] = {}
-        for given in self._spec.rules:
-            of_host = rules.setdefault(given.host, [])
-            for path in given.ingressRuleValue.http.paths:
+        for ingress_rule in self._spec.rules:
+            host_rules = rules.setdefault(ingress_rule.host, [])
+            for path in ingress_rule.ingressRuleValue.http.paths:
                 if (rule := self._path_rule(path)) is not None:
-                    of_host.append(_Unranked(rule, self._tier))
+                    host_rules.append(_Unranked(rule, self._tier))
                 else:
-                    of_host.append(_Unranked(self._closing(path), self._tier, _proxy_pattern(path.path)))
+                    host_rules.append(
+                        _Unranked(self._invalid_path_rule(path), self._tier, _proxy_pattern(path.path))
+                    )
         hosts = frozenset(rules)
         if self._spec.HasField("defaultBackend"):
             rule = self._rule(routes.Match(), self._spec.defaultBackend)
             for host in rules:
-                # On a host of its own, it would hide the Ingress's rules for less specific hosts.
+                # If the Ingress has rules for a less specific host, a default backend here would hide them.
                 if host and hosts.isdisjoint({"", f"*.{host.partition('.')[2]}"} - {host}):
                     rules[host].append(_Unranked(rule, Tier.DEFAULT))
             rules.setdefault("", []).append(_Unranked(rule, Tier.LAST if hosts else Tier.DEFAULT))
-        for host in sorted(hosts) if not self._settings.refusals else ():
-            self._add_redirects(host, rules)
+        if not self._settings.refusals:
+            for host in sorted(hosts):
+                self._add_redirects(host, rules)
         return {host: found for host, found in rules.items() if found}
 
     def _add_redirects(self, host: str, rules: dict[str, list[_Unranked]]) -> None:
-        if root := self._settings.app_root.removesuffix("/") and self._settings.app_root:
+        """Adds the redirects of the annotations `app-root` and `from-to-www-redirect`."""
+        root = self._settings.app_root
+        if root not in ("", "/"):
             redirect = routes.Redirect(status=302, path=routes.PathChange(whole=root))
             path = routes.Match(type=routes.Match.EXACT, value="/")
             rule = routes.Rule(source=self._source, path=path, redirect=redirect)
@@ -191,45 +216,47 @@ class _Translator:
             rule = routes.Rule(source=self._source, path=routes.Match(), redirect=redirect)
             rules[other] = [_Unranked(rule, Tier.DEFAULT)]
 
-    def _path_rule(self, given: networking.HTTPIngressPath) -> routes.Rule | None:
-        text = given.path
+    def _path_rule(self, ingress_path: networking.HTTPIngressPath) -> routes.Rule | None:
+        """Returns the rule for a path. For an invalid path, it records a warning and returns None."""
+        text = ingress_path.path
         target = self._settings.rewrite_target
         if len(text) > PATH_LENGTH_MAX or not text.isprintable() or " " in text:
             why = f"has a space, a control character, or more than {PATH_LENGTH_MAX} characters"
             self._warn("InvalidPath", f"The path {text[:64]!r} answers 503: it {why}")
             return None
-        if given.pathType == "Exact":
+        if ingress_path.pathType == "Exact":
             match = routes.Match(type=routes.Match.EXACT, value=text)
-        elif is_pattern(given, self._settings):
+        elif is_pattern(ingress_path, self._settings):
             try:
-                compiled(text, self._spend)
+                compiled(text, self._count_instructions)
             except PatternError as error:
                 self._warn("InvalidPath", f'The path "{text[:64]}" answers 503: {error}')
                 return None
             match = routes.Match(type=routes.Match.PATTERN, value=_proxy_pattern(text))
         else:
-            # Charts for the controllers of clouds end a prefix with "/*".
-            prefix = text.removesuffix("/*") if given.pathType == "ImplementationSpecific" else text
+            # Helm charts that are written for the ingress controllers of clouds end a prefix with "/*".
+            prefix = text.removesuffix("/*") if ingress_path.pathType == "ImplementationSpecific" else text
             match = routes.Match(value=prefix.rstrip("/"))
-        rule = self._rule(match, given.backend)
+        rule = self._rule(match, ingress_path.backend)
         if rule.backends and target not in ("", text):
             self._rewrite(rule, target)
         return rule
 
-    def _closing(self, given: networking.HTTPIngressPath) -> routes.Rule:
-        """For an invalid path, the rule that answers 503 to all requests which it may have matched.
+    def _invalid_path_rule(self, ingress_path: networking.HTTPIngressPath) -> routes.Rule:
+        """Returns a rule that answers 503 to all requests that an invalid path might have matched.
 
-        Otherwise they would go to the next rule, and so perhaps to another application.
+        Otherwise these requests would go to the next rule, and so perhaps to another application.
         """
-        text = given.path[: PATH_LENGTH_MAX + 1]
-        prefix = literal_prefix(text) if is_pattern(given, self._settings) else printable_prefix(text)
+        text = ingress_path.path[: PATH_LENGTH_MAX + 1]
+        prefix = literal_prefix(text) if is_pattern(ingress_path, self._settings) else printable_prefix(text)
         match = routes.Match(type=routes.Match.PATTERN, value=pattern_for_prefix(prefix))
         if self._settings.refusals:
-            return self._rule(match, given.backend)
+            return self._rule(match, ingress_path.backend)
         answer = routes.Answer(status=503, text="The Ingress for this path is not valid: see its events.\n")
         return routes.Rule(source=self._source, path=match, answer=answer)
 
     def _rewrite(self, rule: routes.Rule, target: str) -> None:
+        """Applies the annotation `rewrite-target`. Without a pattern, $1 to $9 are replaced by nothing."""
         if rule.path.type == routes.Match.PATTERN and "$" in target:
             rule.filters.path.template = target
         else:
@@ -239,7 +266,8 @@ class _Translator:
         rule = routes.Rule(source=self._source, path=match)
         settings = self._settings
         if settings.refusals:
-            # The path stays taken, because a shorter one may lead to the same application unprotected.
+            # The rule is kept, because a rule with a shorter path may lead to the same application, which
+            # would then be unprotected.
             rule.answer.status = 503
             rule.answer.text = "The Ingress for this path is refused: see its events.\n"
         elif (url := settings.redirect) is not None:
@@ -252,16 +280,16 @@ class _Translator:
             rule.answer.status = 503
             rule.answer.text = "The backend for this path does not exist.\n"
         else:
-            spoken = (settings.backend_protocol or port.appProtocol).lower()
-            protocol = PROTOCOLS.get(spoken, routes.Backend.HTTP)
+            protocol_name = (settings.backend_protocol or port.appProtocol).lower()
+            protocol = BACKEND_PROTOCOLS.get(protocol_name, routes.Backend.HTTP)
             rule.backends.add(
-                namespace=self._its.namespace,
+                namespace=self._metadata.namespace,
                 service=backend.service.name,
                 port=port.port,
                 protocol=protocol,
                 weight=1,
             )
-            rule.grpc = spoken.startswith("grpc")
+            rule.grpc = protocol_name.startswith("grpc")
             rule.timeout_ms = settings.timeout_seconds * 1000
             if settings.upstream_host:
                 rule.filters.host = settings.upstream_host
@@ -272,46 +300,55 @@ class _Translator:
         return rule
 
     def _port(self, backend: networking.IngressBackend) -> core.ServicePort | None:
-        """The port of a backend. One with a number need not exist yet, so its coming changes no route."""
+        """Returns the Service port of a backend, or None if there is none, and warns if it is missing.
+
+        A port that is given by number is returned even if it does not exist yet. Creating the Service later
+        then changes no route.
+        """
         if not backend.HasField("service"):
-            its = backend.resource
-            self._warn("UnsupportedBackend", f'The backend {its.kind} "{its.name}" is not a Service')
+            resource = backend.resource
+            self._warn(
+                "UnsupportedBackend", f'The backend {resource.kind} "{resource.name}" is not a Service'
+            )
             return None
         name = backend.service.name
         wanted = backend.service.port
-        service = self._facts.services.get(name)
+        service = self._dependencies.services.get(name)
         if service is None:
-            where = f'the namespace "{self._its.namespace}"'
+            where = f'the namespace "{self._metadata.namespace}"'
             self._warn("BackendNotFound", f'The Service "{name}" does not exist in {where}')
         else:
             ports = [port for port in service.spec.ports if port.protocol in ("", "TCP")]
             for port in ports:
-                if port.name == wanted.name if wanted.name else port.port == wanted.number:
+                is_match = (port.name == wanted.name) if wanted.name else (port.port == wanted.number)
+                if is_match:
                     return port
             if service.spec.type == "ExternalName" and not wanted.name:
                 return core.ServicePort(port=wanted.number)
-            has = ", ".join(
+            available = ", ".join(
                 f"{port.port} ({port.name})" if port.name else str(port.port) for port in ports[:5]
             )
             self._warn(
                 "BackendNotFound",
                 f'The Service "{name}" has no TCP port {wanted.name or wanted.number}: '
-                f"it has {has or 'none'}",
+                f"it has {available or 'none'}",
             )
         return None if wanted.name else core.ServicePort(port=wanted.number)
 
-    def _certificates(self, hosts: Collection[str]) -> dict[str, Checked]:
-        """The certificate of each host. An entry without hosts is for all that its certificate covers.
+    def _certificates(self, hosts: Collection[str]) -> dict[str, CheckedCertificate]:
+        """Returns the certificate of each host that has one.
 
-        That includes the host without a name, whose certificate the proxy shows only for the names in it.
+        An entry of `spec.tls` without hosts applies to all `hosts` that its certificate covers. It also
+        applies to the host "" (all names), for which the proxy presents it only for the names that it covers.
         """
-        found: dict[str, Checked] = {}
-        unlisted: list[Checked] = []
+        found: dict[str, CheckedCertificate] = {}
+        # The certificates of the entries without hosts.
+        unlisted: list[CheckedCertificate] = []
         for tls in self._spec.tls:
-            checked = self._facts.certificates[tls.secretName]
+            checked = self._dependencies.certificates[tls.secretName]
             if isinstance(checked, str):
-                # The controller of certificates says itself how the Secrets stand that it is asked for.
-                if not asked_issuer(self._its.annotations):
+                # If Orchestra is asked to issue the certificate, the certificate controller reports on it.
+                if not asked_issuer(self._metadata.annotations):
                     self._warn("InvalidCertificate", f"{checked}. HTTPS uses the default certificate")
                 continue
             if not tls.hosts and tls.secretName:
@@ -324,11 +361,11 @@ class _Translator:
                     self._warn("InvalidCertificate", why)
         for host in hosts:
             if host not in found:
-                listed = found.get(f"*.{host.partition('.')[2]}")
-                if checked_too := listed or next(
-                    (each for each in unlisted if not host or each.covers(host)), None
-                ):
-                    found[host] = checked_too
+                certificate = found.get(f"*.{host.partition('.')[2]}")
+                if certificate is None:
+                    certificate = next((each for each in unlisted if not host or each.covers(host)), None)
+                if certificate is not None:
+                    found[host] = certificate
         if unlisted and hosts and not found:
             secret = unlisted[0].certificate.name.partition("/")[2]
             self._warn(
@@ -337,22 +374,25 @@ class _Translator:
             )
         return found
 
-    def _redirects(self, host: str, is_secured: bool) -> bool:
-        """Whether HTTP leads to HTTPS. A name under localhost has to work without a trusted certificate."""
-        is_usual = is_secured and self._settings.ssl_redirect and not is_in_domain(host, "localhost")
-        return is_usual or self._settings.force_ssl_redirect
+    def _redirects_to_https(self, host: str, is_secured: bool) -> bool:
+        """Whether HTTP redirects to HTTPS. Names under localhost must work without a trusted certificate."""
+        by_default = is_secured and self._settings.ssl_redirect and not is_in_domain(host, "localhost")
+        return by_default or self._settings.force_ssl_redirect
 
-    def _to_https(self, place: Ranked, rule: routes.Rule) -> Iterator[Ranked]:
-        """Redirects what a rule matches, except ACME challenges, which an application may answer itself."""
+    def _https_redirects(self, original: RankedRule, rule: routes.Rule) -> Iterator[RankedRule]:
+        """Yields the HTTP rules that redirect the requests of a rule to HTTPS, with the rank of `original`.
+
+        ACME challenges are not redirected, because an application may answer them itself.
+        """
         path = rule.path
-        if path.type != routes.Match.PATTERN and f"{path.value}/".startswith(f"{CHALLENGES}/"):
-            yield place
+        if path.type != routes.Match.PATTERN and f"{path.value}/".startswith(f"{ACME_CHALLENGE_PATH}/"):
+            yield original
             return
-        if path.type == routes.Match.PREFIX and CHALLENGES.startswith(f"{path.value}/"):
+        if path.type == routes.Match.PREFIX and ACME_CHALLENGE_PATH.startswith(f"{path.value}/"):
             challenges = copy_of(rule)
-            challenges.path.value = CHALLENGES
-            # It has the rank of its rule, so that a rule which is meant for challenges comes first.
-            yield ranked(challenges)._replace(rank=place.rank)
+            challenges.path.value = ACME_CHALLENGE_PATH
+            # It has the rank of the original rule, so that a rule written for challenges comes first.
+            yield rank_rule(challenges)._replace(rank=original.rank)
         redirect = routes.Redirect(status=308, scheme="https")
-        redirecting = ranked(routes.Rule(source=self._source, path=path, redirect=redirect))
-        yield redirecting._replace(rank=place.rank, is_widened=place.is_widened)
+        redirecting = rank_rule(routes.Rule(source=self._source, path=path, redirect=redirect))
+        yield redirecting._replace(rank=original.rank, is_widened=original.is_widened)

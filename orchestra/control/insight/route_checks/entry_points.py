@@ -15,7 +15,7 @@ from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.inputs import GATEWAY, GATEWAY_CLASS, ROUTE_KINDS, Json
-from orchestra.control.edge.tls_secrets import Checked
+from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import Name
@@ -65,7 +65,7 @@ class _Listener(NamedTuple):
     hostname: str
     port: int
     # For an HTTPS listener of Orchestra with usable Secrets, their certificates.
-    certificates: Sequence[Checked]
+    certificates: Sequence[CheckedCertificate]
     observations: list[Observation]
 
 
@@ -239,7 +239,7 @@ class EntryChecks:
                 found = self._edge.secrets.load(
                     each.get("namespace") or gateway.metadata.namespace, each["name"]
                 )
-                if isinstance(found, Checked):
+                if isinstance(found, CheckedCertificate):
                     certificates.append(found)
         listener = _Listener(name, hostname, int(given["port"]), certificates, [])
         if not _has_certificate_for(listener, hostname):
@@ -327,7 +327,7 @@ class EntryChecks:
         if _holds(route, status, "PartiallyInvalid"):
             yield Observation(pb.BAD, _text_of(conditions["PartiallyInvalid"]))
         source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
-        if self._edge is not None and "Accepted" in conditions and self._edge.table.losses(source):
+        if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
             yield Observation(pb.BAD, _text_of(conditions["Accepted"]))
 
 

@@ -73,7 +73,7 @@ class ProxyPolicies:
     def _proxy(self) -> End:
         """A node's proxy with its addresses, which a policy may allow by an ipBlock."""
         edge = self._sources.edge()
-        chosen = [] if edge is None else edge.proxies.chosen
+        chosen = [] if edge is None else edge.proxies.selected_nodes
         for name in chosen:
             node = self._informers.find(kinds.NODE, "", name)
             if node is not None and node.spec.podCIDRs:

@@ -10,7 +10,7 @@ async def test_a_report_concerns_only_the_fronts_in_which_it_differs():
         agent, told = await leader.join("n1"), []
         await leader.create(ingress("web", "a.org/ web"))
         await until(lambda: leader.addresses("web"))
-        leader.runner.control_plane.edge_waker.edge.serving_changed.subscribe(told.append)
+        leader.runner.control_plane.edge_loader.edge.front_status_changed.subscribe(told.append)
         ports = {"nodes/80": 80, "nodes/443": 443, "a/g/80": 61000}
         unserved = {"a/h/80": "taken"}
         for fields, fronts in (

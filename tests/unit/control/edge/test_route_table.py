@@ -7,11 +7,11 @@ from orchestra.control.edge.route_table import (
     HOST_RULES_MAX,
     HostKey,
     HostPart,
-    Loss,
-    Routes,
-    Table,
+    RouteConflict,
+    RouteTable,
+    SourceRoutes,
     Tier,
-    ranked,
+    rank_rule,
 )
 from orchestra.pb import routes_v1_pb2 as routes
 
@@ -19,13 +19,13 @@ HOST = HostKey("nodes/80", "a.org")
 
 
 def rule(source, value, kind="PREFIX", tier=Tier.ROUTE, **more):
-    return ranked(routes.Rule(source=source, path={"type": kind, "value": value}, **more), tier)
+    return rank_rule(routes.Rule(source=source, path={"type": kind, "value": value}, **more), tier)
 
 
 def drain(table, pieces, work=1000):
     """Applies the table's changes. No piece may ever name a certificate that has yet to come."""
     while table.has_changes:
-        for change in table.take(work):
+        for change in table.take_changes(work):
             if change.removed:
                 pieces.pop(change.key, None)
             else:
@@ -51,34 +51,36 @@ def test_precedence():
         rule("prefix", "/api"),
         rule("default", "/zzzzzzzzz", tier=Tier.DEFAULT),
     ]
-    table = Table()
+    table = RouteTable()
     for index, each in enumerate(ordered):
-        table.put(Routes(f"Ingress/a/{index}", -index, {HOST: HostPart([each])}))
+        table.put(SourceRoutes(f"Ingress/a/{index}", -index, {HOST: HostPart([each])}))
     assert " ".join(each.source for each in drain(table, {})[HOST].host.rules) == (
         "challenge exact longer pattern method headers header query prefix default"
     )
 
 
 def test_another_spelling_does_not_take_a_path():
-    table = Table()
+    table = RouteTable()
     for index, path in enumerate(["/api", "/%61pi", "//api", "/api%2F"]):
-        table.put(Routes(f"Ingress/a/{index}", index, {HOST: HostPart([rule(str(index), path)])}))
+        table.put(SourceRoutes(f"Ingress/a/{index}", index, {HOST: HostPart([rule(str(index), path)])}))
     assert [each.source for each in drain(table, {})[HOST].host.rules] == ["0"]
-    assert [loss.winner for loss in table.losses("Ingress/a/3")] == ["Ingress/a/0"]
+    assert [loss.winner for loss in table.conflicts_of("Ingress/a/3")] == ["Ingress/a/0"]
 
 
 def test_a_host_over_its_limit_leaves_out_the_younger_source():
-    table, many = Table(), [rule("old", f"/{index}") for index in range(HOST_RULES_MAX - 1)]
-    table.put(Routes("Ingress/a/old", 1, {HOST: HostPart(many)}))
-    table.put(Routes("Ingress/a/young", 2, {HOST: HostPart([rule("young", "/a"), rule("young", "/b")])}))
+    table, many = RouteTable(), [rule("old", f"/{index}") for index in range(HOST_RULES_MAX - 1)]
+    table.put(SourceRoutes("Ingress/a/old", 1, {HOST: HostPart(many)}))
+    table.put(
+        SourceRoutes("Ingress/a/young", 2, {HOST: HostPart([rule("young", "/a"), rule("young", "/b")])})
+    )
     assert {each.source for each in drain(table, {})[HOST].host.rules} == {"old"}
-    assert table.losses("Ingress/a/young") == [Loss(HOST, "")]
+    assert table.conflicts_of("Ingress/a/young") == [RouteConflict(HOST, "")]
 
 
 def test_a_change_costs_only_its_own_hosts():
-    table = Table()
+    table = RouteTable()
     sources = [
-        Routes(f"Ingress/a/{n}", n, {HOST._replace(name=f"{n}.org"): HostPart([rule("", "")])})
+        SourceRoutes(f"Ingress/a/{n}", n, {HOST._replace(name=f"{n}.org"): HostPart([rule("", "")])})
         for n in range(50)
     ]
     for each in sources:
@@ -86,7 +88,7 @@ def test_a_change_costs_only_its_own_hosts():
     drain(table, {})
     table.put(sources[0])
     table.remove("Ingress/a/7")
-    assert [(change.key.name, change.removed) for change in table.take(1000)] == [("7.org", True)]
+    assert [(change.key.name, change.removed) for change in table.take_changes(1000)] == [("7.org", True)]
 
 
 @st.composite
@@ -101,12 +103,12 @@ def asked(draw):
     }
     certificates = [routes.Certificate(name=part.certificate) for part in hosts.values() if part.certificate]
     fronts = [routes.Front(name="nodes/80", tls=tls) for tls in draw(st.lists(st.booleans(), max_size=1))]
-    return Routes(source, draw(st.integers(0, 2)), hosts, fronts, certificates)
+    return SourceRoutes(source, draw(st.integers(0, 2)), hosts, fronts, certificates)
 
 
 @given(st.lists(st.tuples(asked(), st.booleans(), st.booleans())))
 def test_any_history_ends_as_its_last_state_alone(steps):
-    table, pieces, last = Table(), {}, {}
+    table, pieces, last = RouteTable(), {}, {}
     for each, removes, drains in steps:
         if removes:
             table.remove(each.source)
@@ -116,7 +118,7 @@ def test_any_history_ends_as_its_last_state_alone(steps):
             last[each.source] = each
         if drains:
             drain(table, pieces, work=1)
-    fresh = Table()
+    fresh = RouteTable()
     for each in last.values():
         fresh.put(each)
     assert drain(table, pieces) == drain(fresh, {})
@@ -128,4 +130,4 @@ def test_any_history_ends_as_its_last_state_alone(steps):
             if HOST._replace(name=name) in each.hosts and table.front(HOST.front)
         )
     for source in (f"Ingress/a/{index}" for index in range(4)):
-        assert set(table.losses(source)) == set(fresh.losses(source))
+        assert set(table.conflicts_of(source)) == set(fresh.conflicts_of(source))

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import BadRequest
-from orchestra.control.edge.tls_secrets import check
+from orchestra.control.edge.tls_secrets import check_tls_secret
 from tests.unit.control.edge.tls import pair, secret
 
 LEAF, KEY = pair("Web.example.org", "*.apps.example.org")
@@ -47,8 +47,8 @@ def diffie_hellman_key(size):
     ids=["reversed", "repeated", "glued", "windows", "with text", "all in one"],
 )
 def test_pem_as_people_save_it_gives_the_same_certificate(certificates, key):
-    found = check(secret("s", certificates, key)).certificate
-    assert found == check(secret("s", LEAF + ROOT, KEY)).certificate
+    found = check_tls_secret(secret("s", certificates, key)).certificate
+    assert found == check_tls_secret(secret("s", LEAF + ROOT, KEY)).certificate
     assert found.name == "default/s"
     assert found.pem.startswith(LEAF + ROOT + b"-----BEGIN PRIVATE KEY-----")
 
@@ -70,7 +70,7 @@ def test_pem_as_people_save_it_gives_the_same_certificate(certificates, key):
 )
 def test_what_no_proxy_could_serve_is_refused(make, why):
     with pytest.raises(BadRequest, match=why):
-        check(secret("s", *make()))
+        check_tls_secret(secret("s", *make()))
 
 
 @pytest.mark.parametrize(
@@ -83,15 +83,15 @@ def test_what_no_proxy_could_serve_is_refused(make, why):
     ],
 )
 def test_each_kind_of_key_is_read_also_as_it_is_written_again(make):
-    found = check(secret("s", *pair(key=make()))).certificate
-    assert check(secret("s", found.pem, found.pem)).certificate == found
+    found = check_tls_secret(secret("s", *pair(key=make()))).certificate
+    assert check_tls_secret(secret("s", found.pem, found.pem)).certificate == found
 
 
 def test_the_names_that_a_certificate_covers():
-    found = check(secret("s", LEAF, KEY))
+    found = check_tls_secret(secret("s", LEAF, KEY))
     hosts = ["web.example.org", "a.apps.example.org", "*.apps.example.org", "a.b.apps.example.org", "test"]
     assert [found.covers(host) for host in hosts] == [True, True, True, False, False]
-    assert check(secret("s", ROOT, OTHER_KEY)).covers("root")
+    assert check_tls_secret(secret("s", ROOT, OTHER_KEY)).covers("root")
 
 
 @given(st.booleans(), st.integers(0, 600), st.integers(0, 4), st.text("AQZgz09+/=-\n ", max_size=4))
@@ -99,4 +99,4 @@ def test_damage_is_a_refusal_and_never_a_crash(in_key, at, length, text):
     parts = [LEAF, KEY]
     parts[in_key] = parts[in_key][:at] + text.encode() + parts[in_key][at + length :]
     with contextlib.suppress(BadRequest):
-        check(secret("s", *parts))
+        check_tls_secret(secret("s", *parts))

@@ -11,7 +11,7 @@ from orchestra.control.edge.gateways.plans.hostnames import most_specific, wider
 from orchestra.control.edge.gateways.plans.inputs import Fact, Facts, Given, Ref, Verdict
 from orchestra.control.edge.gateways.plans.listeners import Listener, judge_listeners
 from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT, TargetPorts
-from orchestra.control.edge.route_table import HostKey, HostPart, Routes, nodes_front
+from orchestra.control.edge.route_table import HostKey, HostPart, SourceRoutes, node_front_name
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network.gateways import CONTROLLER, NODE_PORTS_ANNOTATION
 from orchestra.objects.validation.addresses import ip_problem
@@ -167,7 +167,7 @@ def _share(plan: GatewayPlan, its_class: ClassPlan, facts: Facts, is_older: Call
                 f"port {port} there: give both different hostnames, or the masters a --load-balancer-pool"
             )
             return
-        shared[port] = routes.Front(name=nodes_front(port), port=port, tls=listener.has_tls)
+        shared[port] = routes.Front(name=node_front_name(port), port=port, tls=listener.has_tls)
     plan.shared = shared
 
 
@@ -185,7 +185,7 @@ def sources_of(gateway: Ref) -> tuple[str, str]:
     return str(gateway), f"{gateway}/nodes"
 
 
-def asked_by_gateway(plan: GatewayPlan) -> tuple[Routes, Routes]:
+def asked_by_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
     """A Gateway's own fronts with its listeners' hosts, and its claim to fronts of the nodes."""
     hosts: dict[HostKey, HostPart] = {}
     certificates = {}
@@ -204,8 +204,8 @@ def asked_by_gateway(plan: GatewayPlan) -> tuple[Routes, Routes]:
             hosts[HostKey(front.name, listener.hostname)] = HostPart((), first, ends_search=is_inside)
     own, shared = sources_of(plan.given.ref)
     return (
-        Routes(own, plan.given.created, hosts, [*plan.fronts.values()], [*certificates.values()]),
-        Routes(shared, _YOUNGEST, fronts=[*plan.shared.values()]),
+        SourceRoutes(own, plan.given.created, hosts, [*plan.fronts.values()], [*certificates.values()]),
+        SourceRoutes(shared, _YOUNGEST, fronts=[*plan.shared.values()]),
     )
 
 

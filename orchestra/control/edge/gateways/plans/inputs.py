@@ -9,7 +9,7 @@ from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import core, meta
 
 if TYPE_CHECKING:
-    from orchestra.control.edge.tls_secrets import Checked
+    from orchestra.control.edge.tls_secrets import CheckedCertificate
 
 A = TypeVar("A", bound=Hashable)
 B = TypeVar("B", bound=Hashable)
@@ -110,7 +110,7 @@ class Cluster:
     service: Callable[[str, str], core.Service | None]
     namespace_labels: Callable[[str], Mapping[str, str]]
     # Returns the certificate of a Secret, why it has none, or None if there is no such Secret.
-    certificate: Callable[[str, str], "Checked | str | None"]
+    certificate: Callable[[str, str], "CheckedCertificate | str | None"]
     has_pool: Callable[[], bool]
     # Whether a Service leads to the proxy itself.
     is_front: Callable[[core.Service], bool]
@@ -145,7 +145,7 @@ class Facts:
         self.read["Namespace", "", name] = None
         return self._cluster.namespace_labels(name)
 
-    def certificate(self, namespace: str, name: str) -> "Checked | str | None":
+    def certificate(self, namespace: str, name: str) -> "CheckedCertificate | str | None":
         """Returns what `Cluster.certificate` does, and notes that the plan has read this Secret."""
         self.read["Secret", namespace, name] = None
         return self._cluster.certificate(namespace, name)

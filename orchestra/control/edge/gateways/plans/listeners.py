@@ -23,7 +23,7 @@ from orchestra.objects.selectors import NOTHING, Selector, selector_from
 from orchestra.pb import meta
 
 if TYPE_CHECKING:
-    from orchestra.control.edge.tls_secrets import Checked
+    from orchestra.control.edge.tls_secrets import CheckedCertificate
 
 _PROTOCOLS: Final = ("HTTP", "HTTPS")
 # Each route's plan evaluates the selector.
@@ -49,7 +49,7 @@ class Listener:
     accepted: Verdict = field(default=_ACCEPTED, compare=False)
     conflicted: Verdict = field(default=_NO_CONFLICT, compare=False)
     resolved: Verdict = field(default=RESOLVED, compare=False)
-    certificates: Sequence["Checked"] = field(default=(), compare=False)
+    certificates: Sequence["CheckedCertificate"] = field(default=(), compare=False)
     # The condition Programmed of an accepted listener that lacks a certificate.
     uncertified: Verdict | None = field(default=None, compare=False)
 

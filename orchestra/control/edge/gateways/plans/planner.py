@@ -31,7 +31,7 @@ from orchestra.control.edge.gateways.plans.inputs import (
 )
 from orchestra.control.edge.gateways.plans.routes import RoutePlan, attachment, plan_route
 from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT, TargetPorts
-from orchestra.control.edge.route_table import Table
+from orchestra.control.edge.route_table import RouteTable
 
 # The kinds that have plans. A plan reads those of earlier kinds, so these are made first.
 KINDS: Final = (GRANT, TLS_POLICY, GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, GRPC_ROUTE)
@@ -44,7 +44,7 @@ class Planner:
     """
 
     def __init__(
-        self, table: Table, cluster: Cluster, ports: TargetPorts, planned: Callable[[Ref], None]
+        self, table: RouteTable, cluster: Cluster, ports: TargetPorts, planned: Callable[[Ref], None]
     ) -> None:
         self._table = table
         self._cluster = cluster

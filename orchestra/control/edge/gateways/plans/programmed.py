@@ -10,7 +10,7 @@ from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import core
 
 if TYPE_CHECKING:
-    from orchestra.control.edge.proxies import Serving
+    from orchestra.control.edge.proxies import FrontStatus
 
 # The limit of the definition.
 _ADDRESSES_MAX: Final = 16
@@ -20,11 +20,11 @@ class Observed(NamedTuple):
     """What has come of a Gateway's plan."""
 
     # By the name of each of its fronts.
-    serving: Mapping[str, "Serving"]
+    serving: Mapping[str, "FrontStatus"]
     # Its Service, or why it has none.
     service: core.Service | str
     # Returns why a proxy has left out a certificate, or "".
-    refusal: Callable[[str], str]
+    refusal_reason: Callable[[str], str]
     # The time, in seconds since the Unix epoch, at which the certificates have to be valid.
     now: int
 
@@ -83,7 +83,9 @@ def reach_of(plan: GatewayPlan, observed: Observed) -> Reach:
 
 def next_change(plan: GatewayPlan, now: int) -> int | None:
     """Returns when the next one of a Gateway's certificates expires or becomes valid, or None."""
-    changes = (each.next_change(now) for listener in plan.listeners for each in listener.certificates)
+    changes = (
+        each.next_validity_change(now) for listener in plan.listeners for each in listener.certificates
+    )
     return min(filter(None, changes), default=None)
 
 
@@ -104,11 +106,11 @@ def _programmed(plan: GatewayPlan, listener: Listener, observed: Observed) -> Ve
     if why := _why_outdated(listener, observed.now):
         return Verdict(False, "Invalid", why)
     for name in (each.certificate.name for each in listener.certificates):
-        if why := observed.refusal(name):
+        if why := observed.refusal_reason(name):
             return Verdict(False, "Invalid", f"The proxy has refused the certificate {name}: {why}")
     serving = [observed.serving[front] for front in listener.fronts]
     if not any(each.nodes for each in serving):
-        return Verdict(False, "Pending", f"No node serves port {listener.port}: {serving[0].why_none}")
+        return Verdict(False, "Pending", f"No node serves port {listener.port}: {serving[0].why_unserved}")
     return Verdict(True, "Programmed", "The listener is served")
 
 
@@ -117,7 +119,7 @@ def _node_addresses(plan: GatewayPlan, observed: Observed) -> list[str]:
     if plan.shared.keys() != plan.fronts.keys():
         return []
     first, *others = (
-        [node.outer_addresses for node in observed.serving[front.name].nodes if node.port == port]
+        [node.public_addresses for node in observed.serving[front.name].nodes if node.port == port]
         for port, front in plan.shared.items()
     )
     complete = [addresses for addresses in first if all(addresses in each for each in others)]
@@ -146,7 +148,7 @@ def _note_on_nodes(plan: GatewayPlan, observed: Observed) -> str:
     for port, front in plan.shared.items():
         serving = observed.serving[front.name]
         if not serving.nodes:
-            return f"Port {port} of the nodes is not served: {serving.why_none}"
+            return f"Port {port} of the nodes is not served: {serving.why_unserved}"
         if all(node.port != port for node in serving.nodes):
             return f"Node {serving.nodes[0].name} serves port {port} at its port {serving.nodes[0].port}"
     return ""

@@ -19,7 +19,7 @@ from orchestra.control.edge.gateways.plans.inputs import (
 )
 from orchestra.control.edge.gateways.plans.listeners import Listener
 from orchestra.control.edge.gateways.plans.rules import RouteRules, TooLarge
-from orchestra.control.edge.route_table import HostKey, HostPart, Routes
+from orchestra.control.edge.route_table import HostKey, HostPart, SourceRoutes
 from orchestra.objects.network.gateways import GROUP
 
 # The limits of one route. Each pair of a listener and a hostname gets a copy of its rules.
@@ -39,7 +39,7 @@ class RoutePlan:
     dropped: Sequence[str] = ()
     # An `attachment` for each listener that has accepted it.
     attachments: list[Fact] = field(default_factory=list)
-    asked: Routes | None = None
+    asked: SourceRoutes | None = None
 
 
 def attachment(gateway: Ref, listener: str) -> Fact:
@@ -95,7 +95,7 @@ def _attach(
                     hosts.update((HostKey(front, name), part) for front in listener.fronts)
     if len(hosts) * rules.size > _BYTES_MAX:
         raise TooLarge(f"With a copy for each port and hostname, its rules have more than {_BYTES_MAX} bytes")
-    plan.asked = Routes(str(route.ref), route.created, hosts)
+    plan.asked = SourceRoutes(str(route.ref), route.created, hosts)
 
 
 def _match(

@@ -14,7 +14,7 @@ from orchestra.control.edge.gateways.plans.inputs import (
     Unresolved,
 )
 from orchestra.control.edge.gateways.plans.patterns import INSTRUCTIONS_MAX
-from orchestra.control.edge.route_table import HOST_BYTES_MAX, PROTOCOLS, Ranked, ranked
+from orchestra.control.edge.route_table import BACKEND_PROTOCOLS, HOST_BYTES_MAX, RankedRule, rank_rule
 from orchestra.objects.cel.patterns import PatternError, compiled
 from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_prefix
 from orchestra.objects.times import parse_duration_ns
@@ -52,7 +52,7 @@ class RouteRules:
         self._instructions = 0
         # Why a pattern of the rule that is being read is invalid, or "".
         self._pattern_error = ""
-        self.rules: list[Ranked] = []
+        self.rules: list[RankedRule] = []
         # How many bytes the rules have.
         self.size = 0
         self.resolved = RESOLVED
@@ -90,7 +90,7 @@ class RouteRules:
         action.grpc = self._is_grpc
         for rule in matches:
             rule.MergeFrom(action)
-            self.rules.append(ranked(rule, widens=widens))
+            self.rules.append(rank_rule(rule, widens=widens))
             self.size += len(self.rules[-1].encoded)
             if self.size > HOST_BYTES_MAX:
                 raise TooLarge(f"With a copy for each match, its rules have more than {HOST_BYTES_MAX} bytes")
@@ -197,7 +197,7 @@ class RouteRules:
             message = f'The Service "{name}" has a BackendTLSPolicy, but the proxy cannot verify a backend'
             raise Unresolved("UnsupportedProtocol", message)
         usual = routes.Backend.H2C if self._is_grpc else routes.Backend.HTTP
-        protocol = PROTOCOLS.get(port.appProtocol.lower(), usual)
+        protocol = BACKEND_PROTOCOLS.get(port.appProtocol.lower(), usual)
         return routes.Backend(namespace=namespace, service=name, port=number, protocol=protocol)
 
 

@@ -12,7 +12,7 @@ from orchestra.control.edge.gateways.plans.inputs import Json, Verdict
 from orchestra.control.edge.gateways.plans.listeners import Listener
 from orchestra.control.edge.gateways.plans.programmed import Reach
 from orchestra.control.edge.gateways.plans.routes import RoutePlan
-from orchestra.control.edge.route_table import Loss
+from orchestra.control.edge.route_table import RouteConflict
 from orchestra.objects.network.gateways import CONTROLLER, GROUP
 
 # The conformance suite tests each of these.
@@ -130,7 +130,7 @@ def is_programmed(status: Json, generation: int) -> bool:
 
 
 def route_status(
-    before: Json, plan: RoutePlan | None, refusal: str, losses: Sequence[Loss], now: str
+    before: Json, plan: RoutePlan | None, refusal: str, losses: Sequence[RouteConflict], now: str
 ) -> Json:
     """The status of a route. refusal: why a proxy fails a rule. losses: what the table does not serve."""
     stored = before.get("parents", [])
@@ -150,7 +150,7 @@ def route_status(
     return {**before, "parents": _in_place(stored, parents[:_PARENTS_MAX])} if stored or parents else before
 
 
-def _as_served(accepted: Verdict, refusal: str, losses: Sequence[Loss]) -> Verdict:
+def _as_served(accepted: Verdict, refusal: str, losses: Sequence[RouteConflict]) -> Verdict:
     if refusal:
         return Verdict(
             False, "UnsupportedValue", f"The proxy answers 500 for a rule that it cannot serve: {refusal}"

@@ -12,7 +12,7 @@ from orchestra.base.errors import NotFound
 from orchestra.control.edge.certificates import acme_client, acme_orders
 from orchestra.control.edge.certificates.acme_client import AcmeError
 from orchestra.control.edge.certificates.ca_secrets import home_authority
-from orchestra.control.edge.tls_secrets import check
+from orchestra.control.edge.tls_secrets import check_tls_secret
 from orchestra.objects.findings.certificates import standing_finding
 from orchestra.objects.kinds import INGRESS, RESOURCE_QUOTA, SECRET
 from orchestra.objects.manifests import load_documents
@@ -54,7 +54,7 @@ async def stored(leader, *hosts, name="web", namespace="default"):
     """The Secret, once it has a certificate for exactly these hosts."""
     return await until(
         lambda: leader.objects.get(SECRET, namespace, name),
-        lambda found: check(found).names == set(hosts),
+        lambda found: check_tls_secret(found).names == set(hosts),
         retry_on=(NotFound,),
     )
 

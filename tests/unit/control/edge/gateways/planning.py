@@ -7,9 +7,9 @@ from orchestra.control.edge.gateways.plans.inputs import Cluster, Given, Ref
 from orchestra.control.edge.gateways.plans.planner import Planner
 from orchestra.control.edge.gateways.plans.programmed import Observed, reach_of
 from orchestra.control.edge.gateways.plans.target_ports import TARGET_PORTS, TargetPorts
-from orchestra.control.edge.proxies import ProxyNode, Serving
-from orchestra.control.edge.route_table import HostKey, Table
-from orchestra.control.edge.tls_secrets import Checked
+from orchestra.control.edge.proxies import FrontStatus, ProxyNode
+from orchestra.control.edge.route_table import HostKey, RouteTable
+from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 
@@ -31,7 +31,7 @@ class Plans:
 
     def __init__(self, *, has_pool=True, ports=TARGET_PORTS):
         self.has_pool, self.services, self.secrets, self.labels = has_pool, {}, {}, {}
-        self.table, self.objects, self.pieces = Table(), {}, {}
+        self.table, self.objects, self.pieces = RouteTable(), {}, {}
         # The objects that the last change has planned.
         self.planned = []
         cluster = Cluster(
@@ -70,7 +70,7 @@ class Plans:
 
     def secret(self, name, *names, valid=(0, 1 << 40)):
         certificate = routes.Certificate(name="/".join(_key(name)), pem=repr(names).encode())
-        self.secrets[_key(name)] = Checked(certificate, frozenset(names), valid[1], valid[0])
+        self.secrets[_key(name)] = CheckedCertificate(certificate, frozenset(names), valid[1], valid[0])
         self.changed("Secret", *_key(name))
 
     def changed(self, *fact):
@@ -83,7 +83,7 @@ class Plans:
             self.planned.append(ref.name)
             self.planner.plan(ref, self.objects.get(ref))
         while self.table.has_changes:
-            for change in self.table.take(1000):
+            for change in self.table.take_changes(1000):
                 self.pieces[change.key] = routes.Piece.FromString(change.piece)
                 if change.removed:
                     del self.pieces[change.key]
@@ -112,7 +112,7 @@ class Plans:
         for front in (*plan.fronts.values(), *plan.shared.values()):
             port = front.target_port or (moved or {}).get(front.port, front.port)
             node = ProxyNode("n1", ("192.0.2.1",), ("192.0.2.1",), port)
-            serving[front.name] = Serving(() if why_none else (node,), why_none, True)
+            serving[front.name] = FrontStatus(() if why_none else (node,), why_none, True)
         service = service or core.Service(spec=core.ServiceSpec(clusterIPs=["10.0.0.9"]))
         reach = reach_of(plan, Observed(serving, service, lambda name: "", now))
         return statuses.gateway_status({}, plan, reach, lambda name: self.planner.attached(ref, name), "then")

@@ -4,9 +4,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.control.edge.ingress.translation import PATHS_MAX, Facts, too_large, translate
-from orchestra.control.edge.route_table import Table
-from orchestra.control.edge.tls_secrets import check
+from orchestra.control.edge.ingress.translation import (
+    PATHS_MAX,
+    IngressDependencies,
+    refuse_if_too_large,
+    translate,
+)
+from orchestra.control.edge.route_table import RouteTable
+from orchestra.control.edge.tls_secrets import check_tls_secret
 from orchestra.objects.network.ingress_annotations import settings_of
 from orchestra.objects.network.path_patterns import literal_prefix
 from orchestra.pb import core
@@ -16,18 +21,18 @@ from tests.unit.control.edge.test_route_table import drain
 from tests.unit.control.edge.tls import pair, secret
 
 CERTIFICATES = {
-    "good": check(secret("good", *pair("a.org", "*.b.org", "web.localhost"))),
-    "": check(secret("fallback", *pair("*.home.org"))),
+    "good": check_tls_secret(secret("good", *pair("a.org", "*.b.org", "web.localhost"))),
+    "": check_tls_secret(secret("fallback", *pair("*.home.org"))),
     "gone": "It is gone",
 }
 SERVICES = {name: service(name) for name in ("one", "two", "three", "four")}
 
 
 def hosts_of(*ingresses, services=SERVICES):
-    table = Table()
+    table = RouteTable()
     for index, each in enumerate(ingresses):
         each.metadata.creationTimestamp.seconds = index
-        table.put(translate(each, Facts(services, CERTIFICATES)).routes)
+        table.put(translate(each, IngressDependencies(services, CERTIFICATES)).routes)
     return {key: piece.host for key, piece in drain(table, {}).items() if piece.HasField("host")}
 
 
@@ -41,7 +46,7 @@ def only_rule(made, services=SERVICES):
 
 
 def problems(made):
-    return [": ".join(each) for each in translate(made, Facts(SERVICES, CERTIFICATES)).problems]
+    return [": ".join(each) for each in translate(made, IngressDependencies(SERVICES, CERTIFICATES)).problems]
 
 
 def test_paths():
@@ -155,7 +160,7 @@ def test_a_missing_backend_keeps_its_path():
 
 def test_an_external_name_needs_to_list_no_port():
     outside = core.Service(spec={"type": "ExternalName", "externalName": "nas.lan"})
-    found = translate(ingress("i", "a.org/ nas:5000"), Facts({"nas": outside}, {}))
+    found = translate(ingress("i", "a.org/ nas:5000"), IngressDependencies({"nas": outside}, {}))
     assert (found.problems, len(found.routes.hosts)) == ([], 2)
 
 
@@ -255,9 +260,9 @@ def test_a_canary_takes_no_path():
 
 def test_an_ingress_over_the_limit_is_refused():
     made = ingress("i", *(f"a.org/{index} one" for index in range(PATHS_MAX)))
-    assert too_large(made) is None
+    assert refuse_if_too_large(made) is None
     made.spec.rules.add(host="b.org")
-    assert too_large(made).is_refused
+    assert refuse_if_too_large(made).is_refused
 
 
 NAMES = "rewrite-target permanent-redirect temporal-redirect-code app-root upstream-vhost x-forwarded-prefix proxy-read-timeout"

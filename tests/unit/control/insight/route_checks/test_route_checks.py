@@ -94,7 +94,7 @@ async def running():
     async with leading() as leader:
         agent = await leader.join("n1")
         plane = leader.runner.control_plane
-        sources = Sources(plane.hub, plane.controllers.context.selections, lambda: plane.edge_waker.edge)
+        sources = Sources(plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge)
         term = Term(leader.objects, sources, History(0), Masters("m1"), None)
         task = asyncio.create_task(term.board.run())
         yield Cluster(leader, agent, term)
