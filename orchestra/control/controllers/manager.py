@@ -18,7 +18,7 @@ from orchestra.control.controllers.auth.certificates import Authority, RootCaRec
 from orchestra.control.controllers.auth.roles import RolesReconciler
 from orchestra.control.controllers.auth.service_accounts import ServiceAccountsReconciler
 from orchestra.control.controllers.auth.token_secrets import TokenSecretsReconciler
-from orchestra.control.controllers.autoscaling.loader import Autoscaling
+from orchestra.control.controllers.autoscaling.loader import AutoscalingLoader
 from orchestra.control.controllers.batch.cron_jobs import CronJobsReconciler
 from orchestra.control.controllers.batch.job_cleanup import ExpiredJobsReconciler, StrayPodsReconciler
 from orchestra.control.controllers.batch.jobs import JobsReconciler
@@ -108,7 +108,7 @@ class ControllerGroup:
         self.nodes = NodesReconciler(context)
         self._apis = apis = AggregatedApis(context)
         garbage_collector = GarbageCollector(context, apis)
-        self.autoscaling = Autoscaling(context, apis)
+        self.autoscaling = AutoscalingLoader(context, apis)
         # For scale to zero: the workloads that may be scaled to zero replicas while their Services are
         # unused, and the agents' reports about the use of those Services.
         self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))

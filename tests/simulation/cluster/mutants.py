@@ -11,7 +11,7 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.control.agents.feeds import loads
 from orchestra.control.agents.feeds.load_resampling import Recounts
 from orchestra.control.controllers.autoscaling.plans import behavior, replica_calculator
-from orchestra.control.controllers.autoscaling.plans.history import History
+from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory
 from orchestra.control.controllers.custom_resources.definitions import (
     CleanupReconciler,
     DefinitionsReconciler,
@@ -100,10 +100,18 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
         (Recounts, "take", lambda real: lambda self, node, report: self._loads.record_report(node, report)),
     ),
     "pods that have left are forgotten": (
-        (History, "with_serving", lambda real: lambda *given: replace(real(*given), left=())),
+        (
+            AutoscalerHistory,
+            "with_serving",
+            lambda real: lambda *given: replace(real(*given), past_serving_periods=()),
+        ),
     ),
     "missing measurements stop nothing": (
-        (behavior, "pace", lambda real: lambda *given, **named: real(*given, **named | {"floor": 0})),
+        (
+            behavior,
+            "apply_behavior",
+            lambda real: lambda *given, **named: real(*given, **named | {"floor": 0}),
+        ),
     ),
     "reads do not wait": ((ReplicatedLog, "read_barrier", lambda real: _reads_at_once),),
     "a definition is no premise": ((DefinedKinds, "admit", lambda real: _nothing),),
@@ -116,7 +124,7 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
         (DefinitionsReconciler, "_is_claimed", lambda real: lambda self, claim: False),
     ),
     "an owner of an unknown kind is gone": (
-        (GarbageCollector, "_state", _unknown_is_absent),
+        (GarbageCollector, "_confirmed_state", _unknown_is_absent),
         (DefinedKinds, "run", _late),
     ),
 }

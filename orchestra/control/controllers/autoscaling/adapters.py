@@ -1,7 +1,9 @@
-"""Polls the aggregated servers of custom and external metrics, which are called adapters.
+"""Polls custom and external metrics for the HorizontalPodAutoscaler controller.
 
-Each metric has a task of its own, and a reconcile only takes the last answers. So an adapter that hangs holds
-up no autoscaler, and no other metric of the same one.
+These metrics come from *adapters*, such as prometheus-adapter: aggregated API servers for the groups
+custom.metrics.k8s.io and external.metrics.k8s.io. Each metric is polled by its own task, and a reconcile only
+takes the latest readings. So an adapter that hangs delays no reconcile, and no other metric of the same
+autoscaler.
 """
 
 import asyncio
@@ -12,8 +14,8 @@ from urllib.parse import quote, urlencode
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECONDS
-from orchestra.control.controllers.autoscaling.plans.model import Reading, source_of
-from orchestra.control.controllers.autoscaling.targets import Targets, group_of
+from orchestra.control.controllers.autoscaling.plans.model import MetricReading, source_of
+from orchestra.control.controllers.autoscaling.targets import ScaleTargets, group_of
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.objects.aggregation import is_aggregated, is_available, parse_json_object, why_unavailable
 from orchestra.objects.kinds import API_SERVICE
@@ -29,80 +31,89 @@ from orchestra.store.objects.extension_client import (
     parse_response,
 )
 
-# The versions of each API, the preferred one first. Their paths and values are the same.
+# The versions of each metrics API, the preferred one first. They have the same paths and value formats.
 _VERSIONS: Final = {"custom": ("v1beta2", "v1beta1"), "external": ("v1beta1",)}
 _CALL_SECONDS: Final = 10.0
 _ANSWER_BYTES_MAX: Final = 8 << 20
-# The first polls of a new leader are this far apart, so that an adapter does not get all at once.
+# Polling tasks start this far apart, so that a new leader does not send all its requests to an adapter at
+# once.
 _SPACING_SECONDS: Final = 0.005
 
 
-class Question(NamedTuple):
-    """One metric of an autoscaler, with all else that its request depends on."""
+class MetricQuery(NamedTuple):
+    """One metric of an autoscaler, with everything else that the request for it depends on."""
 
     namespace: str
-    # The encoded MetricSpec, which can be a key.
+    # The serialized MetricSpec. Unlike the message, it is hashable.
     metric: bytes
+    # The label selector of the pods that the autoscaler scales.
     pod_selector: str
 
 
 @dataclass(slots=True)
 class _Poll:
+    """The polling of one metric. `task` is None until it starts, and `reading` until its first result."""
+
     task: asyncio.Task[None] | None = None
-    reading: Reading | None = None
+    reading: MetricReading | None = None
 
 
-class Adapters:
-    """The metrics that autoscalers follow. `answered` is called with an autoscaler after each answer."""
+class AdapterPoller:
+    """Polls the metrics of all autoscalers. After each poll, `on_reading` gets the autoscaler's key."""
 
-    def __init__(self, context: ControllerContext, targets: Targets, answered: Callable[[Key], None]) -> None:
+    def __init__(
+        self, context: ControllerContext, targets: ScaleTargets, on_reading: Callable[[Key], None]
+    ) -> None:
         self.services = context.informers.of(API_SERVICE)
         self._remote = context.objects.remote
         self._clock = context.clock
         self._targets = targets
-        self._answered = answered
-        self._polls: dict[Key, dict[Question, _Poll]] = {}
-        self._unstarted: asyncio.Queue[tuple[Key, Question]] = asyncio.Queue()
+        self._on_reading = on_reading
+        self._polls: dict[Key, dict[MetricQuery, _Poll]] = {}
+        self._unstarted: asyncio.Queue[tuple[Key, MetricQuery]] = asyncio.Queue()
 
-    def follow(self, key: Key, questions: Mapping[int, Question]) -> dict[int, Reading]:
-        """Sets the metrics of an autoscaler, and returns the last answers that there are."""
+    def follow(self, key: Key, queries: Mapping[int, MetricQuery]) -> dict[int, MetricReading]:
+        """Replaces the metrics to poll for an autoscaler, and returns the latest readings that exist.
+
+        Both the queries and the result are keyed by the metric's index in spec.metrics.
+        """
         before = self._polls.pop(key, {})
-        polls = {each: before.get(each) or _Poll() for each in questions.values()}
+        polls = {each: before.get(each) or _Poll() for each in queries.values()}
         if polls:
             self._polls[key] = polls
-        for question in polls:
-            if before.pop(question, None) is None:
-                self._unstarted.put_nowait((key, question))
+        for metric_query in polls:
+            if before.pop(metric_query, None) is None:
+                self._unstarted.put_nowait((key, metric_query))
         for poll in before.values():
             if poll.task is not None:
                 poll.task.cancel()
-        return {index: found for index, each in questions.items() if (found := polls[each].reading)}
+        return {index: found for index, each in queries.items() if (found := polls[each].reading)}
 
     async def run(self) -> None:
-        """Polls until it is cancelled."""
+        """Runs the polling tasks until cancelled."""
         try:
             async with asyncio.TaskGroup() as group:
                 while True:
-                    key, question = await self._unstarted.get()
-                    poll = self._polls.get(key, {}).get(question)
+                    key, metric_query = await self._unstarted.get()
+                    poll = self._polls.get(key, {}).get(metric_query)
                     if poll and poll.task is None:
-                        poll.task = group.create_task(self._poll(key, question, poll))
+                        poll.task = group.create_task(self._poll(key, metric_query, poll))
                         await asyncio.sleep(_SPACING_SECONDS)
         finally:
             self._polls.clear()
 
-    async def _poll(self, key: Key, question: Question, poll: _Poll) -> None:
-        metric = v2.MetricSpec.FromString(question.metric)
+    async def _poll(self, key: Key, metric_query: MetricQuery, poll: _Poll) -> None:
+        metric = v2.MetricSpec.FromString(metric_query.metric)
         api = "external" if metric.type == "External" else "custom"
         while True:
             asked_ns = self._clock.monotonic_ns()
             try:
-                poll.reading = Reading(asked_ns, await self._ask(api, metric, question))
+                poll.reading = MetricReading(asked_ns, await self._fetch(api, metric, metric_query))
             except (ApiError, RemoteError) as error:
-                poll.reading = Reading(
+                poll.reading = MetricReading(
                     asked_ns, (), f"unable to fetch metrics from {api} metrics API: {error}"
                 )
-            self._answered(key)
+            self._on_reading(key)
             await asyncio.sleep(SYNC_SECONDS)
 
     def _service(self, api: str) -> apiregistration.APIService:
@@ -115,40 +126,45 @@ class Adapters:
             raise Unavailable(why_unavailable(found[0]))
         return service
 
-    def _target(self, metric: v2.MetricSpec, question: Question) -> str:
-        """The path below the namespace, and the query."""
+    def _url_suffix(self, metric: v2.MetricSpec, metric_query: MetricQuery) -> str:
+        """Returns the part of the request's URL that follows the namespace: the path and the query string."""
         source = source_of(metric)
         selector = str(selector_from(source.metric.selector))
-        within = tuple[str, ...]()
+        object_path = tuple[str, ...]()
         query = {"labelSelector" if metric.type == "External" else "metricLabelSelector": selector}
         if metric.type == "Pods":
-            within = ("pods", "*")
-            query["labelSelector"] = question.pod_selector
+            object_path = ("pods", "*")
+            query["labelSelector"] = metric_query.pod_selector
         elif metric.type == "Object":
             described = source.describedObject
             group = group_of(described)
-            # Whichever namespace is named, an autoscaler gets the metrics of its own.
+            # An autoscaler may only read the metrics of its own namespace, whichever one it names.
             if (group, described.kind) == ("", "Namespace"):
-                within = ("metrics",)
+                object_path = ("metrics",)
             else:
-                within = (f"{self._targets.resource(described).plural}.{group}".rstrip("."), described.name)
-        path = "/".join(quote(part, "*:|") for part in (*within, source.metric.name))
+                object_path = (
+                    f"{self._targets.resource(described).plural}.{group}".rstrip("."),
+                    described.name,
+                )
+        path = "/".join(quote(part, "*:|") for part in (*object_path, source.metric.name))
         return f"{path}?{urlencode(sorted(each for each in query.items() if each[1]))}".rstrip("?")
 
-    async def _ask(self, api: str, metric: v2.MetricSpec, question: Question) -> list[tuple[str, int]]:
+    async def _fetch(
+        self, api: str, metric: v2.MetricSpec, metric_query: MetricQuery
+    ) -> list[tuple[str, int]]:
         service = self._service(api)
-        root = f"/apis/{service.spec.group}/{service.spec.version}/namespaces/{question.namespace}"
-        answer = await self._remote.send(
+        root = f"/apis/{service.spec.group}/{service.spec.version}/namespaces/{metric_query.namespace}"
+        response = await self._remote.send(
             aggregated_server(service),
             "GET",
-            f"{root}/{self._target(metric, question)}",
+            f"{root}/{self._url_suffix(metric, metric_query)}",
             (*AS_AGGREGATOR, ("accept", "application/json")),
             seconds=_CALL_SECONDS,
             limit=_ANSWER_BYTES_MAX,
         )
-        if answer.status != 200:
-            raise Unavailable(failure_message(answer).encode(errors="replace").decode())
-        items = await parse_response(answer, _items)
+        if response.status != 200:
+            raise Unavailable(failure_message(response).encode(errors="replace").decode())
+        items = await parse_response(response, _parse_items)
         if not items:
             raise Unavailable(f"no metrics returned from {api} metrics API")
         if metric.type == "Object" and len(items) > 1:
@@ -156,12 +172,15 @@ class Adapters:
         return items
 
 
-def _items(body: bytes) -> list[tuple[str, int]]:
-    """Reads a MetricValueList or an ExternalMetricValueList. Raises: Unavailable."""
+def _parse_items(body: bytes) -> list[tuple[str, int]]:
+    """Parses a MetricValueList or an ExternalMetricValueList into (object name, value in thousandths).
+
+    Raises: Unavailable.
+    """
     try:
         return [
             (str(item.get("describedObject", {}).get("name")), parse_quantity(str(item["value"])).milli())
             for item in parse_json_object(body).get("items") or ()
         ]
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise Unavailable("the adapter's answer is no list of metrics with quantities as values") from None
+        raise Unavailable("the adapter's answer is not a list of metrics with quantity values") from None

@@ -1,4 +1,8 @@
-"""Loads and starts the controller when the cluster first has an autoscaler."""
+"""Imports and starts the HorizontalPodAutoscaler controller when the cluster gets its first autoscaler.
+
+A cluster without autoscalers thus saves the controller's import time and memory. `manager.ControllerGroup`
+runs the loader as a supervised task.
+"""
 
 import asyncio
 from typing import TYPE_CHECKING
@@ -12,8 +16,8 @@ if TYPE_CHECKING:
     from orchestra.control.controllers.autoscaling.reconciler import AutoscalersReconciler
 
 
-class Autoscaling:
-    """Give `run` to a supervisor. The reconciler and its histories outlive a crash of that task."""
+class AutoscalingLoader:
+    """Creates the reconciler on demand. It and its state survive if `run` crashes and is restarted."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
         self._context = context
@@ -23,7 +27,7 @@ class Autoscaling:
         context.informers.of(HORIZONTAL_POD_AUTOSCALER).subscribe(lambda old, new: self._is_used.set())
 
     async def run(self) -> None:
-        """Works until it is cancelled."""
+        """Waits for the first autoscaler, then runs the controller until cancelled."""
         await self._is_used.wait()
         if self.reconciler is None:
             module = await import_in_thread("orchestra.control.controllers.autoscaling.reconciler")

@@ -1,4 +1,9 @@
-"""The controller of HorizontalPodAutoscalers: gathers what a plan needs, and carries the plan out."""
+"""The HorizontalPodAutoscaler controller: gathers the inputs of a scaling decision, and applies the decision.
+
+An autoscaler's *target* is the workload that it scales. CPU and memory usage comes from the nodes' agents
+(`framework.pod_loads`), and all other metrics from metrics adapters (`adapters`). The pure function
+`plans.decision.plan` computes the new replicas and status. `loader` creates this controller on demand.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -18,13 +23,18 @@ from orchestra.base.errors import (
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
-from orchestra.control.controllers.autoscaling.adapters import Adapters, Question
+from orchestra.control.controllers.autoscaling.adapters import AdapterPoller, MetricQuery
 from orchestra.control.controllers.autoscaling.plans import decision
-from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECONDS, Why
-from orchestra.control.controllers.autoscaling.plans.history import History
-from orchestra.control.controllers.autoscaling.plans.model import Load, Observed, Reading, is_from_agents
-from orchestra.control.controllers.autoscaling.plans.status import Report, gist
-from orchestra.control.controllers.autoscaling.targets import Targets, group_of
+from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECONDS, ReasonAndMessage
+from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory
+from orchestra.control.controllers.autoscaling.plans.model import (
+    AutoscalerObserved,
+    MetricReading,
+    PodUsage,
+    is_from_agents,
+)
+from orchestra.control.controllers.autoscaling.plans.status import StatusReport, without_numbers
+from orchestra.control.controllers.autoscaling.targets import ScaleTargets, group_of
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
@@ -43,9 +53,11 @@ from orchestra.pb import autoscaling, core
 from orchestra.pb import autoscaling_v2 as v2
 from orchestra.store.informer import latest
 
+# The name of the index of autoscalers by "namespace/kind/name" of their target.
 _BY_TARGET: Final = "target"
-# A decision looks at every pod, so the next one waits this long for each, and at most a second.
-_COOLDOWN_NS_EACH: Final = 1_000_000
+# A decision reads every pod. So the next decision waits this long for each pod, and at most a second in
+# total.
+_COOLDOWN_NS_PER_POD: Final = 1_000_000
 
 
 def _target_of(autoscaler: v2.HorizontalPodAutoscaler) -> tuple[str]:
@@ -54,18 +66,19 @@ def _target_of(autoscaler: v2.HorizontalPodAutoscaler) -> tuple[str]:
 
 
 @dataclass(slots=True)
-class _Memory:
-    """What the leader keeps of one autoscaler."""
+class _AutoscalerState:
+    """The state of one autoscaler that is only in the leader's memory."""
 
+    # The spec at the last reconcile.
     spec: v2.HorizontalPodAutoscalerSpec
     uid: str
-    history: History = field(default_factory=History)
-    # The warnings of the last decision. One that lasts is recorded only once.
-    warned: frozenset[Why] = frozenset()
+    history: AutoscalerHistory = field(default_factory=AutoscalerHistory)
+    # The warnings of the last decision, without their numbers. A lasting warning is recorded only once.
+    warned: frozenset[ReasonAndMessage] = frozenset()
 
 
 class AutoscalersReconciler:
-    """Decides every 15 s, and at once after a sharp rise or a change of the target or its pods."""
+    """Reconciles each autoscaler every 15 s, and at once when usage spikes or its target or pods change."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(retry_limit_ms=SYNC_SECONDS * 1000, rng=context.objects.rng)
@@ -73,14 +86,14 @@ class AutoscalersReconciler:
         self._context = context
         self._recorder = context.recorder("horizontal-pod-autoscaler")
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        self._memories: dict[Key, _Memory] = {}
-        self._targets = Targets(context.objects, apis)
-        self._adapters = Adapters(context, self._targets, self.queue.add)
+        self._states: dict[Key, _AutoscalerState] = {}
+        self._targets = ScaleTargets(context.objects, apis)
+        self._adapters = AdapterPoller(context, self._targets, self.queue.add)
         self._autoscalers = context.informers.of(HORIZONTAL_POD_AUTOSCALER)
         self._autoscalers.add_index(_BY_TARGET, _target_of)
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
-        self._selections = ControllerSelectors(context.selections, self._pod_changed)
+        self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         self._caches = context.informers.subscribe_all(
             lambda kind: kind.scalable or not kind.is_built_in, self._target_changed
         )
@@ -88,13 +101,13 @@ class AutoscalersReconciler:
         self.informers = (self._autoscalers, pods, self._adapters.services)
 
     async def run(self) -> None:
-        """Works until it is cancelled."""
+        """Runs the workers and the polling of adapters until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._adapters.run())
             group.create_task(self.controller.run())
 
     def all_keys(self) -> list[Key]:
-        """Every autoscaler."""
+        """Returns the keys of all autoscalers."""
         return [key_of(each) for each in self._autoscalers.list()]
 
     def _autoscaler_changed(
@@ -110,72 +123,77 @@ class AutoscalersReconciler:
     def _target_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
             namespace, name = key_of(latest(old, new))
-            place = f"{namespace}/{kind_of(latest(old, new)).kind}/{name}"
-            for autoscaler in self._autoscalers.by_index(_BY_TARGET, place):
+            index_key = f"{namespace}/{kind_of(latest(old, new)).kind}/{name}"
+            for autoscaler in self._autoscalers.by_index(_BY_TARGET, index_key):
                 self.queue.add(key_of(autoscaler))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Sets the target's replicas and the autoscaler's status, as far as they have to change."""
+        """Updates the target's replicas and the autoscaler's status, where they have to change."""
         await self._writes.wait_until_cached(key, self._autoscalers)
         autoscaler = self._autoscalers.get(*key)
         if autoscaler is None:
-            self._memories.pop(key, None)
+            self._states.pop(key, None)
             self._follow(key, (), "")
             return DONE
         spec = autoscaler.spec
-        memory = self._memories.get(key)
-        if memory is None or (memory.uid, memory.spec.scaleTargetRef) != (
+        state = self._states.get(key)
+        if state is None or (state.uid, state.spec.scaleTargetRef) != (
             autoscaler.metadata.uid,
             spec.scaleTargetRef,
         ):
-            memory = self._memories[key] = _Memory(spec, autoscaler.metadata.uid)
-            # The new history does not know how many pods served when an earlier answer was given.
+            state = self._states[key] = _AutoscalerState(spec, autoscaler.metadata.uid)
+            # Drop the adapters' readings: the new history does not know how many pods were serving at their
+            # time.
             self._adapters.follow(key, {})
         try:
             scale = await self._targets.scale(autoscaler)
         except ApiError as error:
-            if self._is_of_store(error, spec):
+            if self._is_store_outage(error, spec):
                 raise
             self._follow(key, (), "")
-            memory.history = History()
-            report = Report(autoscaler, self._context.clock.wall_ns())
-            report.without_scale(str(error))
-            await self._tell(autoscaler, memory, report)
+            state.history = AutoscalerHistory()
+            report = StatusReport(autoscaler, self._context.clock.wall_ns())
+            report.scale_unreadable(str(error))
+            await self._publish(autoscaler, state, report)
             return ReconcileResult(SYNC_SECONDS * NS_PER_SECOND)
-        seen = self._observe(autoscaler, scale)
-        plan = decision.plan(seen, memory.history)
-        memory.history = plan.history
+        observed = self._observe(autoscaler, scale)
+        plan = decision.plan(observed, state.history)
+        state.history = plan.history
         if plan.replicas != scale.spec.replicas:
-            await self._rescale(seen, memory, plan)
-        await self._tell(autoscaler, memory, plan.report)
-        cooldown_ns = min(len(seen.pods) * _COOLDOWN_NS_EACH, NS_PER_SECOND)
-        return ReconcileResult(plan.again_seconds * NS_PER_SECOND, cooldown_ns)
+            await self._rescale(observed, state, plan)
+        await self._publish(autoscaler, state, plan.report)
+        cooldown_ns = min(len(observed.pods) * _COOLDOWN_NS_PER_POD, NS_PER_SECOND)
+        return ReconcileResult(plan.requeue_seconds * NS_PER_SECOND, cooldown_ns)
 
-    def _is_of_store(self, error: ApiError, spec: v2.HorizontalPodAutoscalerSpec) -> bool:
-        """Whether the masters have a fault, which says nothing about the target."""
+    def _is_store_outage(self, error: ApiError, spec: v2.HorizontalPodAutoscalerSpec) -> bool:
+        """Whether an error means that the cluster's store is unavailable, rather than the target."""
         target = spec.scaleTargetRef
         is_stored = self._context.objects.kinds.in_group(group_of(target), target.kind) is not None
         return is_stored and isinstance(error, Unavailable | DeadlineExceeded)
 
     def _follow(
         self, key: Key, metrics: Sequence[v2.MetricSpec], selector: str
-    ) -> tuple[list[core.Pod], dict[int, Reading]]:
-        """Says what is to be measured for an autoscaler. Returns its pods, and the adapters' answers."""
-        chosen = NOTHING
-        # The plan reports a selector that is missing or wrong.
+    ) -> tuple[list[core.Pod], dict[int, MetricReading]]:
+        """Registers what to measure for an autoscaler. Returns its active pods and the latest readings."""
+        pod_selector = NOTHING
+        # A selector that is empty or invalid selects no pods here. The plan reports it.
         with suppress(BadRequest):
-            chosen = NOTHING if (parsed := parse_label_selector(selector)).everything else parsed
-        self._selections.set(key, chosen)
-        pods = sorted(filter(is_active, self._selections.pods(key)), key=lambda pod: pod.metadata.name)
+            parsed = parse_label_selector(selector)
+            if not parsed.everything:
+                pod_selector = parsed
+        self._selectors.set(key, pod_selector)
+        pods = sorted(filter(is_active, self._selectors.pods(key)), key=lambda pod: pod.metadata.name)
         self._context.loads.follow(key, pods if any(map(is_from_agents, metrics)) else ())
-        questions = {
-            index: Question(key[0], metric.SerializeToString(deterministic=True), selector)
+        queries = {
+            index: MetricQuery(key[0], metric.SerializeToString(deterministic=True), selector)
             for index, metric in enumerate(metrics)
-            if not is_from_agents(metric) and not chosen.nothing
+            if not is_from_agents(metric) and not pod_selector.nothing
         }
-        return pods, self._adapters.follow(key, questions)
+        return pods, self._adapters.follow(key, queries)
 
-    def _observe(self, autoscaler: v2.HorizontalPodAutoscaler, scale: autoscaling.Scale) -> Observed:
+    def _observe(
+        self, autoscaler: v2.HorizontalPodAutoscaler, scale: autoscaling.Scale
+    ) -> AutoscalerObserved:
         key = key_of(autoscaler)
         context = self._context
         target = autoscaler.spec.scaleTargetRef
@@ -183,39 +201,53 @@ class AutoscalersReconciler:
         pods, readings = self._follow(key, autoscaler.spec.metrics, selector)
         now_ns = context.clock.monotonic_ns()
         wall_ns = context.clock.wall_ns()
-        loads = {
-            uid: Load(now_ns - max(0, wall_ns - load.at_ns) - load.window_ns, load.window_ns, load.containers)
-            for pod in pods
-            if (load := context.loads.load_of(uid := pod.metadata.uid)) is not None
-        }
-        rivals = {name for _, name in self._selections.overlapping_keys(key, is_active)}
+        loads = {}
+        for pod in pods:
+            uid = pod.metadata.uid
+            load = context.loads.load_of(uid)
+            if load is not None:
+                # The measurement's end is in wall time, and the plan needs its start in monotonic time.
+                began_ns = now_ns - max(0, wall_ns - load.at_ns) - load.window_ns
+                loads[uid] = PodUsage(began_ns, load.window_ns, load.containers)
+        overlapping_names = {name for _, name in self._selectors.overlapping_keys(key, is_active)}
         kind = context.objects.kinds.in_group(group_of(target), target.kind)
         cached = self._caches[kind].get(key[0], target.name) if kind and kind in self._caches else None
+        # Scale to zero annotates a workload that it has scaled down because its Services are unused.
         is_asleep = cached is not None and ASLEEP in cached.metadata.annotations
-        return Observed(autoscaler, scale, now_ns, wall_ns, pods, loads, readings, sorted(rivals), is_asleep)
+        return AutoscalerObserved(
+            autoscaler, scale, now_ns, wall_ns, pods, loads, readings, sorted(overlapping_names), is_asleep
+        )
 
-    async def _rescale(self, seen: Observed, memory: _Memory, plan: decision.Plan) -> None:
-        autoscaler = seen.autoscaler
+    async def _rescale(
+        self, observed: AutoscalerObserved, state: _AutoscalerState, plan: decision.AutoscalerPlan
+    ) -> None:
+        autoscaler = observed.autoscaler
         event = f"New size: {plan.replicas}; reason: {plan.reason}"
         try:
-            await self._targets.rescale(autoscaler, seen.scale, plan.replicas)
+            await self._targets.rescale(autoscaler, observed.scale, plan.replicas)
         except (Conflict, PreconditionFailed):
             raise
         except ApiError as error:
-            if self._is_of_store(error, autoscaler.spec):
+            if self._is_store_outage(error, autoscaler.spec):
                 raise
-            plan.report.not_rescaled(event, str(error))
+            plan.report.rescale_failed(event, str(error))
         else:
-            memory.history = memory.history.with_change(plan.replicas - seen.scale.spec.replicas, seen.now_ns)
+            state.history = state.history.with_change(
+                plan.replicas - observed.scale.spec.replicas, observed.now_ns
+            )
             plan.report.rescaled(plan.replicas)
             self._recorder.record(autoscaler, "Normal", "SuccessfulRescale", event)
 
-    async def _tell(self, autoscaler: v2.HorizontalPodAutoscaler, memory: _Memory, report: Report) -> None:
-        """Records the new warnings, and writes the status if it has news or the spec was edited."""
+    async def _publish(
+        self, autoscaler: v2.HorizontalPodAutoscaler, state: _AutoscalerState, report: StatusReport
+    ) -> None:
+        """Records new warnings, and writes the status if it has changed notably or the spec was edited."""
         for warning in report.warnings:
-            if gist(warning) not in memory.warned:
+            if without_numbers(warning) not in state.warned:
                 self._recorder.record(autoscaler, "Warning", *warning)
-        memory.warned = frozenset(map(gist, report.warnings))
-        if report.status != autoscaler.status and (memory.spec != autoscaler.spec or report.is_news()):
+        state.warned = frozenset(map(without_numbers, report.warnings))
+        if report.status != autoscaler.status and (
+            state.spec != autoscaler.spec or report.is_worth_writing()
+        ):
             await self._writes.write_status(key_of(autoscaler), autoscaler, report.status)
-        memory.spec = autoscaler.spec
+        state.spec = autoscaler.spec

@@ -1,4 +1,8 @@
-"""Reads and writes the scale of an autoscaler's target: a built-in or custom object, or an aggregated one."""
+"""Reads and writes the scale subresource of the workload that a HorizontalPodAutoscaler scales.
+
+This *target* (spec.scaleTargetRef) is a built-in or custom object in our own store, or an object of an
+aggregated API server, whose kind is a `RemoteKind`.
+"""
 
 from typing import Final
 
@@ -13,32 +17,35 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import AUTHOR
 from orchestra.store.objects.options import WriteOptions
 
-# Tools such as Argo CD are told by this name to leave the replicas alone.
+# The field manager of the writes. Tools such as Argo CD are configured to ignore the fields of this manager.
 _MANAGER: Final = "kube-controller-manager"
 
 
 def group_of(reference: v2.CrossVersionObjectReference) -> str:
-    """The API group that a reference names."""
+    """Returns the API group that a reference names."""
     return reference.apiVersion.rpartition("/")[0]
 
 
-class Targets:
-    """Every method raises ApiError only."""
+class ScaleTargets:
+    """Access to the scales of autoscalers' targets. Its methods raise no exceptions other than ApiError."""
 
     def __init__(self, objects: ObjectStore, apis: AggregatedApis) -> None:
         self._objects = objects
         self._apis = apis
 
     def resource(self, reference: v2.CrossVersionObjectReference) -> Resource | RemoteKind:
-        """What a reference is to. As in Kubernetes, any version of its group will do. Raises: NotFound."""
+        """Returns the resource that a reference names. As in Kubernetes, any version of the group counts.
+
+        Raises: NotFound.
+        """
         kinds = self._objects.kinds
         group = group_of(reference)
         named = kinds.named(reference.apiVersion, reference.kind)
         if named is not None and named.scalable:
             return named
-        forms = [each for each in kinds.resources(group) if each.kind == reference.kind]
-        if forms:
-            return next((each for each in forms if each.scalable), forms[0])
+        candidates = [each for each in kinds.resources(group) if each.kind == reference.kind]
+        if candidates:
+            return next((each for each in candidates if each.scalable), candidates[0])
         if (remote := self._apis.kind_named(group, reference.kind)) is None:
             raise NotFound(f'no matches for kind "{reference.kind}" in group "{group}"')
         return remote
@@ -48,33 +55,36 @@ class Targets:
         namespace = autoscaler.metadata.namespace
         reference = autoscaler.spec.scaleTargetRef
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
+            # The kind may have been defined so recently that this master has not seen it yet.
             await self._objects.defined.catch_up()
-        form = self.resource(reference)
+        resource = self.resource(reference)
         # Otherwise the right to create an autoscaler would reach beyond its namespace.
-        if not form.namespaced:
+        if not resource.namespaced:
             raise NotFound(f"a {reference.kind} is in no namespace, so an autoscaler cannot scale it")
-        if isinstance(form, RemoteKind):
-            # Another worker takes over while this one waits.
+        if isinstance(resource, RemoteKind):
+            # `waiting` makes the controller start another worker while this one waits for the remote server.
             with AUTHOR.get().waiting():
-                return await self._apis.client.scale(form, namespace, reference.name)
-        return await self._objects.scale(form.stored, namespace, reference.name, _version(form))
+                return await self._apis.client.scale(resource, namespace, reference.name)
+        return await self._objects.scale(resource.stored, namespace, reference.name, _version(resource))
 
     async def rescale(
         self, autoscaler: v2.HorizontalPodAutoscaler, scale: autoscaling.Scale, replicas: int
     ) -> None:
-        """Sets the replicas, unless somebody has changed them since `scale` was read."""
-        form = self.resource(autoscaler.spec.scaleTargetRef)
+        """Sets the replicas. It fails if another client has changed them since `scale` was read."""
+        resource = self.resource(autoscaler.spec.scaleTargetRef)
         wanted = copy_of(scale)
         wanted.spec.replicas = replicas
-        if isinstance(form, RemoteKind):
+        if isinstance(resource, RemoteKind):
             with AUTHOR.get().waiting():
-                await self._apis.client.update_scale(form, wanted)
+                await self._apis.client.update_scale(resource, wanted)
             return
-        # A write of the target's status is no reason to fail.
+        # The precondition is the old number of replicas, so that a write of the target's status is no
+        # conflict.
         wanted.metadata.ClearField("resourceVersion")
-        how = WriteOptions(manager=_MANAGER, view=_version(form))
-        await self._objects.update_scale(form.stored, wanted, scale.spec.replicas, write_options=how)
+        options = WriteOptions(manager=_MANAGER, view=_version(resource))
+        await self._objects.update_scale(resource.stored, wanted, scale.spec.replicas, write_options=options)
 
 
-def _version(form: Resource) -> Resource | None:
-    return None if form.stored.is_built_in else form
+def _version(resource: Resource) -> Resource | None:
+    """Returns the version of a custom kind through which to scale it, or None for a built-in kind."""
+    return None if resource.stored.is_built_in else resource

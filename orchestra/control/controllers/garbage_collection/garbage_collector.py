@@ -1,4 +1,13 @@
-"""The garbage collector: deletes the dependents of deleted owners, or orphans them."""
+"""The garbage collector, which deletes or orphans the dependents of deleted owners.
+
+A *dependent* is an object with owner references. The collector watches the metadata of every kind except
+Events: built-in kinds, custom kinds, and *remote* kinds, which aggregated API servers store. It reconciles
+two sorts of
+objects: dependents whose owner may be gone, and owners whose deletion waits for their dependents (foreground
+or orphan deletion). `plans/garbage_collector.py` decides what to do with each.
+
+Unlike Kubernetes, it builds no separate graph. It finds dependents through the informers' index by owner uid.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
@@ -36,13 +45,16 @@ from orchestra.store.informer import BY_OWNER, Informer
 
 log = get_logger("controllers.garbage")
 
-_UNSYNCED_SECONDS = 1.0
+# How soon to check a dependent again if the cache of its owner's kind has not synced yet.
+_UNSYNCED_RETRY_SECONDS = 1.0
 
 # Kind, namespace, name.
 ObjectKey = tuple[Kind | RemoteKind, str, str]
-# A key of this kind, which is never collected, names the uid of a removed owner with many dependents.
-_GONE = EVENT
-_DEPENDENTS_AT_ONCE = 100
+# The special queue key (_REMOVED_OWNER, "", uid) asks a worker to queue the dependents of a removed owner.
+# The kind Event serves as the marker, because Events are never collected.
+_REMOVED_OWNER = EVENT
+# An informer handler queues at most this many dependents itself. With more, it uses the key above.
+_DEPENDENTS_PER_HANDLER_MAX = 100
 
 
 def _key(obj: ApiObject) -> ObjectKey:
@@ -55,22 +67,26 @@ def _group_and_kind(reference: meta.OwnerReference) -> tuple[str, str]:
 
 
 class GarbageCollector:
-    """Follows the owner references of all objects but Events, also those of aggregated servers."""
+    """The reconciler of the garbage collector. The keys of its queue are `ObjectKey`s."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
         self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._apis = apis
+        # These are called when a remote object changes, when a remote kind has been listed, and when an
+        # object's server is no longer watched.
         apis.on_change = self._changed
         apis.on_kind = self._remote_kind_listed
         apis.on_unseen = self._queue_waiting_owners
-        # Empty while the first caches are subscribed to: all_keys() finds what they have.
+        # `subscribe_all` below already calls the handler, which then finds this mapping empty. That is
+        # harmless, because `all_keys` later finds the objects that need work.
         self._caches: Mapping[Kind, Informer] = {}
-        # For each kind of which an object has had an owner, the groups and kinds of those owners. Only these
-        # caches are searched for dependents.
-        self._owned: dict[Kind, set[tuple[str, str]]] = {}
-        # The dependents whose owners are of no known kind, by the owner's group and kind.
-        self._undecided: dict[tuple[str, str], dict[ObjectKey, None]] = {}
+        # For each kind of which an object has had an owner: the (group, kind) of those owners. Only the
+        # caches of these kinds are searched for dependents.
+        self._owner_kinds: dict[Kind, set[tuple[str, str]]] = {}
+        # The dependents that name an owner of an unknown kind, as ordered sets by the owner's (group, kind).
+        # They are queued again when that kind is defined.
+        self._with_unknown_owner: dict[tuple[str, str], dict[ObjectKey, None]] = {}
         self._caches = context.informers.subscribe_all(
             lambda kind: kind is not EVENT, self._changed, METADATA
         )
@@ -78,14 +94,14 @@ class GarbageCollector:
 
     @property
     def informers(self) -> tuple[Informer, ...]:
-        """The caches of the built-in kinds but Event. An added kind may go before its cache is filled."""
+        """The caches to wait for. Custom kinds are left out: one may be deleted before its cache syncs."""
         return tuple(cache for kind, cache in self._caches.items() if kind.is_built_in)
 
     def all_keys(self) -> list[ObjectKey]:
-        """Every object that may lack an owner, or whose deletion waits for its dependents."""
-        return [_key(obj) for obj in self._objects_in(self._caches.values()) if self._is_suspect(obj)]
+        """Returns the objects that may have lost an owner, or whose deletion waits for their dependents."""
+        return [_key(obj) for obj in self._objects_in(self._caches.values()) if self._may_need_work(obj)]
 
-    def _is_suspect(self, obj: ApiObject) -> bool:
+    def _may_need_work(self, obj: ApiObject) -> bool:
         metadata = obj.metadata
         for reference in metadata.ownerReferences[:]:
             if self._cached_state(obj, reference) is not OwnerState.PRESENT:
@@ -93,37 +109,37 @@ class GarbageCollector:
         return awaits_dependents(metadata)
 
     def has_work_for(self, kind: Kind) -> bool:
-        """Whether an object may still have to be deleted or released because it names an owner of a kind."""
+        """Whether an object may still have to be deleted or orphaned because of an owner of this kind."""
         is_synced = all(cache.synced.is_set() for cache in self._caches.values())
         return not is_synced or bool(self._dependents_of_kind(kind))
 
     def _dependents_of_kind(self, kind: Kind) -> list[ApiObject]:
         return [
             obj
-            for cache in self._owned_caches(kind)
+            for cache in self._caches_with_dependents(kind)
             for obj in cache.list()
             if (kind.group, kind.kind) in map(_group_and_kind, obj.metadata.ownerReferences)
             and not obj.metadata.HasField("deletionTimestamp")
         ]
 
     def _kind_changed(self, kind: Kind) -> None:
-        """Queues the dependents of a kind that has come, or that has gone and may come back."""
+        """Queues the dependents that name owners of a custom kind, when that kind is added or removed."""
         if kind in self._caches:
-            keys = list(self._undecided.pop((kind.group, kind.kind), ()))
+            keys = list(self._with_unknown_owner.pop((kind.group, kind.kind), ()))
         else:
-            self._owned.pop(kind, None)
+            self._owner_kinds.pop(kind, None)
             keys = [_key(obj) for obj in self._dependents_of_kind(kind)]
         for key in keys:
             self.queue.add(key)
 
     def _remote_kind_listed(self, kind: RemoteKind) -> None:
-        """Queues the dependents of an aggregated kind, whose owners may have gone unseen."""
-        for obj in self._objects_in(self._owned_caches(kind)):
+        """Queues the dependents of a remote kind's objects, which may have been deleted while not watched."""
+        for obj in self._objects_in(self._caches_with_dependents(kind)):
             if (kind.group, kind.kind) in map(_group_and_kind, obj.metadata.ownerReferences):
                 self.queue.add(_key(obj))
 
     def _objects_in(self, caches: Iterable[Informer]) -> Iterator[ApiObject]:
-        """The objects of these caches, and those of all aggregated APIs."""
+        """Yields the objects of these caches, and all remote objects."""
         for cache in caches:
             yield from cache.list()
         yield from self._apis.objects()
@@ -133,17 +149,18 @@ class GarbageCollector:
             return self._apis.get(kind, namespace, name)
         return self._caches[kind].get(namespace, name) if kind in self._caches else None
 
-    def _home(self, kind: Kind | RemoteKind) -> Any:
-        """Returns what gets, mutates and deletes the objects of a kind."""
+    def _store_for(self, kind: Kind | RemoteKind) -> Any:
+        """Returns the `ObjectStore`, or a remote kind's client. Both have `get`, `mutate` and `delete`."""
         return self._apis.client if isinstance(kind, RemoteKind) else self._objects
 
     def _kind_named(self, reference: meta.OwnerReference) -> Kind | RemoteKind | None:
+        """Returns the kind that an owner reference names, or None if no such kind is known."""
         if self._apis.serves(reference.apiVersion):
             return self._apis.kind_named(*_group_and_kind(reference))
         kinds = self._objects.kinds
         if (resource := kinds.named(reference.apiVersion, reference.kind)) is not None:
             return resource.stored
-        # A reference outlives the version of a custom kind in which it was written.
+        # The reference may name a version of a custom kind that is no longer served.
         kind = kinds.in_group(*_group_and_kind(reference))
         if kind is None:
             return self._apis.kind_named(*_group_and_kind(reference))
@@ -161,57 +178,60 @@ class GarbageCollector:
             and not metadata.HasField("deletionTimestamp")
             and not isinstance(new, RemoteObject)
         ):
-            # Whatever happens to an owner queues its dependents.
+            # There is nothing to do: if one of the owners is deleted, that event will queue this object.
             return
         references = metadata.ownerReferences[:]
         if references and not isinstance(new, RemoteObject):
-            self._owned.setdefault(kind_of(new), set()).update(map(_group_and_kind, references))
-        if self._is_suspect(new):
+            self._owner_kinds.setdefault(kind_of(new), set()).update(map(_group_and_kind, references))
+        if self._may_need_work(new):
             self.queue.add(_key(new))
         if old is not None and not has_same_owners:
-            self._decided(old)
+            self._forget_unknown_owners(old)
             self._queue_waiting_owners(old)
 
     def _removed(self, obj: ApiObject) -> None:
         uid = obj.metadata.uid
-        if (count := self._count_dependents(uid)) > _DEPENDENTS_AT_ONCE:
-            # A worker queues them, in slices.
-            self.queue.add((_GONE, "", uid))
+        if (count := self._count_dependents(uid)) > _DEPENDENTS_PER_HANDLER_MAX:
+            # A worker queues them, because it can yield to the event loop in between.
+            self.queue.add((_REMOVED_OWNER, "", uid))
         elif count:
             for dependent in self._dependents(uid):
                 self.queue.add(_key(dependent))
-        self._decided(obj)
+        self._forget_unknown_owners(obj)
         self._queue_waiting_owners(obj)
 
-    def _decided(self, obj: ApiObject) -> None:
-        for name in map(_group_and_kind, obj.metadata.ownerReferences) if self._undecided else ():
-            waiting = self._undecided.get(name, {})
+    def _forget_unknown_owners(self, obj: ApiObject) -> None:
+        """Removes an object from the dependents that name owners of unknown kinds."""
+        if not self._with_unknown_owner:
+            return
+        for name in map(_group_and_kind, obj.metadata.ownerReferences):
+            waiting = self._with_unknown_owner.get(name, {})
             waiting.pop(_key(obj), None)
             if not waiting:
-                self._undecided.pop(name, None)
+                self._with_unknown_owner.pop(name, None)
 
     def _queue_waiting_owners(self, dependent: ApiObject) -> None:
-        """Queues the owners whose deletion waits for their dependents: this may have been the last."""
+        """Queues those owners of a dependent whose deletion waits, because it may have been their last."""
         for reference in dependent.metadata.ownerReferences[:]:
             owner = self._cached_owner(dependent, reference)
             if owner is not None and awaits_dependents(owner.metadata):
                 self.queue.add(_key(owner))
 
-    def _owned_caches(self, owner: Kind | RemoteKind | None = None) -> list[Informer]:
-        """The caches that may have dependents of owners of one kind, or of any."""
+    def _caches_with_dependents(self, owner: Kind | RemoteKind | None = None) -> list[Informer]:
+        """Returns the caches that may have dependents of owners of one kind, or with None of any kind."""
         return [
             self._caches[kind]
-            for kind, owners in self._owned.items()
+            for kind, owners in self._owner_kinds.items()
             if kind in self._caches and (owner is None or (owner.group, owner.kind) in owners)
         ]
 
     def _dependents(self, uid: str) -> list[ApiObject]:
-        own = [obj for cache in self._owned_caches() for obj in cache.by_index(BY_OWNER, uid)]
-        return own + self._apis.dependents(uid)
+        local = [obj for cache in self._caches_with_dependents() for obj in cache.by_index(BY_OWNER, uid)]
+        return local + self._apis.dependents(uid)
 
     def _count_dependents(self, uid: str) -> int:
-        own = sum(cache.count_by_index(BY_OWNER, uid) for cache in self._owned_caches())
-        return own + len(self._apis.dependents(uid))
+        local = sum(cache.count_by_index(BY_OWNER, uid) for cache in self._caches_with_dependents())
+        return local + len(self._apis.dependents(uid))
 
     def _cached_owner(self, obj: ApiObject, reference: meta.OwnerReference) -> ApiObject | None:
         kind = self._kind_named(reference)
@@ -221,28 +241,29 @@ class GarbageCollector:
         return owner if owner is not None and owner.metadata.uid == reference.uid else None
 
     def _cached_state(self, obj: ApiObject, reference: meta.OwnerReference) -> OwnerState:
-        """The owner's state by the caches. They may lag behind: only the store can confirm ABSENT."""
+        """Returns an owner's state from the caches. They may lag, so only the store can confirm ABSENT."""
         owner = self._cached_owner(obj, reference)
         return OwnerState.ABSENT if owner is None else garbage_collector.state_of(owner)
 
-    async def _state(self, obj: ApiObject, reference: meta.OwnerReference) -> OwnerState:
+    async def _confirmed_state(self, obj: ApiObject, reference: meta.OwnerReference) -> OwnerState:
+        """Returns an owner's state, and confirms an absence with the store. In doubt the owner is PRESENT."""
         state = self._cached_state(obj, reference)
         if state is not OwnerState.ABSENT:
             return state
         kind = self._kind_named(reference)
         if kind is None:
-            # Another system's kind, or one that this master has not heard of yet.
-            self._undecided.setdefault(_group_and_kind(reference), {})[_key(obj)] = None
+            # The kind belongs to another system, or this master has not seen its definition yet.
+            self._with_unknown_owner.setdefault(_group_and_kind(reference), {})[_key(obj)] = None
             return OwnerState.PRESENT
         if isinstance(kind, RemoteKind):
             if kind.namespaced and not obj.metadata.namespace:
-                # No path leads to such an owner.
+                # A cluster-scoped object cannot have a namespaced owner: there is no namespace to look in.
                 return OwnerState.PRESENT
         elif kind in self._caches and not self._caches[kind].synced.is_set():
-            # The cache of a new kind will say nothing of an owner that is deleted before its first list.
-            self.queue.add_after(_key(obj), _UNSYNCED_SECONDS)
+            # The cache of a new kind will report no event for an owner that is deleted before its first list.
+            self.queue.add_after(_key(obj), _UNSYNCED_RETRY_SECONDS)
         try:
-            live = await self._home(kind).get(
+            live = await self._store_for(kind).get(
                 kind, obj.metadata.namespace if kind.namespaced else "", reference.name
             )
         except NotFound:
@@ -251,11 +272,12 @@ class GarbageCollector:
 
     async def reconcile(self, key: ObjectKey) -> ReconcileResult:
         """Treats an object as an owner if its deletion waits for its dependents, else as a dependent."""
-        if key[0] is _GONE:
-            for cache in self._owned_caches():
-                async for dependent in cache.iterate_by_index(BY_OWNER, key[2]):
+        if key[0] is _REMOVED_OWNER:
+            _, _, owner_uid = key
+            for cache in self._caches_with_dependents():
+                async for dependent in cache.iterate_by_index(BY_OWNER, owner_uid):
                     self.queue.add(_key(dependent))
-            for dependent in self._apis.dependents(key[2]):
+            for dependent in self._apis.dependents(owner_uid):
                 self.queue.add(_key(dependent))
             return DONE
         obj = self._cached(*key)
@@ -263,10 +285,12 @@ class GarbageCollector:
             return DONE
         if awaits_dependents(obj.metadata):
             await self._reconcile_owner(obj)
-            # Each dependent that goes queues the owner, whose plan reads all of them.
+            # Each removed dependent queues the owner, whose plan reads all dependents. A cooldown limits
+            # that.
             return ReconcileResult(cooldown_ns=cooldown_ns_for(self._count_dependents(obj.metadata.uid)))
         owners = {
-            reference.uid: await self._state(obj, reference) for reference in obj.metadata.ownerReferences
+            reference.uid: await self._confirmed_state(obj, reference)
+            for reference in obj.metadata.ownerReferences
         }
         has_dependents = bool(self._count_dependents(obj.metadata.uid))
         plan = garbage_collector.plan_dependent(DependentObserved(obj, owners, has_dependents))
@@ -279,10 +303,12 @@ class GarbageCollector:
     async def _reconcile_owner(self, obj: ApiObject) -> None:
         plan = self._plan_owner(obj)
         if plan.finish:
-            # The caches may not show the newest dependents yet. They would be deleted later instead of
-            # orphaned. That goes for the kinds that this master has not heard of yet, too.
+            # Before the finalizer is removed, all caches must catch up, including the list of custom kinds.
+            # Otherwise a dependent that they do not show yet would later be deleted instead of orphaned.
             await self._objects.defined.catch_up()
             if isinstance(obj, RemoteObject):
+                # A remote object's resourceVersion is not one of our store. Any list returns our current
+                # revision.
                 revision = (await self._objects.list(API_SERVICE, limit=1)).revision
             else:
                 revision = int(obj.metadata.resourceVersion)
@@ -291,6 +317,7 @@ class GarbageCollector:
             plan = self._plan_owner(obj)
         orphans = [each for each in plan.orphan if not isinstance(each, RemoteObject)]
         if plan.finish == FINALIZER_ORPHAN:
+            # Remote dependents are listed from their servers, because there is no revision to wait for.
             orphans += await self._apis.dependents_now(obj.metadata)
         await run_in_batches(
             [partial(self._remove_owner, dependent, obj.metadata.uid) for dependent in orphans]
@@ -308,12 +335,12 @@ class GarbageCollector:
 
     async def _mutate(self, obj: ApiObject, change: Callable[[ApiObject], bool]) -> None:
         kind, namespace, name = _key(obj)
-        await unless_gone(self._home(kind).mutate(kind, namespace, name, change, uid=obj.metadata.uid))
+        await unless_gone(self._store_for(kind).mutate(kind, namespace, name, change, uid=obj.metadata.uid))
 
     async def _delete(self, obj: ApiObject, policy: str) -> None:
-        """Deletes an object unless it has changed: it may have got another owner."""
+        """Deletes an object unless it has changed since it was read, since it may have gained an owner."""
         options = delete_options(obj, unchanged=True)
         options.propagationPolicy = policy
         kind, namespace, name = _key(obj)
         log.info("collecting", kind=kind.kind, object=name, policy=policy)
-        await self._home(kind).delete(kind, namespace, name, options)
+        await self._store_for(kind).delete(kind, namespace, name, options)

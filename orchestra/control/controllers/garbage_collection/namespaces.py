@@ -1,4 +1,9 @@
-"""The namespace controller: deletes the content of deleted namespaces, then the namespaces themselves."""
+"""The namespace controller: deletes the content of deleted namespaces, then the namespaces themselves.
+
+Each reconcile deletes the objects that `plans/namespaces.py` selects, and asks the aggregated API servers to
+delete theirs. It reports in the namespace's conditions what is left. Once nothing is left, it removes the
+`kubernetes` finalizer, and the store then removes the namespace.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -19,10 +24,12 @@ from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.pb import apiregistration, core
 from orchestra.store.informer import Informer
 
-# Objects with finalizers or a grace period stay for a while. The removal of an object queues its namespace.
-# Only the removal of Events and of the objects of aggregated servers goes unseen.
+# Objects with finalizers or a grace period stay for a while. The removal of an object normally queues its
+# namespace. This periodic check covers Events and the objects of aggregated servers, which are not watched
+# here.
 RECHECK_NS = 5_000_000_000
-# A round deletes every object that is left once more, which takes far longer than to look at it.
+# Multiplies the usual cooldown between two reconciles. Each reconcile deletes all remaining objects again,
+# which takes far longer than reading them.
 _COOLDOWN_FACTOR = 20
 
 
@@ -34,28 +41,31 @@ class NamespacesReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._clock = context.clock
-        # Monotonic times of deletions: of each namespace that is still whole, and of the last object.
-        self._marked_ns: dict[str, int] = {}
+        # The monotonic time at which each namespace was deleted, until the deletion of its content begins.
+        self._deleted_at_ns: dict[str, int] = {}
+        # The monotonic time of the last deletion of any object. It is updated only while such a
+        # namespace waits.
         self._last_deletion_ns = 0
         self._namespaces = context.informers.of(NAMESPACE)
         self._namespaces.subscribe(self._namespace_changed)
-        # Events change often and block no deletion, so that they need no cache here.
+        # Events change often and never block a deletion, so they need no cache here.
         caches = context.informers.subscribe_all(lambda kind: kind is not EVENT, self._object_changed)
-        # An added kind may go again, so that no work waits for its cache.
+        # The controller does not wait for the caches of custom kinds: one may be deleted before its cache
+        # syncs.
         built_in = (cache for kind, cache in caches.items() if kind.is_built_in and kind.namespaced)
         self.informers: tuple[Informer, ...] = (self._namespaces, apis.services, *built_in)
         apis.services.subscribe(self._api_changed)
 
     def all_keys(self) -> list[str]:
-        """Every namespace that is being deleted."""
+        """Returns the names of all namespaces that are being deleted."""
         return [n.metadata.name for n in self._namespaces.list() if n.metadata.HasField("deletionTimestamp")]
 
     def _namespace_changed(self, old: core.Namespace | None, new: core.Namespace | None) -> None:
         if new is None or not new.metadata.HasField("deletionTimestamp"):
             return
         if old is not None and not old.metadata.HasField("deletionTimestamp"):
-            self._marked_ns[new.metadata.name] = self._clock.monotonic_ns()
-        # The controller's own report of what it waits for is no reason to look again.
+            self._deleted_at_ns[new.metadata.name] = self._clock.monotonic_ns()
+        # A change of only the status, which this controller writes itself, needs no reconcile.
         if (
             old is None
             or old.metadata.deletionTimestamp != new.metadata.deletionTimestamp
@@ -71,7 +81,7 @@ class NamespacesReconciler:
                 self.queue.add(name)
 
     def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        if self._marked_ns and (new is None or new.metadata.HasField("deletionTimestamp")):
+        if self._deleted_at_ns and (new is None or new.metadata.HasField("deletionTimestamp")):
             self._last_deletion_ns = self._clock.monotonic_ns()
         if new is not None or old is None:
             return
@@ -80,50 +90,54 @@ class NamespacesReconciler:
             self.queue.add(namespace.metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Takes the next step of the deletion. It reads the store: caches may not show the newest objects."""
-        if key in self._marked_ns:
-            begin_ns = namespaces.begins_at(self._marked_ns[key], self._last_deletion_ns)
+        """Takes the next step of the deletion. It lists from the store, since caches may miss new objects."""
+        if key in self._deleted_at_ns:
+            begin_ns = namespaces.content_deletion_start_ns(self._deleted_at_ns[key], self._last_deletion_ns)
             if (wait_ns := begin_ns - self._clock.monotonic_ns()) > 0:
                 return ReconcileResult(wait_ns)
-            del self._marked_ns[key]
+            del self._deleted_at_ns[key]
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE
+        # Wait until this master knows all custom kinds that have been defined.
         await self._objects.defined.catch_up()
         counts = {}
         for kind in [kind for kind in self._objects.kinds.stored() if kind.namespaced]:
             page = await self._objects.list(kind, key, limit=1)
             counts[kind] = len(page.items)
         plan = namespaces.plan(NamespaceObserved(namespace, counts))
-        # A server that runs in the namespace is asked while it still does, and is not waited for.
+        # An aggregated server that runs in this namespace is asked to delete its objects while its pods still
+        # run, and its result is ignored. The other servers are asked only once the namespace's pods are gone.
         await self._apis.empty(key, of_own_servers=True)
-        elsewhere = (
+        remote = (
             Emptied({}, [], []) if POD in plan.delete else await self._apis.empty(key, of_own_servers=False)
         )
+        # Whether the aggregated servers have objects left, or have failed.
+        has_remote_work = any(remote)
         deleted = 0
         for kind in plan.delete:
             deleted += await self._objects.delete_collection(kind, key)
-        if plan.finalize and not any(elsewhere):
+        if plan.finalize and not has_remote_work:
             await self._finalize(namespace)
-        if not plan.delete and not any(elsewhere):
+        if not plan.delete and not has_remote_work:
             return DONE
-        left = {kind: (await self._objects.list(kind, key)).items for kind in plan.delete}
-        if not any(left.values()) and not any(elsewhere):
+        remaining = {kind: (await self._objects.list(kind, key)).items for kind in plan.delete}
+        if not any(remaining.values()) and not has_remote_work:
             return ReconcileResult(0)
-        await self._report(namespace, left, elsewhere)
+        await self._report(namespace, remaining, remote)
         # Each removed object queues the namespace.
         return ReconcileResult(RECHECK_NS, min(RECHECK_NS, _COOLDOWN_FACTOR * cooldown_ns_for(deleted)))
 
     async def _report(
-        self, namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]], elsewhere: Emptied
+        self, namespace: core.Namespace, remaining: Mapping[Kind, Sequence[ApiObject]], remote: Emptied
     ) -> None:
-        """Says in the namespace's status what its deletion waits for."""
+        """Writes the conditions that show what the namespace's deletion is waiting for."""
 
         def change(live: core.Namespace) -> None:
             now_ns = self._objects.clock.wall_ns()
-            failures = (elsewhere.undiscovered, elsewhere.undeleted)
+            failures = (remote.undiscovered, remote.undeleted)
             wanted = namespaces.conditions(
-                live, dict((*left.items(), *elsewhere.left.items())), now_ns, *failures
+                live, dict((*remaining.items(), *remote.left.items())), now_ns, *failures
             )
             live.status.CopyFrom(core.NamespaceStatus(phase=live.status.phase, conditions=wanted))
 

@@ -1,4 +1,10 @@
-"""The pod garbage collector: removes pods that no agent will finish, and surplus finished pods."""
+"""The pod garbage collector, which removes pods that no node's agent will finish, and surplus finished pods.
+
+`plans/pod_garbage_collector.py` has the rules. A *fenced* pod must never run twice at once, so it stays in
+the store until it has certainly stopped. Most fenced pods are killed by their agent when the node's lease
+expires, and can be removed after that. A *pinned* pod is a fenced pod whose termination only its agent can
+confirm.
+"""
 
 from functools import partial
 
@@ -35,10 +41,10 @@ from orchestra.store.informer import BY_NODE
 
 log = get_logger("controllers.podgc")
 
-# The key that stands for all finished pods together.
+# The special queue key for trimming the surplus of finished pods. All other keys name one pod.
 FINISHED: Key = ("", "")
 # One reconcile removes at most this many surplus pods. Their removal queues the next one.
-_SURPLUS_AT_ONCE = 256
+_SURPLUS_PER_RECONCILE_MAX = 256
 
 
 class PodGarbageCollector:
@@ -50,7 +56,8 @@ class PodGarbageCollector:
         self._clock = context.clock
         self._recorder = context.recorder("pod-garbage-collector")
         self._context = context
-        # When each leased pod without a Node has certainly stopped, by uid; monotonic.
+        # For fenced pods whose Node is gone, by uid: the monotonic time by which the pod has certainly
+        # stopped.
         self._safe_at_ns: dict[str, int] = {}
         self._finished = FinishedPods()
         self._pods = context.informers.of(POD)
@@ -60,10 +67,10 @@ class PodGarbageCollector:
         self.informers = (self._pods, self._nodes)
 
     def all_keys(self) -> list[Key]:
-        """The finished pods, and every pod that may be garbage."""
-        return [FINISHED, *(key_of(pod) for pod in self._pods.list() if self._is_suspect(pod))]
+        """Returns the key for finished pods, and the keys of all pods that may be garbage."""
+        return [FINISHED, *(key_of(pod) for pod in self._pods.list() if self._may_be_garbage(pod))]
 
-    def _is_suspect(self, pod: core.Pod) -> bool:
+    def _may_be_garbage(self, pod: core.Pod) -> bool:
         if node := pod.spec.nodeName:
             return self._nodes.get("", node) is None
         return is_deleting(pod)
@@ -75,20 +82,20 @@ class PodGarbageCollector:
             if old is not None:
                 self._safe_at_ns.pop(old.metadata.uid, None)
             return
-        if self._is_suspect(new):
+        if self._may_be_garbage(new):
             self.queue.add(key_of(new))
 
     def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None and old is not None:
             for pod in self._pods.by_index(BY_NODE, old.metadata.name):
-                # The node may have had a lease since it was last deleted.
+                # If the Node was deleted before and came back, it had a new lease, so the wait starts again.
                 self._safe_at_ns.pop(pod.metadata.uid, None)
                 self.queue.add(key_of(pod))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Removes one pod if it is garbage, or the surplus of finished pods."""
         if key == FINISHED:
-            pods = [self._pods.get(*each) for each in self._finished.surplus(_SURPLUS_AT_ONCE)]
+            pods = [self._pods.get(*each) for each in self._finished.surplus(_SURPLUS_PER_RECONCILE_MAX)]
             why = f"more than {FINISHED_PODS_MAX} finished pods"
             await run_in_batches([partial(self._remove, pod, why) for pod in pods if pod is not None])
             return DONE
@@ -109,20 +116,20 @@ class PodGarbageCollector:
         return DONE
 
     async def _remove_fenced(self, pod: core.Pod, reason: str) -> ReconcileResult:
-        """Deleting a Node stops no machine. The pod stays until its agent or its lease has ended it."""
+        """Removes a fenced pod once it has certainly stopped. Deleting its Node does not stop the machine."""
         if not is_deleting(pod):
             await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         elif not is_pinned(pod) and self._pods.get(*key_of(pod)) is not None:
             now_ns = self._clock.monotonic_ns()
-            over_ns = now_ns + safe_after_ns(self._context.lease_ns)
-            safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, over_ns)
+            lease_over_ns = now_ns + safe_after_ns(self._context.lease_ns)
+            safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, lease_over_ns)
             if now_ns < safe_ns:
                 return requeue_at(safe_ns, now_ns)
             await self._remove(pod, reason)
         return DONE
 
     async def _node_exists(self, node: str) -> bool:
-        """Asks the store before it says no: the cache may lag behind."""
+        """Whether a Node exists. If the cache lacks it, the store is asked, because the cache may lag."""
         if not node or self._nodes.get("", node) is not None:
             return bool(node)
         try:

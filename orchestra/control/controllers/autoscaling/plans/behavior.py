@@ -1,20 +1,31 @@
-"""How much of a recommendation an autoscaler follows now: stabilization, the policies, and the bounds."""
+"""Applies a HorizontalPodAutoscaler's spec.behavior: stabilization windows, scaling policies, and the bounds.
+
+`decision.plan` calls `apply_behavior` with a *recommendation*, the number of replicas that the metrics call
+for.
+
+Unlike Kubernetes, we also decide at once when CPU usage spikes. Such a decision rests on *brief*
+measurements, which average over less than 10 s and may show only a spike or a pause. The rules here that
+Kubernetes lacks keep brief measurements from adding more pods than a lasting load would.
+"""
 
 import math
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from orchestra.control.controllers.autoscaling.plans.history import History, within
+from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory, numbers_within
 from orchestra.pb import autoscaling_v2 as v2
 
-# Kubernetes decides this often, so its limit for one decision is a limit for this period here.
+# Kubernetes decides once in this period. We may decide more often, so its limit per decision is our limit per
+# period.
 SYNC_SECONDS: Final = 15
+# Kubernetes' default stabilization window for scaling down.
 _DOWN_WINDOW_SECONDS: Final = 300
-# Brief measurements that agree for so long show a lasting load. While pods keep coming, there are no others.
+# Brief measurements that agree for this long count as a lasting load. That is needed because all measurements
+# are brief while new pods keep starting.
 _CONFIRMING_SECONDS: Final = 30
 
-# A condition's reason and message.
-Why = tuple[str, str]
+# The reason and the message of a condition or an event.
+ReasonAndMessage = tuple[str, str]
 
 READY: Final = ("ReadyForNewScale", "recommended size matches current size")
 WITHIN_RANGE: Final = ("DesiredWithinRange", "the desired count is within the acceptable range")
@@ -32,18 +43,21 @@ _UNMEASURED: Final = (
 )
 
 
-class Paced(NamedTuple):
-    """The replicas to have now, and what the conditions AbleToScale and ScalingLimited say of them."""
+class BehaviorResult(NamedTuple):
+    """The result of `apply_behavior`."""
 
+    # The replicas that the target should have now.
     replicas: int
-    able: Why
-    limited: Why
-    history: History
+    # The texts of the conditions AbleToScale and ScalingLimited.
+    able_to_scale: ReasonAndMessage
+    scaling_limited: ReasonAndMessage
+    # The history, with this recommendation added.
+    history: AutoscalerHistory
 
 
-def pace(
+def apply_behavior(
     spec: v2.HorizontalPodAutoscalerSpec,
-    history: History,
+    history: AutoscalerHistory,
     now_ns: int,
     *,
     current: int,
@@ -52,24 +66,35 @@ def pace(
     steady: int,
     floor: int,
     may_be_low: bool,
-) -> Paced:
-    """Applies the behavior to a recommendation. `sustained` and `floor` are as in a Proposal.
+) -> BehaviorResult:
+    """Limits a recommendation by the autoscaler's behavior and bounds.
 
-    `steady` is the highest proposal that has no brief measurement. `may_be_low` says that the measurements
-    may show less than the lasting load.
+    Args:
+        spec: the autoscaler's spec.
+        history: its earlier recommendations and changes.
+        now_ns: the monotonic time.
+        current: the target's current replicas.
+        wanted: the recommendation, which is the highest proposal of any metric.
+        sustained: the replicas that the load needs if the pods with brief measurements count as idle.
+        steady: the highest proposal of the metrics that have no brief measurement.
+        floor: the fewest replicas that are safe, given that some measurements are missing or outdated.
+        may_be_low: whether the measurements may show less than the lasting load.
     """
-    history = history.begun(current, now_ns)
+    history = history.with_initial_recommendation(current, now_ns)
 
-    def before(seconds: int) -> int:
-        return current - sum(within(history.changes, seconds, now_ns))
+    def replicas_ago(seconds: int) -> int:
+        """Returns the replicas of some seconds ago, as far as this autoscaler has changed them."""
+        return current - sum(numbers_within(history.changes, seconds, now_ns))
 
-    # Brief measurements justify one step beyond what the load has lastingly needed. Otherwise a series of
-    # spikes, which Kubernetes would average away, would add a step each.
-    sustained = max(sustained, min([wanted, *within(history.lows, _CONFIRMING_SECONDS, now_ns)]))
-    lasting = max([spec.minReplicas, *within(history.sustained, _DOWN_WINDOW_SECONDS, now_ns)])
-    justified = max(sustained, _up_limit(spec, lambda seconds: lasting))
-    most = max(current, min(justified, _up_limit(spec, before)))
-    least = min(current, _down_limit(spec, before))
+    # Brief measurements justify one scale-up step beyond what the lasting load has recently needed. Otherwise
+    # each spike of a series, which Kubernetes would average away, would add another step.
+    sustained = max(sustained, min([wanted, *numbers_within(history.lows, _CONFIRMING_SECONDS, now_ns)]))
+    lasting_replicas = max(
+        [spec.minReplicas, *numbers_within(history.sustained, _DOWN_WINDOW_SECONDS, now_ns)]
+    )
+    justified = max(sustained, _up_limit(spec, lambda seconds: lasting_replicas))
+    upper_limit = max(current, min(justified, _up_limit(spec, replicas_ago)))
+    lower_limit = min(current, _down_limit(spec, replicas_ago))
 
     stable = _stabilized(spec, history, now_ns, current, wanted)
     able = READY
@@ -83,60 +108,74 @@ def pace(
 
     replicas = stable
     limited = WITHIN_RANGE
-    if stable > min(most, spec.maxReplicas):
-        replicas, limited = (most, UP_LIMIT) if most < spec.maxReplicas else (spec.maxReplicas, _TOO_MANY)
-    elif stable < max(least, spec.minReplicas):
-        replicas, limited = (least, _DOWN_LIMIT) if least > spec.minReplicas else (spec.minReplicas, TOO_FEW)
-    # What the limit has held back is not remembered, so that a load that has passed adds no further pods.
-    # Nor is more of a spike than it justifies, or spikes would keep the replicas of an earlier load
-    # indefinitely.
-    allowed = min(wanted, most, max(justified, steady))
+    if stable > min(upper_limit, spec.maxReplicas):
+        if upper_limit < spec.maxReplicas:
+            replicas = upper_limit
+            limited = UP_LIMIT
+        else:
+            replicas = spec.maxReplicas
+            limited = _TOO_MANY
+    elif stable < max(lower_limit, spec.minReplicas):
+        if lower_limit > spec.minReplicas:
+            replicas = lower_limit
+            limited = _DOWN_LIMIT
+        else:
+            replicas = spec.minReplicas
+            limited = TOO_FEW
+    # The history gets only the part of the recommendation that the scale-up limit allows, so that a load that
+    # has passed adds no further pods. It also gets no more of a spike than is justified, or recurring spikes
+    # would keep the replicas of an earlier load indefinitely.
+    allowed = min(wanted, upper_limit, max(justified, steady))
     history = history.with_recommendation(wanted, allowed, sustained, now_ns, may_be_low=may_be_low)
-    return Paced(replicas, able, limited, history)
+    return BehaviorResult(replicas, able, limited, history)
 
 
 def _stabilized(
-    spec: v2.HorizontalPodAutoscalerSpec, history: History, now_ns: int, current: int, wanted: int
+    spec: v2.HorizontalPodAutoscalerSpec, history: AutoscalerHistory, now_ns: int, current: int, wanted: int
 ) -> int:
+    """Returns the recommendation after the stabilization windows for scaling down and up."""
     down = spec.behavior.scaleDown
     is_given = down.HasField("stabilizationWindowSeconds")
     seconds = down.stabilizationWindowSeconds if is_given else _DOWN_WINDOW_SECONDS
-    highest = max([wanted, *within(history.highs, seconds, now_ns)])
+    highest = max([wanted, *numbers_within(history.highs, seconds, now_ns)])
     if not spec.HasField("behavior"):
         return highest
     lowest = min(
-        [wanted, *within(history.lasting_lows, spec.behavior.scaleUp.stabilizationWindowSeconds, now_ns)]
+        [
+            wanted,
+            *numbers_within(history.lasting_lows, spec.behavior.scaleUp.stabilizationWindowSeconds, now_ns),
+        ]
     )
     return min(max(current, lowest), highest)
 
 
-def _up_limit(spec: v2.HorizontalPodAutoscalerSpec, before: Callable[[int], int]) -> int:
-    """The most replicas that the policies allow. `before` gives the replicas of some seconds ago."""
+def _up_limit(spec: v2.HorizontalPodAutoscalerSpec, replicas_ago: Callable[[int], int]) -> int:
+    """Returns the most replicas that the scale-up policies allow."""
     if not spec.HasField("behavior"):
-        return max(2 * before(SYNC_SECONDS), 4)
+        return max(2 * replicas_ago(SYNC_SECONDS), 4)
     rules = spec.behavior.scaleUp
     if rules.selectPolicy == "Disabled":
-        return before(0)
+        return replicas_ago(0)
     limits = [
-        before(each.periodSeconds) + each.value
+        replicas_ago(each.periodSeconds) + each.value
         if each.type == "Pods"
-        else math.ceil(before(each.periodSeconds) * (1 + each.value / 100))
+        else math.ceil(replicas_ago(each.periodSeconds) * (1 + each.value / 100))
         for each in rules.policies
     ]
     return min(limits) if rules.selectPolicy == "Min" else max(limits)
 
 
-def _down_limit(spec: v2.HorizontalPodAutoscalerSpec, before: Callable[[int], int]) -> int:
-    """The fewest replicas that the policies allow."""
+def _down_limit(spec: v2.HorizontalPodAutoscalerSpec, replicas_ago: Callable[[int], int]) -> int:
+    """Returns the fewest replicas that the scale-down policies allow."""
     if not spec.HasField("behavior"):
         return 0
     rules = spec.behavior.scaleDown
     if rules.selectPolicy == "Disabled":
-        return before(0)
+        return replicas_ago(0)
     limits = [
-        before(each.periodSeconds) - each.value
+        replicas_ago(each.periodSeconds) - each.value
         if each.type == "Pods"
-        else int(before(each.periodSeconds) * (1 - each.value / 100))
+        else int(replicas_ago(each.periodSeconds) * (1 - each.value / 100))
         for each in rules.policies
     ]
     return max(limits) if rules.selectPolicy == "Min" else min(limits)

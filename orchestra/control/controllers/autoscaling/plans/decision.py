@@ -1,4 +1,10 @@
-"""One decision of an autoscaler: the replicas that its target is to have, and what its status says."""
+"""One decision of a HorizontalPodAutoscaler: how many replicas its target should have, and its new status.
+
+The autoscaling controller calls the pure function `plan`. Each metric makes a *proposal* for the number of
+replicas (`replica_calculator`), and the highest proposal is then limited by spec.behavior (`behavior`). A
+metric is
+*awaited* while it has no measurements yet, which is normal for a short time and is not reported as a failure.
+"""
 
 from dataclasses import replace
 from typing import Final
@@ -7,79 +13,101 @@ from orchestra.base.errors import BadRequest
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.autoscaling.plans import behavior
-from orchestra.control.controllers.autoscaling.plans.history import History
-from orchestra.control.controllers.autoscaling.plans.model import Observed, is_from_agents, source_of
+from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory
+from orchestra.control.controllers.autoscaling.plans.model import (
+    AutoscalerObserved,
+    is_from_agents,
+    source_of,
+)
 from orchestra.control.controllers.autoscaling.plans.replica_calculator import (
+    NoMeasurements,
     Proposal,
-    Unmeasured,
-    Unusable,
+    UnusableMetric,
     propose,
 )
-from orchestra.control.controllers.autoscaling.plans.status import ABLE, ACTIVE, LIMITED, VALID_METRIC, Report
+from orchestra.control.controllers.autoscaling.plans.status import (
+    ABLE_TO_SCALE,
+    SCALING_ACTIVE,
+    SCALING_LIMITED,
+    VALID_METRIC,
+    StatusReport,
+)
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import parse_label_selector, selector_from
 from orchestra.pb import autoscaling_v2 as v2
 
-# New pods and a new leader get their first usable measurements within this time, so their lack is no failure.
-_PATIENCE_NS: Final = 45 * NS_PER_SECOND
-# While the load wants more pods than it gets, the next decision comes this soon.
+# How long a metric may be awaited. New pods and a new leader get their first usable measurements within this
+# time.
+_AWAIT_MAX_NS: Final = 45 * NS_PER_SECOND
+# The time until the next decision while a metric is awaited, or while a scale-up is being limited.
 _URGENT_SECONDS: Final = 2
 _GOT_SCALE: Final = ("SucceededGetScale", "the HPA controller was able to get the target's current scale")
 _DISABLED: Final = "ScalingDisabled"
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
-    """What to do. The report is complete unless the replicas change: then it needs the write's outcome."""
+class AutoscalerPlan:
+    """The result of a decision."""
 
     replicas: int
-    report: Report
-    history: History
-    # Why the replicas change.
+    # The new status and the warnings. If the replicas change, the controller adds the outcome of that write.
+    report: StatusReport
+    # The history to pass to the next decision.
+    history: AutoscalerHistory
+    # Why the replicas change, for the event.
     reason: str = ""
-    # When to decide again if nothing happens.
-    again_seconds: int = behavior.SYNC_SECONDS
+    # When to decide again, unless a change triggers a decision sooner.
+    requeue_seconds: int = behavior.SYNC_SECONDS
 
 
-def plan(seen: Observed, history: History) -> Plan:
-    """Decides on an autoscaler whose target's scale has been read."""
-    spec = seen.autoscaler.spec
-    current = seen.scale.spec.replicas
-    report = Report(seen.autoscaler, seen.wall_ns)
+def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> AutoscalerPlan:
+    """Returns the decision for an autoscaler whose target's scale has been read."""
+    spec = observed.autoscaler.spec
+    current = observed.scale.spec.replicas
+    report = StatusReport(observed.autoscaler, observed.wall_ns)
     report.status.currentReplicas = report.status.desiredReplicas = current
-    if not any(each.type == ABLE and each.status == "True" for each in report.status.conditions):
-        report.set(ABLE, _GOT_SCALE, holds=True)
+    if not any(each.type == ABLE_TO_SCALE and each.status == "True" for each in report.status.conditions):
+        report.set(ABLE_TO_SCALE, _GOT_SCALE, holds=True)
     if current == 0:
         message = "scaling is disabled since the replica count of the target is zero"
-        if seen.is_asleep:
+        if observed.is_asleep:
+            # Scale to zero has removed the replicas, because the target's Services were unused.
             message = "the target is asleep: a connection to its Service wakes it, and scaling then resumes"
-        _stand_by(report, (_DISABLED, message), [])
-        return Plan(0, report, History())
+        _report_inactive(report, (_DISABLED, message), [])
+        return AutoscalerPlan(0, report, AutoscalerHistory())
     report.drop(_DISABLED)
-    serving = (pod.metadata.uid for pod in seen.pods if pod.status.phase == "Running" and is_ready(pod))
-    history = history.with_serving(serving, seen.now_ns)
+    serving = (pod.metadata.uid for pod in observed.pods if pod.status.phase == "Running" and is_ready(pod))
+    history = history.with_serving(serving, observed.now_ns)
     if current > spec.maxReplicas:
-        return Plan(spec.maxReplicas, report, history, "Current number of replicas above Spec.MaxReplicas")
+        return AutoscalerPlan(
+            spec.maxReplicas, report, history, "Current number of replicas above Spec.MaxReplicas"
+        )
     if current < spec.minReplicas:
-        return Plan(spec.minReplicas, report, history, "Current number of replicas below Spec.MinReplicas")
-    if (fault := _selector_fault(seen)) is not None:
+        return AutoscalerPlan(
+            spec.minReplicas, report, history, "Current number of replicas below Spec.MinReplicas"
+        )
+    if (fault := _selector_fault(observed)) is not None:
         why, warning = fault
-        _stand_by(report, why, [])
+        _report_inactive(report, why, [])
         report.warnings += (warning, ("FailedComputeMetricsReplicas", warning[1]))
-        return Plan(current, report, history)
-    return _by_metrics(seen, history, report)
+        return AutoscalerPlan(current, report, history)
+    return _plan_from_metrics(observed, history, report)
 
 
-def _stand_by(report: Report, why: behavior.Why, metrics: list[v2.MetricStatus]) -> None:
-    """Says why the autoscaler makes no recommendation."""
-    report.set(ABLE, _GOT_SCALE, holds=True)
-    report.set(ACTIVE, why, holds=False)
+def _report_inactive(
+    report: StatusReport, why: behavior.ReasonAndMessage, metrics: list[v2.MetricStatus]
+) -> None:
+    """Reports why the autoscaler makes no recommendation."""
+    report.set(ABLE_TO_SCALE, _GOT_SCALE, holds=True)
+    report.set(SCALING_ACTIVE, why, holds=False)
     report.set_metrics(metrics)
 
 
-def _selector_fault(seen: Observed) -> tuple[behavior.Why, behavior.Why] | None:
-    """The condition and the warning for a target whose pods cannot be told from others."""
-    text = seen.scale.status.selector
+def _selector_fault(
+    observed: AutoscalerObserved,
+) -> tuple[behavior.ReasonAndMessage, behavior.ReasonAndMessage] | None:
+    """Returns the texts of a condition and a warning if the selector is missing, invalid or ambiguous."""
+    text = observed.scale.status.selector
     try:
         if parse_label_selector(text).everything:
             why = ("InvalidSelector", "the HPA target's scale is missing a selector")
@@ -87,44 +115,53 @@ def _selector_fault(seen: Observed) -> tuple[behavior.Why, behavior.Why] | None:
     except BadRequest as error:
         message = f"couldn't convert selector into a corresponding internal selector object: {error}"
         return ("InvalidSelector", message), ("InvalidSelector", message)
-    if not seen.rivals:
+    if not observed.overlapping_autoscalers:
         return None
-    its = seen.autoscaler.metadata
-    names = " ".join(f"{its.namespace}/{name}" for name in sorted((its.name, *seen.rivals)))
+    metadata = observed.autoscaler.metadata
+    names = " ".join(
+        f"{metadata.namespace}/{name}" for name in sorted((metadata.name, *observed.overlapping_autoscalers))
+    )
     why = ("AmbiguousSelector", f"pods by selector {text} are controlled by multiple HPAs: [{names}]")
     return why, why
 
 
-def _by_metrics(seen: Observed, history: History, report: Report) -> Plan:
-    spec = seen.autoscaler.spec
-    current = seen.scale.spec.replicas
-    now_ns = seen.now_ns
+def _plan_from_metrics(
+    observed: AutoscalerObserved, history: AutoscalerHistory, report: StatusReport
+) -> AutoscalerPlan:
+    spec = observed.autoscaler.spec
+    current = observed.scale.spec.replicas
+    now_ns = observed.now_ns
     proposals = dict[int, Proposal]()
-    errors = dict[int, Unusable]()
+    errors = dict[int, UnusableMetric]()
     for index in range(len(spec.metrics)):
         try:
-            proposals[index] = propose(seen, history, index)
-        except Unusable as error:
+            proposals[index] = propose(observed, history, index)
+        except UnusableMetric as error:
             errors[index] = error
-    awaited = {index for index, error in errors.items() if isinstance(error, Unmeasured)}
+    awaited = {index for index, error in errors.items() if isinstance(error, NoMeasurements)}
     since_ns = now_ns if history.waiting_since_ns is None else history.waiting_since_ns
     history = replace(history, waiting_since_ns=since_ns if awaited else None)
-    if now_ns - since_ns >= _PATIENCE_NS:
+    if now_ns - since_ns >= _AWAIT_MAX_NS:
         awaited.clear()
     failures = {index: error for index, error in errors.items() if index not in awaited}
-    report.warnings += ((_failed(spec.metrics[index]), str(error)) for index, error in failures.items())
-    statuses = _statuses(seen.autoscaler, proposals, awaited)
+    report.warnings += (
+        (_failure_reason(spec.metrics[index]), str(error)) for index, error in failures.items()
+    )
+    statuses = _metric_statuses(observed.autoscaler, proposals, awaited)
 
     highest = max(proposals, key=lambda index: proposals[index].replicas, default=None)
-    # A metric that cannot be read may be the one that needs the present replicas.
+    # Do not scale down while a metric cannot be read: that metric may be the one that needs the current
+    # replicas.
     if highest is None or (errors and max(1, proposals[highest].replicas) < current):
         if failures:
-            _fail(report, spec, failures, statuses)
-        return Plan(current, report, history, "", _URGENT_SECONDS if awaited else behavior.SYNC_SECONDS)
+            _report_failures(report, spec, failures, statuses)
+        return AutoscalerPlan(
+            current, report, history, "", _URGENT_SECONDS if awaited else behavior.SYNC_SECONDS
+        )
 
     wanted = proposals[highest].replicas
-    name = _name(spec.metrics[highest])
-    paced = behavior.pace(
+    name = _describe_metric(spec.metrics[highest])
+    result = behavior.apply_behavior(
         spec,
         history,
         now_ns,
@@ -135,67 +172,72 @@ def _by_metrics(seen: Observed, history: History, report: Report) -> Plan:
         floor=max(each.floor for each in proposals.values()),
         may_be_low=any(each.is_brief or each.has_latecomers for each in proposals.values()),
     )
-    report.set(ABLE, paced.able, holds=True)
+    report.set(ABLE_TO_SCALE, result.able_to_scale, holds=True)
     message = f"the HPA was able to successfully calculate a replica count from {name}"
-    report.set(ACTIVE, (VALID_METRIC, message), holds=True)
-    report.set(LIMITED, paced.limited, holds=paced.limited != behavior.WITHIN_RANGE)
+    report.set(SCALING_ACTIVE, (VALID_METRIC, message), holds=True)
+    report.set(SCALING_LIMITED, result.scaling_limited, holds=result.scaling_limited != behavior.WITHIN_RANGE)
     report.set_metrics(statuses)
     reason = "All metrics below target"
-    if paced.replicas > current:
+    if result.replicas > current:
         reason = f"{name} above target" if wanted > current else "Recent recommendations were higher"
-    is_urgent = paced.replicas < min(wanted, spec.maxReplicas)
-    again_seconds = _URGENT_SECONDS if is_urgent else behavior.SYNC_SECONDS
-    return Plan(paced.replicas, report, paced.history, reason, again_seconds)
+    is_urgent = result.replicas < min(wanted, spec.maxReplicas)
+    requeue_seconds = _URGENT_SECONDS if is_urgent else behavior.SYNC_SECONDS
+    return AutoscalerPlan(result.replicas, report, result.history, reason, requeue_seconds)
 
 
-def _failed(metric: v2.MetricSpec) -> str:
+def _failure_reason(metric: v2.MetricSpec) -> str:
     return f"FailedGet{metric.type}Metric"
 
 
-def _fail(
-    report: Report,
+def _report_failures(
+    report: StatusReport,
     spec: v2.HorizontalPodAutoscalerSpec,
-    failures: dict[int, Unusable],
+    failures: dict[int, UnusableMetric],
     statuses: list[v2.MetricStatus],
 ) -> None:
+    """Reports that no recommendation is possible, with the first failed metric, in Kubernetes' words."""
     index, error = next(iter(failures.items()))
     metric = spec.metrics[index]
     source = source_of(spec.metrics[index])
-    _stand_by(
-        report, (_failed(metric), f"the HPA was unable to compute the replica count: {error}"), statuses
+    _report_inactive(
+        report,
+        (_failure_reason(metric), f"the HPA was unable to compute the replica count: {error}"),
+        statuses,
     )
     match metric.type:
         case "Resource":
-            what = f"{source.name} resource"
+            description = f"{source.name} resource"
         case "ContainerResource":
-            what = f"{source.container} container"
+            description = f"{source.container} container"
         case "External":
-            what = f"{source.metric.name} external"
+            description = f"{source.metric.name} external"
         case _:
-            what = metric.type.lower()
+            description = metric.type.lower()
     count = f"invalid metrics ({len(failures)} invalid out of {len(spec.metrics)})"
-    message = f"{count}, first error is: failed to get {what} metric value: {error}"
+    message = f"{count}, first error is: failed to get {description} metric value: {error}"
     report.warnings.append(("FailedComputeMetricsReplicas", message))
 
 
-def _name(metric: v2.MetricSpec) -> str:
-    """What conditions and events call a metric."""
+def _describe_metric(metric: v2.MetricSpec) -> str:
+    """Returns the description of a metric for conditions and events."""
     source = source_of(metric)
     if is_from_agents(metric):
         if source.target.HasField("averageValue"):
             return f"{source.name} resource"
-        what = "resource" if metric.type == "Resource" else "container resource"
-        return f"{source.name} {what} utilization (percentage of request)"
+        description = "resource" if metric.type == "Resource" else "container resource"
+        return f"{source.name} {description} utilization (percentage of request)"
     if metric.type == "External":
         selector = str(selector_from(source.metric.selector))
-        return f"external metric {source.metric.name}{f'({selector})' if selector else ''}"
-    return f"{'pods' if metric.type == 'Pods' else source.describedObject.kind} metric {source.metric.name}"
+        selector_suffix = f"({selector})" if selector else ""
+        return f"external metric {source.metric.name}{selector_suffix}"
+    described = "pods" if metric.type == "Pods" else source.describedObject.kind
+    return f"{described} metric {source.metric.name}"
 
 
-def _statuses(
+def _metric_statuses(
     autoscaler: v2.HorizontalPodAutoscaler, proposals: dict[int, Proposal], awaited: set[int]
 ) -> list[v2.MetricStatus]:
-    """The value of each metric. One that is awaited keeps its last value, and one that failed has none."""
+    """Returns status.currentMetrics. An awaited metric keeps its last value, and a failed one is empty."""
     statuses = []
     before = autoscaler.status.currentMetrics
     for index, metric in enumerate(autoscaler.spec.metrics):
@@ -204,6 +246,7 @@ def _statuses(
             status.type = metric.type
             shown = source_of(status)
             shown.current.CopyFrom(proposals[index].current)
+            # Copy the fields that identify the metric from the spec, which are all except its target.
             for field, value in source_of(metric).ListFields():
                 if isinstance(value, str):
                     setattr(shown, field.name, value)

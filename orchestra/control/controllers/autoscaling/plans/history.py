@@ -1,4 +1,8 @@
-"""What an autoscaler remembers between its decisions. It is only in the leader's memory.
+"""What a HorizontalPodAutoscaler remembers between its decisions, only in the leader's memory.
+
+`behavior` needs the earlier recommendations (numbers of replicas) for stabilization windows, and the earlier
+changes for scaling policies. `replica_calculator` needs to know when each pod was *serving*, that is, running
+and ready. A *brief* measurement averages CPU usage over less than 10 s, and may show only a spike or a pause.
 
 All times are readings of the monotonic clock, in nanoseconds.
 """
@@ -10,59 +14,62 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 
-# The longest stabilization window, which is also longer than the longest period of a policy.
+# How long entries are kept: the longest stabilization window, which also exceeds the longest period of a
+# policy.
 _KEPT_NS: Final = 3600 * NS_PER_SECOND
-# No current measurement reaches further back.
-_LEFT_KEPT_NS: Final = 60 * NS_PER_SECOND
-# After so long without a recommendation, the stabilization windows begin again.
+# How long a pod is remembered after it has stopped serving. No valid measurement reaches further back.
+_PAST_SERVING_KEPT_NS: Final = 60 * NS_PER_SECOND
+# After this long without a recommendation, the stabilization windows start again.
 _GAP_NS: Final = 60 * NS_PER_SECOND
 
 # Pairs of a time and a number, the oldest first.
 Series = tuple[tuple[int, int], ...]
 
 
-def within(series: Series, seconds: int, now_ns: int) -> list[int]:
-    """The numbers of the last seconds."""
+def numbers_within(series: Series, seconds: int, now_ns: int) -> list[int]:
+    """Returns the numbers that were added to a series within the last `seconds`."""
     return [number for at_ns, number in series if at_ns > now_ns - seconds * NS_PER_SECOND]
 
 
 def _with_extreme(series: Series, now_ns: int, number: int, sign: int = 1) -> Series:
-    """Adds a number, and drops those that can no longer be the maximum (the minimum, for sign -1)."""
+    """Appends a number, and drops those that can no longer be a window's maximum (minimum, for `sign` -1)."""
     kept = (each for each in series if sign * each[1] > sign * number and each[0] > now_ns - _KEPT_NS)
     return (*kept, (now_ns, number))
 
 
 @dataclass(frozen=True, slots=True)
-class History:
-    """One autoscaler's past. A new leader begins with an empty one."""
+class AutoscalerHistory:
+    """The past of one autoscaler. A new leader begins with an empty history."""
 
     # The recommendations that may still be the highest of a window, and those that may be the lowest.
     highs: Series = ()
     lows: Series = ()
     # Like `lows`, without the dips that brief measurements and new pods have caused.
     lasting_lows: Series = ()
-    # Like `highs`, for the replicas that the load needs without its brief measurements.
+    # Like `highs`, for the replicas that the load needs if pods with brief measurements count as idle.
     sustained: Series = ()
     # The replicas that the autoscaler has added, and as negative numbers those that it has removed.
     changes: Series = ()
-    # By uid, since when each pod is known to serve.
+    # For each serving pod, by uid: since when it is known to be serving.
     serving: Mapping[str, int] = field(default_factory=dict)
-    # From when and until when each pod served that has lately stopped serving.
-    left: tuple[tuple[int, int], ...] = ()
-    # Since when a metric has been waiting for measurements. None if none is.
+    # For each pod that has recently stopped serving: (since when, until when) it served.
+    past_serving_periods: tuple[tuple[int, int], ...] = ()
+    # Since when some metric has been waiting for measurements, or None if none is waiting.
     waiting_since_ns: int | None = None
 
-    def with_serving(self, uids: Iterable[str], now_ns: int) -> "History":
-        """Notes which pods serve now."""
+    def with_serving(self, uids: Iterable[str], now_ns: int) -> "AutoscalerHistory":
+        """Returns the history with exactly these pods serving now."""
         serving = {uid: self.serving.get(uid, now_ns) for uid in uids}
-        left = [each for each in self.left if each[1] > now_ns - _LEFT_KEPT_NS]
-        left += ((since_ns, now_ns) for uid, since_ns in self.serving.items() if uid not in serving)
-        return replace(self, serving=serving, left=tuple(left))
+        past_periods = [
+            each for each in self.past_serving_periods if each[1] > now_ns - _PAST_SERVING_KEPT_NS
+        ]
+        past_periods += ((since_ns, now_ns) for uid, since_ns in self.serving.items() if uid not in serving)
+        return replace(self, serving=serving, past_serving_periods=tuple(past_periods))
 
-    def begun(self, replicas: int, now_ns: int) -> "History":
-        """Takes the present replicas for a recommendation if nothing recent is known.
+    def with_initial_recommendation(self, replicas: int, now_ns: int) -> "AutoscalerHistory":
+        """Adds the current replicas as a recommendation if the history has no recent one.
 
-        So a whole stabilization window passes before they are reduced, also under a new leader.
+        So a whole stabilization window passes before they are reduced, even under a new leader.
         """
         if self.highs and self.highs[-1][0] > now_ns - _GAP_NS:
             return self
@@ -70,10 +77,15 @@ class History:
 
     def with_recommendation(
         self, wanted: int, allowed: int, sustained: int, now_ns: int, *, may_be_low: bool = False
-    ) -> "History":
-        """Notes a recommendation. `allowed` is as much of it as the limit of a scale-up lets through."""
+    ) -> "AutoscalerHistory":
+        """Returns the history with a recommendation added.
+
+        `wanted` is the recommendation, and `allowed` the part of it that the scale-up limit permits.
+        `may_be_low` means that the measurements may show less than the lasting load.
+        """
         lasting = self.lasting_lows
-        # Kubernetes would average a short pause away, so it must not restart the window of a scale-up.
+        # Kubernetes would average away a short pause in the load, so a pause must not restart the scale-up
+        # window.
         is_pause = may_be_low and lasting and wanted < lasting[-1][1]
         return replace(
             self,
@@ -83,12 +95,12 @@ class History:
             sustained=_with_extreme(self.sustained, now_ns, sustained),
         )
 
-    def with_change(self, change: int, now_ns: int) -> "History":
-        """Notes that the autoscaler has added or removed replicas."""
+    def with_change(self, change: int, now_ns: int) -> "AutoscalerHistory":
+        """Returns the history after the autoscaler has changed the replicas by `change`."""
         kept = (each for each in self.changes if each[0] > now_ns - _KEPT_NS)
         return replace(self, changes=(*kept, (now_ns, change)))
 
     def serving_at(self, at_ns: int) -> int:
-        """How many pods served at a recent time."""
-        gone = sum(since_ns <= at_ns < until_ns for since_ns, until_ns in self.left)
+        """Returns how many pods were serving at a recent time."""
+        gone = sum(since_ns <= at_ns < until_ns for since_ns, until_ns in self.past_serving_periods)
         return gone + sum(since_ns <= at_ns for since_ns in self.serving.values())

@@ -1,4 +1,8 @@
-"""What a decision of an autoscaler starts from. Times are monotonic unless their name says otherwise."""
+"""The inputs of a HorizontalPodAutoscaler's decision, which the controller gathers and `decision.plan` reads.
+
+The nodes' agents measure CPU and memory. Custom and external metrics come from *adapters*, which are
+aggregated API servers such as prometheus-adapter. Times are monotonic, except for `wall_ns`.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
@@ -9,55 +13,59 @@ from orchestra.pb import autoscaling, core
 from orchestra.pb import autoscaling_v2 as v2
 
 
-class Load(NamedTuple):
-    """An agent's measurement of a pod."""
+class PodUsage(NamedTuple):
+    """An agent's measurement of a pod's CPU and memory usage."""
 
+    # The start and the length of the window over which the CPU usage is averaged.
     began_ns: int
     window_ns: int
-    # By name: cpu in millicores, and memory in bytes.
+    # By container name: (CPU in millicores, memory in bytes).
     containers: Mapping[str, tuple[int, int]]
 
 
-class Reading(NamedTuple):
-    """An adapter's answer about one metric."""
+class MetricReading(NamedTuple):
+    """An adapter's response for one metric."""
 
+    # When the request was sent.
     asked_ns: int
-    # The name of the described object and the value in thousandths, for each item.
+    # For each item: (name of the described object, value in thousandths).
     items: Sequence[tuple[str, int]] = ()
-    # Why there are no items.
+    # Why there are no items, if the request has failed.
     error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
-    """An autoscaler, its target and the measurements."""
+class AutoscalerObserved:
+    """An autoscaler, the workload that it scales (its target), and the measurements."""
 
     autoscaler: v2.HorizontalPodAutoscaler
+    # The target's scale subresource.
     scale: autoscaling.Scale
     now_ns: int
     wall_ns: int
     # The pods that the target selects, without those that have finished or are being deleted.
     pods: Sequence[core.Pod] = ()
     # By the pod's uid.
-    loads: Mapping[str, Load] = field(default_factory=dict)
-    # By the metric's place in the spec. A metric has none until its adapter has answered or failed.
-    readings: Mapping[int, Reading] = field(default_factory=dict)
+    loads: Mapping[str, PodUsage] = field(default_factory=dict)
+    # By the metric's index in spec.metrics. A metric has no reading until its adapter has responded or
+    # failed.
+    readings: Mapping[int, MetricReading] = field(default_factory=dict)
     # The names of the other autoscalers that select some of the pods.
-    rivals: Sequence[str] = ()
-    # Whether the target was put to sleep.
+    overlapping_autoscalers: Sequence[str] = ()
+    # Whether the scale-to-zero feature has removed the target's replicas because its Services were unused.
     is_asleep: bool = False
 
 
 def field_of(metric: v2.MetricSpec | v2.MetricStatus) -> str:
-    """The name of the field that a metric's type selects, such as `containerResource`."""
+    """Returns the name of the field that a metric's type selects, such as `containerResource`."""
     return metric.type[:1].lower() + metric.type[1:]
 
 
 def source_of(metric: v2.MetricSpec | v2.MetricStatus) -> Any:
-    """The part of a metric that its type selects."""
+    """Returns the value of the field that a metric's type selects, such as a ResourceMetricSource."""
     return getattr(metric, field_of(metric))
 
 
 def is_from_agents(metric: v2.MetricSpec) -> bool:
-    """Whether the agents measure a metric. Adapters have the others."""
+    """Whether the nodes' agents measure a metric. All other metrics come from adapters."""
     return metric.type in ("Resource", "ContainerResource")

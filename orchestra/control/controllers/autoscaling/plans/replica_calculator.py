@@ -1,8 +1,16 @@
-"""The number of replicas that one metric calls for. Values are in thousandths of their unit.
+"""Computes the *proposal* of one HorizontalPodAutoscaler metric: the number of replicas that it calls for.
+
+`decision.plan` calls `propose` for each metric. The algorithm is that of Kubernetes' replica_calculator.go.
+Values are in thousandths of their unit, and a *ratio* is a measured value divided by its target.
 
 Kubernetes decides every 15 s, on measurements that all pods took at about the same time. Here a decision can
-follow the last within a second, on measurements of different ages. So this module also asks which pods
-served while each measurement was taken.
+follow the last within a second, on measurements of different ages. So this module also considers which pods
+were
+*serving* (running and ready) while each measurement was taken:
+
+- A *latecomer* is a pod that began to serve so recently that its share of the load may also be part of the
+  measurement of an older pod. It is treated as unready, so that the load is not counted twice.
+- A *brief* measurement averages CPU usage over less than 10 s, and may show only a spike or a pause.
 """
 
 import math
@@ -11,11 +19,11 @@ from typing import Any, Final, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.autoscaling.plans.history import History
+from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory
 from orchestra.control.controllers.autoscaling.plans.model import (
-    Load,
-    Observed,
-    Reading,
+    AutoscalerObserved,
+    MetricReading,
+    PodUsage,
     is_from_agents,
     source_of,
 )
@@ -31,93 +39,100 @@ from orchestra.pb import core
 _TOLERANCE: Final = 0.1
 _CPU_INITIALIZATION_NS: Final = 300 * NS_PER_SECOND
 _INITIAL_READINESS_NS: Final = 30 * NS_PER_SECOND
-# For so long after a pod has become ready, its cpu may still be that of its start.
+# For this long after a pod has become ready, its CPU usage may still be due to its start-up.
 _YOUNG_NS: Final = 60 * NS_PER_SECOND
-# A pod on a lost node may still serve. After so long it is evicted, unless it has a toleration of its own.
-_DOUBTED_NS: Final = 300 * NS_PER_SECOND
+# A pod on a lost node may still be serving, for up to this long. Then it is evicted, unless it has its own
+# toleration.
+_LOST_NODE_SERVING_NS: Final = 300 * NS_PER_SECOND
 # The time that traffic takes to reach a pod that has become ready.
-_SHIFT_NS: Final = NS_PER_SECOND
-# A mean of the cpu over a shorter window may show only a spike or a pause.
+_TRAFFIC_SHIFT_NS: Final = NS_PER_SECOND
+# A measurement with a shorter window than this is brief.
 _BRIEF_NS: Final = 10 * NS_PER_SECOND
 _INT32_MAX: Final = 2**31 - 1
-# The place of each resource in a container's measurement, and the thousandths in its unit there.
+# For each resource: (its position in a container's measurement, the factor that converts it to thousandths).
 _MEASURED: Final = {"cpu": (0, 1), "memory": (1, 1000)}
 _NO_PODS: Final = "no pods returned by selector while calculating replica count"
 
 
-class Unusable(Exception):
-    """A metric gives no number of replicas. The text says why."""
+class UnusableMetric(Exception):
+    """A metric yields no number of replicas. The message gives the reason."""
 
 
-class Unmeasured(Unusable):
+class NoMeasurements(UnusableMetric):
     """A metric has no measurements, which is normal for a short time after a start."""
 
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """What one metric calls for."""
+    """The number of replicas that one metric calls for, and how reliable that number is."""
 
     replicas: int
-    # As many of these as the load needs without its brief measurements.
+    # The part of `replicas` that the load needs if the pods with brief measurements count as idle.
     sustained: int
-    # Fewer replicas than these would rest on measurements that are missing or outdated.
+    # The fewest replicas that are safe. Going lower would rely on measurements that are missing or outdated.
     floor: int
+    # The metric's value, for the autoscaler's status.
     current: v2.MetricValueStatus
     # Whether some of the measurements are brief.
     is_brief: bool = False
-    # Whether a new pod counts as idle, so that the load may be higher than it seems.
+    # Whether latecomers were left out, so that the load may be higher than it seems.
     has_latecomers: bool = False
 
 
 class _Sample(NamedTuple):
+    """The value of a metric for one pod."""
+
     value: int
+    # The monotonic time at which the measurement began.
     began_ns: int
     is_brief: bool = False
 
 
-class _Aim(NamedTuple):
-    """A target for the mean over pods."""
+class _PerPodTarget(NamedTuple):
+    """The target of a metric that is averaged over pods: an average value, or a utilization."""
 
-    # The values of some pods, by name, as a multiple of the target.
+    # Returns the ratio for the values of some pods, which are keyed by pod name.
     ratio: Callable[[Mapping[str, int]], float]
-    # The value that a pod without a measurement is given before a scale-down.
+    # Returns the value that a pod without a measurement is assumed to have before a scale-down, by pod name.
     assumed: Callable[[str], int]
+    # Returns the metric's value for the autoscaler's status.
     status: Callable[[Mapping[str, int]], v2.MetricValueStatus]
 
 
-def propose(seen: Observed, history: History, index: int) -> Proposal:
-    """The proposal of the metric at a place in the spec. Raises: Unusable."""
-    metric = seen.autoscaler.spec.metrics[index]
+def propose(observed: AutoscalerObserved, history: AutoscalerHistory, index: int) -> Proposal:
+    """Returns the proposal of the metric at `index` in spec.metrics. Raises: UnusableMetric."""
+    metric = observed.autoscaler.spec.metrics[index]
     source = source_of(metric)
     if is_from_agents(metric):
         try:
-            return _of_resource(seen, history, source)
-        except Unusable as error:
+            return _propose_from_resource(observed, history, source)
+        except UnusableMetric as error:
             what = "usage" if source.target.HasField("averageValue") else "utilization"
             raise type(error)(f"failed to get {source.name} {what}: {error}") from None
-    reading = seen.readings.get(index)
-    name = f"{'external ' * (metric.type == 'External')}metric {source.metric.name}"
+    reading = observed.readings.get(index)
+    prefix = "external " if metric.type == "External" else ""
+    name = f"{prefix}metric {source.metric.name}"
     if reading is None:
-        raise Unmeasured(f"unable to get {name}: its adapter has not answered yet")
+        raise NoMeasurements(f"unable to get {name}: its adapter has not answered yet")
     if reading.error:
-        raise Unusable(f"unable to get {name}: {reading.error}")
+        raise UnusableMetric(f"unable to get {name}: {reading.error}")
     if metric.type == "Pods":
         samples = {pod: _Sample(value, reading.asked_ns) for pod, value in reading.items}
-        return _over_pods(seen, history, samples, _average(source.target), "")
+        return _propose_from_pods(observed, history, samples, _average_target(source.target), "")
     is_average = source.target.HasField("averageValue")
     if metric.type == "Object":
         is_average = source.target.type == "AverageValue"
         if source.target.type == "Utilization" or not source.target.HasField(
             "averageValue" if is_average else "value"
         ):
-            raise Unusable(
+            raise UnusableMetric(
                 "invalid object metric source: neither a value target nor an average value target was set"
             )
-    return _of_total(seen, history, reading, source.target, is_average=is_average)
+    return _propose_from_total(observed, history, reading, source.target, is_average=is_average)
 
 
-def _is_tolerated(seen: Observed, ratio: float) -> bool:
-    behavior = seen.autoscaler.spec.behavior
+def _is_tolerated(observed: AutoscalerObserved, ratio: float) -> bool:
+    behavior = observed.autoscaler.spec.behavior
     down, up = (
         parse_quantity(rules.tolerance.string).nanos / 1e9 if rules.HasField("tolerance") else _TOLERANCE
         for rules in (behavior.scaleDown, behavior.scaleUp)
@@ -125,10 +140,10 @@ def _is_tolerated(seen: Observed, ratio: float) -> bool:
     return 1.0 - down <= ratio <= 1.0 + up
 
 
-def _towards(seen: Observed, ratio: float, wanted: int) -> int:
-    """Returns `wanted`, unless the ratio is tolerated or points the other way."""
-    current = seen.scale.spec.replicas
-    if _is_tolerated(seen, ratio):
+def _unless_tolerated(observed: AutoscalerObserved, ratio: float, wanted: int) -> int:
+    """Returns `wanted`, or the current replicas if the ratio is within tolerance or points the other way."""
+    current = observed.scale.spec.replicas
+    if _is_tolerated(observed, ratio):
         return current
     return max(current, wanted) if ratio > 1 else max(0, min(current, wanted))
 
@@ -137,228 +152,258 @@ def _milli(quantity: Any) -> int:
     return parse_quantity(quantity.string).milli()
 
 
-def _value(field: str, milli: int, resource: str = "") -> v2.MetricValueStatus:
-    made = v2.MetricValueStatus()
+def _value_status(field: str, milli: int, resource: str = "") -> v2.MetricValueStatus:
+    """Builds a metric's status in which `field`, which is "value" or "averageValue", is set."""
+    value_status = v2.MetricValueStatus()
     form = BINARY if resource == "memory" else DECIMAL
-    # A fraction of a byte would make the text unreadable.
+    # Memory is rounded down to whole KiB, because a fraction of a byte would make the text unreadable.
     shown = milli // 1_024_000 * 1_024_000 if resource == "memory" else milli
-    getattr(made, field).string = str(Quantity(shown * MILLI_IN_NANOS, form))
-    return made
+    getattr(value_status, field).string = str(Quantity(shown * MILLI_IN_NANOS, form))
+    return value_status
 
 
-def _of_total(
-    seen: Observed, history: History, reading: Reading, target: v2.MetricTarget, *, is_average: bool
+def _propose_from_total(
+    observed: AutoscalerObserved,
+    history: AutoscalerHistory,
+    reading: MetricReading,
+    target: v2.MetricTarget,
+    *,
+    is_average: bool,
 ) -> Proposal:
-    """The proposal of a metric that has one value for the whole workload."""
+    """Returns the proposal of an Object or External metric, which has one value for the whole workload."""
     total = sum(value for _, value in reading.items)
     if is_average:
-        each = _milli(target.averageValue)
-        replicas = _towards(seen, total / (each * seen.scale.spec.replicas), -(-total // each))
-        current = _value("averageValue", -(-total // max(1, seen.scale.status.replicas)))
+        target_per_pod = _milli(target.averageValue)
+        # -(-a // b) is integer division that rounds up.
+        replicas = _unless_tolerated(
+            observed, total / (target_per_pod * observed.scale.spec.replicas), -(-total // target_per_pod)
+        )
+        current = _value_status("averageValue", -(-total // max(1, observed.scale.status.replicas)))
     else:
         ratio = total / _milli(target.value)
-        if not seen.pods and not _is_tolerated(seen, ratio):
-            raise Unmeasured(f"unable to calculate ready pods: {_NO_PODS}")
-        # With today's pods, the same reading would be multiplied again after each change.
-        replicas = _towards(seen, ratio, math.ceil(ratio * history.serving_at(reading.asked_ns)))
-        current = _value("value", total)
+        if not observed.pods and not _is_tolerated(observed, ratio):
+            raise NoMeasurements(f"unable to calculate ready pods: {_NO_PODS}")
+        # Use the pods that were serving at the time of the reading. With the current pods, the same reading
+        # would be multiplied again after each scale-up.
+        replicas = _unless_tolerated(observed, ratio, math.ceil(ratio * history.serving_at(reading.asked_ns)))
+        current = _value_status("value", total)
     return Proposal(replicas, replicas, 0, current)
 
 
-def _average(target: v2.MetricTarget, resource: str = "") -> _Aim:
-    each = _milli(target.averageValue)
-    return _Aim(
-        lambda values: sum(values.values()) // len(values) / each,
-        lambda name: each,
-        lambda values: _value("averageValue", sum(values.values()) // len(values), resource),
+def _average_target(target: v2.MetricTarget, resource: str = "") -> _PerPodTarget:
+    target_per_pod = _milli(target.averageValue)
+    return _PerPodTarget(
+        lambda values: sum(values.values()) // len(values) / target_per_pod,
+        lambda name: target_per_pod,
+        lambda values: _value_status("averageValue", sum(values.values()) // len(values), resource),
     )
 
 
-def _utilization(target: int, requests: Mapping[str, int], resource: str) -> _Aim:
+def _utilization_target(target: int, requests: Mapping[str, int], resource: str) -> _PerPodTarget:
     def percent(values: Mapping[str, int]) -> int:
         if not (requested := sum(requests[name] for name in values)):
-            raise Unusable(f"the measured pods request no {resource}")
+            raise UnusableMetric(f"the measured pods request no {resource}")
         return min(sum(values.values()) * 100 // requested, _INT32_MAX)
 
     def status(values: Mapping[str, int]) -> v2.MetricValueStatus:
-        made = _value("averageValue", sum(values.values()) // len(values), resource)
-        made.averageUtilization = percent(values)
-        return made
+        value_status = _value_status("averageValue", sum(values.values()) // len(values), resource)
+        value_status.averageUtilization = percent(values)
+        return value_status
 
-    return _Aim(
+    return _PerPodTarget(
         lambda values: percent(values) / target, lambda name: requests[name] * max(100, target) // 100, status
     )
 
 
-def _lasting(pod: core.Pod, only: str) -> list[core.Container]:
-    """The containers that run as long as the pod does, or the one of a name."""
+def _long_running_containers(pod: core.Pod, only: str) -> list[core.Container]:
+    """Returns the containers that run as long as the pod does. A non-empty `only` selects one by name."""
     sidecars = (each for each in pod.spec.initContainers if each.restartPolicy == "Always")
     return [each for each in (*pod.spec.containers, *sidecars) if only in ("", each.name)]
 
 
 def _request(pod: core.Pod, resource: str, container: str) -> int:
+    """Returns the resource request of a pod, or of one container if `container` is not empty."""
     name = pod.metadata.name
     unit = _MEASURED[resource][1]
     if pod.spec.resources.requests and not container:
         if (amount := pod_amounts(pod.spec).get(resource)) is None:
-            raise Unusable(f"missing pod-level request for {resource} in Pod {name}")
+            raise UnusableMetric(f"missing pod-level request for {resource} in Pod {name}")
         return amount * unit
     total = 0
-    for each in _lasting(pod, container):
+    for each in _long_running_containers(pod, container):
         if resource not in each.resources.requests:
-            raise Unusable(f"missing request for {resource} in container {each.name} of Pod {name}")
+            raise UnusableMetric(f"missing request for {resource} in container {each.name} of Pod {name}")
         total += amount_of(resource, each.resources.requests[resource].string)
     return total * unit
 
 
-def _sample(load: Load | None, names: list[str], resource: str) -> _Sample | None:
+def _sample(load: PodUsage | None, names: list[str], resource: str) -> _Sample | None:
+    """Sums the usage of the named containers. Returns None unless all of them were measured."""
     if load is None or not names or not all(name in load.containers for name in names):
         return None
-    place, unit = _MEASURED[resource]
-    value = sum(load.containers[name][place] for name in names) * unit
+    position, unit = _MEASURED[resource]
+    value = sum(load.containers[name][position] for name in names) * unit
     return _Sample(value, load.began_ns, resource == "cpu" and load.window_ns < _BRIEF_NS)
 
 
-def _of_resource(seen: Observed, history: History, source: Any) -> Proposal:
+def _propose_from_resource(observed: AutoscalerObserved, history: AutoscalerHistory, source: Any) -> Proposal:
+    """Returns the proposal of a Resource or ContainerResource metric, whose part of the spec is `source`."""
     resource = source.name
     container = getattr(source, "container", "")
     target = source.target
     if resource not in _MEASURED:
-        raise Unusable(f"unable to get metrics for resource {resource}: only cpu and memory are measured")
+        raise UnusableMetric(
+            f"unable to get metrics for resource {resource}: only cpu and memory are measured"
+        )
     if target.HasField("averageValue"):
-        aim = _average(target, resource)
+        per_pod_target = _average_target(target, resource)
     else:
-        requests = {pod.metadata.name: _request(pod, resource, container) for pod in seen.pods}
-        aim = _utilization(target.averageUtilization, requests, resource)
+        requests = {pod.metadata.name: _request(pod, resource, container) for pod in observed.pods}
+        per_pod_target = _utilization_target(target.averageUtilization, requests, resource)
     samples = dict[str, _Sample]()
     has_container = False
-    is_blind = False
-    for pod in seen.pods:
-        names = [each.name for each in _lasting(pod, container)]
+    has_unmeasured_pod = False
+    for pod in observed.pods:
+        names = [each.name for each in _long_running_containers(pod, container)]
         has_container |= bool(names)
-        if (sample := _sample(seen.loads.get(pod.metadata.uid), names, resource)) is not None:
+        if (sample := _sample(observed.loads.get(pod.metadata.uid), names, resource)) is not None:
             samples[pod.metadata.name] = sample
         elif names:
-            is_blind |= pod.metadata.uid in history.serving
-            is_blind |= is_marked_node_lost(pod) and seen.wall_ns < _readiness_changed_ns(pod) + _DOUBTED_NS
-    if seen.pods and not has_container:
-        raise Unusable(f"no pod of the target has a container named {container}")
+            has_unmeasured_pod |= pod.metadata.uid in history.serving
+            has_unmeasured_pod |= (
+                is_marked_node_lost(pod)
+                and observed.wall_ns < _readiness_changed_ns(pod) + _LOST_NODE_SERVING_NS
+            )
+    if observed.pods and not has_container:
+        raise UnusableMetric(f"no pod of the target has a container named {container}")
     if not samples:
-        raise Unmeasured(
+        raise NoMeasurements(
             f"unable to get metrics for resource {resource}: no metrics returned from resource metrics API"
         )
-    return _over_pods(seen, history, samples, aim, resource, is_blind=is_blind)
+    return _propose_from_pods(
+        observed, history, samples, per_pod_target, resource, has_unmeasured_pod=has_unmeasured_pod
+    )
 
 
 def _readiness_changed_ns(pod: core.Pod) -> int:
-    """When the pod last became ready or unready, by the wall clock."""
+    """Returns the wall time at which the pod last became ready or unready."""
     return ns_of((condition(pod, "Ready") or core.PodCondition()).lastTransitionTime)
 
 
-def _without_starts(
-    seen: Observed, samples: Mapping[str, _Sample], values: Mapping[str, int]
+def _cap_young_pods(
+    observed: AutoscalerObserved, samples: Mapping[str, _Sample], values: Mapping[str, int]
 ) -> dict[str, int]:
-    """The cpu of each pod, with that of a young one cut to the most that an older one uses.
+    """Returns each pod's CPU usage, capped at the highest usage of the pods that have been ready for a while.
 
-    An application may be ready before it has finished starting. Each new pod would then call for more.
+    An application may be ready before it has finished starting. Each new pod would then cause a further
+    scale-up. If all pods are young, those that became ready first set the cap.
     """
-    since = {pod.metadata.name: _readiness_changed_ns(pod) for pod in seen.pods}
+    since = {pod.metadata.name: _readiness_changed_ns(pod) for pod in observed.pods}
     first_ns = min(since[name] for name in values)
-    to_wall_ns = seen.wall_ns - seen.now_ns
-    most = max(
+    to_wall_ns = observed.wall_ns - observed.now_ns
+    cap = max(
         value
         for name, value in values.items()
         if since[name] <= max(first_ns, samples[name].began_ns + to_wall_ns - _YOUNG_NS)
     )
-    return {name: min(value, most) for name, value in values.items()}
+    return {name: min(value, cap) for name, value in values.items()}
 
 
-def _is_warming_up(seen: Observed, pod: core.Pod, sample: _Sample) -> bool:
-    """Whether the cpu that a pod uses may be that of its start."""
+def _is_warming_up(observed: AutoscalerObserved, pod: core.Pod, sample: _Sample) -> bool:
+    """Whether a pod's CPU usage may be due to its start-up, by Kubernetes' rule."""
     ready = condition(pod, "Ready")
     if ready is None or not pod.status.HasField("startTime"):
         return True
     started_ns = ns_of(pod.status.startTime)
     since_ns = ns_of(ready.lastTransitionTime)
-    if seen.wall_ns < started_ns + _CPU_INITIALIZATION_NS:
-        return ready.status == "False" or sample.began_ns + seen.wall_ns - seen.now_ns < since_ns
+    if observed.wall_ns < started_ns + _CPU_INITIALIZATION_NS:
+        return ready.status == "False" or sample.began_ns + observed.wall_ns - observed.now_ns < since_ns
     return ready.status == "False" and since_ns < started_ns + _INITIAL_READINESS_NS
 
 
-def _latecomers(joined: Mapping[str, int], samples: Mapping[str, _Sample]) -> list[str]:
-    """The pods whose load may also be in the measurement of a pod that served before them."""
+def _latecomers(serving_since: Mapping[str, int], samples: Mapping[str, _Sample]) -> list[str]:
+    """Returns the names of the latecomers. `serving_since` has the time since when each pod is serving."""
     late = []
+    # The earliest start of a measurement among the pods that were accepted so far.
     began_ns = math.inf
     by_time: dict[int, list[str]] = {}
-    for name, joined_ns in joined.items():
-        by_time.setdefault(joined_ns, []).append(name)
-    for joined_ns, names in sorted(by_time.items()):
-        if began_ns < joined_ns + _SHIFT_NS:
+    for name, since_serving_ns in serving_since.items():
+        by_time.setdefault(since_serving_ns, []).append(name)
+    for since_serving_ns, names in sorted(by_time.items()):
+        if began_ns < since_serving_ns + _TRAFFIC_SHIFT_NS:
             late += names
         else:
             began_ns = min(began_ns, *(samples[name].began_ns for name in names))
     return late
 
 
-def _over_pods(
-    seen: Observed,
-    history: History,
+def _propose_from_pods(
+    observed: AutoscalerObserved,
+    history: AutoscalerHistory,
     samples: Mapping[str, _Sample],
-    aim: _Aim,
+    per_pod_target: _PerPodTarget,
     resource: str,
     *,
-    is_blind: bool = False,
+    has_unmeasured_pod: bool = False,
 ) -> Proposal:
-    """The proposal of a metric with a value for each pod. is_blind: a pod that may serve is not measured."""
-    if not seen.pods:
-        raise Unmeasured(_NO_PODS)
+    """Returns the proposal of a metric that has a value for each pod.
+
+    `has_unmeasured_pod` means that a pod that may be serving has no measurement, which forbids any
+    scale-down.
+    """
+    if not observed.pods:
+        raise NoMeasurements(_NO_PODS)
     values = dict[str, int]()
     unready = list[str]()
     missing = list[str]()
-    joined: dict[str, int] = {}
-    for pod in seen.pods:
+    serving_since: dict[str, int] = {}
+    for pod in observed.pods:
         name = pod.metadata.name
         uid = pod.metadata.uid
         if uid in history.serving:
-            joined[name] = history.serving[uid]
+            serving_since[name] = history.serving[uid]
         if pod.status.phase == "Pending":
             unready.append(name)
         elif name not in samples:
             missing.append(name)
-        elif resource == "cpu" and _is_warming_up(seen, pod, samples[name]):
+        elif resource == "cpu" and _is_warming_up(observed, pod, samples[name]):
             unready.append(name)
         else:
             values[name] = samples[name].value
-    late = list(_latecomers({name: joined[name] for name in values if name in joined}, samples))
+    late = list(_latecomers({name: serving_since[name] for name in values if name in serving_since}, samples))
     for name in late:
         del values[name]
         unready.append(name)
     if not values:
-        raise Unmeasured("did not receive metrics for targeted pods (pods might be unready)")
+        raise NoMeasurements("did not receive metrics for targeted pods (pods might be unready)")
 
-    # The pods without a usable value get one that works against the change.
-    current = seen.scale.spec.replicas
-    measured = aim.ratio(values)
+    # As in Kubernetes, pods without a usable value get an assumed value that works against the change.
+    current = observed.scale.spec.replicas
+    measured = per_pod_target.ratio(values)
     if measured > 1:
-        filled = _without_starts(seen, samples, values) if resource == "cpu" else values
+        filled = _cap_young_pods(observed, samples, values) if resource == "cpu" else values
         filled = filled | dict.fromkeys((*missing, *unready), 0)
     else:
-        filled = values | {name: aim.assumed(name) for name in missing}
-    ratio = aim.ratio(filled)
+        filled = values | {name: per_pod_target.assumed(name) for name in missing}
+    ratio = per_pod_target.ratio(filled)
     is_reversed = measured == 1 or (ratio > 1) != (measured > 1)
-    replicas = current if is_reversed else _towards(seen, ratio, math.ceil(ratio * len(filled)))
+    replicas = current if is_reversed else _unless_tolerated(observed, ratio, math.ceil(ratio * len(filled)))
 
     brief = {name for name in values if samples[name].is_brief}
     sustained = replicas
     if brief or replicas <= current:
-        sustained = min(replicas, math.ceil(aim.ratio(values | dict.fromkeys(brief, 0)) * len(values)))
+        sustained = min(
+            replicas, math.ceil(per_pod_target.ratio(values | dict.fromkeys(brief, 0)) * len(values))
+        )
 
-    # Each pod whose share of the load the measurements may not show keeps one replica.
+    # Each pod whose share of the load may be missing from the measurements keeps one replica: pods with brief
+    # measurements, serving pods that were left out, pods whose measurement began before they were serving,
+    # and pods that stopped serving after the oldest measurement began.
     began_ns = min(samples[name].began_ns for name in values)
     unsure = brief.union(
-        (name for name in unready if name in joined),
-        (name for name in values if samples[name].began_ns < joined.get(name, samples[name].began_ns)),
+        (name for name in unready if name in serving_since),
+        (name for name in values if samples[name].began_ns < serving_since.get(name, samples[name].began_ns)),
     )
-    floor = replicas + len(unsure) + sum(until_ns > began_ns for _, until_ns in history.left)
-    floor = current if is_blind else min(floor, current)
-    return Proposal(replicas, sustained, floor, aim.status(values), bool(brief), bool(late))
+    floor = replicas + len(unsure) + sum(until_ns > began_ns for _, until_ns in history.past_serving_periods)
+    floor = current if has_unmeasured_pod else min(floor, current)
+    return Proposal(replicas, sustained, floor, per_pod_target.status(values), bool(brief), bool(late))

@@ -1,46 +1,51 @@
-"""What an autoscaler says of a decision: its status and its warnings, and whether they are worth a write."""
+"""Builds the status and the warning events of a HorizontalPodAutoscaler for one decision.
+
+Measurements vary a little all the time. So this module also decides whether a new status differs enough from
+the stored one to be worth a write. `decision.plan` and the autoscaling controller fill a `StatusReport`.
+"""
 
 import re
 from typing import Final
 
-from orchestra.control.controllers.autoscaling.plans.behavior import TOO_FEW, WITHIN_RANGE, Why
+from orchestra.control.controllers.autoscaling.plans.behavior import TOO_FEW, WITHIN_RANGE, ReasonAndMessage
 from orchestra.control.controllers.autoscaling.plans.model import source_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import autoscaling_v2 as v2
 
-ABLE: Final = "AbleToScale"
-ACTIVE: Final = "ScalingActive"
-LIMITED: Final = "ScalingLimited"
+ABLE_TO_SCALE: Final = "AbleToScale"
+SCALING_ACTIVE: Final = "ScalingActive"
+SCALING_LIMITED: Final = "ScalingLimited"
 VALID_METRIC: Final = "ValidMetricFound"
 
-# A value is noise while it is within this share of the target, or of the value in the status.
+# A change of a value is noise if it is within this fraction of the target, or of the value in the stored
+# status.
 _NOISE_SHARE: Final = 0.05
-# What an idle pod's usage varies by, in thousandths of the resource's unit.
+# How much an idle pod's usage varies, in thousandths of the resource's unit: 3 millicores, and 1 MiB.
 _NOISE: Final = {"cpu": 3, "memory": 1000 << 20}
 _MESSAGE_LENGTH_MAX: Final = 1024
 _NUMBERS: Final = re.compile(r"\d+")
 
 
-def gist(why: Why) -> Why:
-    """A failure without its numbers, such as times and ports, which differ each time that it happens."""
+def without_numbers(why: ReasonAndMessage) -> ReasonAndMessage:
+    """Removes numbers, such as times and ports, from a message, so that repeated failures compare equal."""
     return why[0], _NUMBERS.sub("", why[1])
 
 
-class Report:
+class StatusReport:
     """The next status of an autoscaler, which begins as a copy of the present one, and its warnings."""
 
     def __init__(self, autoscaler: v2.HorizontalPodAutoscaler, wall_ns: int) -> None:
         self.status = copy_of(autoscaler.status)
-        self.warnings: list[Why] = []
+        self.warnings: list[ReasonAndMessage] = []
         self._autoscaler = autoscaler
         self._now = time_from_ns(wall_ns)
 
-    def set(self, type_: str, why: Why, *, holds: bool) -> None:
-        """Sets a condition."""
+    def set(self, type_: str, why: ReasonAndMessage, *, holds: bool) -> None:
+        """Sets a condition. `holds` is whether its status is "True"."""
         conditions = self.status.conditions
-        status = str(holds)
+        status = "True" if holds else "False"
         found = next((each for each in conditions if each.type == type_), None) or conditions.add(type=type_)
         if found.status != status:
             found.lastTransitionTime.CopyFrom(self._now)
@@ -54,50 +59,58 @@ class Report:
             self.status.conditions.remove(each)
 
     def set_metrics(self, metrics: list[v2.MetricStatus]) -> None:
-        """Replaces the current values."""
+        """Replaces status.currentMetrics."""
         del self.status.currentMetrics[:]
         self.status.currentMetrics.extend(metrics)
 
-    def without_scale(self, error: str) -> None:
-        """Says that the target cannot be read."""
+    def scale_unreadable(self, error: str) -> None:
+        """Reports that the target's scale cannot be read."""
         message = f"the HPA controller was unable to get the target's current scale: {error}"
-        self.set(ABLE, ("FailedGetScale", message), holds=False)
+        self.set(ABLE_TO_SCALE, ("FailedGetScale", message), holds=False)
         self.warnings.append(("FailedGetScale", error))
         self.drop(VALID_METRIC)
         self.set_metrics([])
 
     def rescaled(self, replicas: int) -> None:
-        """Says that the target has new replicas."""
+        """Reports that the target was scaled to `replicas`."""
         message = f"the HPA controller was able to update the target scale to {replicas}"
-        self.set(ABLE, ("SucceededRescale", message), holds=True)
+        self.set(ABLE_TO_SCALE, ("SucceededRescale", message), holds=True)
         self.status.desiredReplicas = replicas
         self.status.lastScaleTime.CopyFrom(self._now)
 
-    def not_rescaled(self, event: str, error: str) -> None:
-        """Says that the target has refused new replicas."""
+    def rescale_failed(self, event: str, error: str) -> None:
+        """Reports that scaling the target has failed. `event` describes the attempted change."""
         message = f"the HPA controller was unable to update the target scale: {error}"
-        self.set(ABLE, ("FailedUpdateScale", message), holds=False)
+        self.set(ABLE_TO_SCALE, ("FailedUpdateScale", message), holds=False)
         self.warnings.append(("FailedRescale", f"{event}; error: {error}"))
 
-    def is_news(self) -> bool:
+    def is_worth_writing(self) -> bool:
         """Whether the status differs from the stored one by more than the noise of measurements."""
         old = self._autoscaler.status
         new = self.status
         metrics = self._autoscaler.spec.metrics
-        return _essence(old) != _essence(new) or any(
-            _has_moved(*each) for each in zip(metrics, old.currentMetrics, new.currentMetrics, strict=False)
+        return _significant_parts(old) != _significant_parts(new) or any(
+            _has_value_changed(*each)
+            for each in zip(metrics, old.currentMetrics, new.currentMetrics, strict=False)
         )
 
 
-def _essence(status: v2.HorizontalPodAutoscalerStatus) -> object:
-    """What is left of a status without the parts that noise changes."""
-    conditions = [
-        # An idle workload's recommendation wavers around its minimum, and so does the highest metric.
-        (each.type, each.reason if each.reason == VALID_METRIC else "")
-        if each.reason in (VALID_METRIC, TOO_FEW[0], WITHIN_RANGE[0])
-        else (each.type, each.status, gist((each.reason, each.message)))
-        for each in status.conditions
-    ]
+def _significant_parts(status: v2.HorizontalPodAutoscalerStatus) -> object:
+    """Returns the parts of a status that noise does not affect, in a form that can be compared."""
+    conditions: list[object] = []
+    for condition in status.conditions:
+        if condition.reason == VALID_METRIC:
+            # The message names the highest metric, which alternates while the workload is idle.
+            conditions.append((condition.type, VALID_METRIC))
+        elif condition.reason in (TOO_FEW[0], WITHIN_RANGE[0]):
+            # An idle workload's recommendation wavers around its minimum, so these two reasons count as
+            # equal.
+            conditions.append((condition.type, ""))
+        else:
+            conditions.append(
+                (condition.type, condition.status, without_numbers((condition.reason, condition.message)))
+            )
+    # Which metrics there are, without their current values.
     metrics = [
         (source.name, [value for field, value in named.ListFields() if field.name != "current"])
         for each in status.currentMetrics
@@ -107,7 +120,8 @@ def _essence(status: v2.HorizontalPodAutoscalerStatus) -> object:
     return status.currentReplicas, status.desiredReplicas, status.lastScaleTime, metrics, conditions
 
 
-def _has_moved(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.MetricStatus) -> bool:
+def _has_value_changed(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.MetricStatus) -> bool:
+    """Whether the value of one metric has changed by more than noise."""
     if old.type != new.type:
         return True
     if old == new or new.type != metric.type:
@@ -117,17 +131,23 @@ def _has_moved(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.MetricStatus
     after = source_of(new).current
     field = "value" if after.HasField("value") else "averageValue"
     try:
-        was, is_now = (parse_quantity(getattr(each, field).string).milli() for each in (before, after))
+        old_milli, new_milli = (
+            parse_quantity(getattr(each, field).string).milli() for each in (before, after)
+        )
     except ValueError:
         return True
     if before.HasField("averageUtilization") != after.HasField("averageUtilization"):
         return True
-    is_slight = abs(is_now - was) <= _NOISE.get(getattr(source, "name", ""), 0)
+    is_slight = abs(new_milli - old_milli) <= _NOISE.get(getattr(source, "name", ""), 0)
     if not after.HasField("averageUtilization"):
         target = parse_quantity(getattr(source.target, field).string).milli()
-        return not is_slight and abs(is_now - was) > _NOISE_SHARE * max(target, abs(was))
-    # The same usage is another share after a change of the pods' requests.
-    is_slight &= abs(after.averageUtilization * was - before.averageUtilization * is_now) <= was + is_now
+        return not is_slight and abs(new_milli - old_milli) > _NOISE_SHARE * max(target, abs(old_milli))
+    # After a change of the pods' requests, the same usage is a different utilization. So the change is slight
+    # only if the utilization has stayed proportional to the usage, apart from rounding.
+    is_slight &= (
+        abs(after.averageUtilization * old_milli - before.averageUtilization * new_milli)
+        <= old_milli + new_milli
+    )
     scale = max(source.target.averageUtilization, before.averageUtilization)
     moved = abs(after.averageUtilization - before.averageUtilization)
     return not is_slight and moved > max(1, _NOISE_SHARE * scale)

@@ -1,4 +1,8 @@
-"""The plans of the garbage collector: delete or orphan the dependents of deleted owners.
+"""Decides what the garbage collector does with the dependents of deleted owners: delete or orphan them.
+
+A *dependent* is an object with owner references. The controller in `garbage_collection/garbage_collector.py`
+calls the pure functions `plan_dependent`, for an object whose owners may be gone, and `plan_owner`, for an
+object whose deletion waits for its dependents.
 
 Source: Kubernetes' pkg/controller/garbagecollector.
 """
@@ -23,10 +27,12 @@ class OwnerState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class DependentObserved:
-    """An object with owners. owners: their states by uid. has_dependents: whether it owns others itself."""
+    """The input of `plan_dependent`: an object that has owner references."""
 
     obj: ApiObject
+    # The state of each owner, by uid.
     owners: Mapping[str, OwnerState]
+    # Whether the object is itself the owner of other objects.
     has_dependents: bool = False
 
 
@@ -41,7 +47,7 @@ class DependentPlan:
 
 
 def plan_dependent(observed: DependentObserved) -> DependentPlan:
-    """Deletes an object without owners, or removes its references to the owners that are gone."""
+    """Plans to delete an object if no owner is left, or else to remove its references to absent owners."""
     metadata: meta.ObjectMeta = observed.obj.metadata
     if metadata.HasField("deletionTimestamp") or not metadata.ownerReferences:
         return DependentPlan()
@@ -89,14 +95,14 @@ def is_deleted_in_foreground(obj: ApiObject) -> bool:
 
 
 def state_of(owner: ApiObject) -> OwnerState:
-    """The state of an owner that exists."""
+    """Returns the state of an owner that exists."""
     return OwnerState.WAITING if is_deleted_in_foreground(owner) else OwnerState.PRESENT
 
 
 def in_cycle(obj: ApiObject, dependents_of: Callable[[str], Iterable[ApiObject]]) -> bool:
-    """Whether the object waits for itself, through dependents that wait for theirs.
+    """Whether the object's foreground deletion waits for itself, through a cycle of owner references.
 
-    dependents_of: the dependents of an owner, by its uid.
+    `dependents_of` returns the dependents of the owner with a uid.
     """
     seen = set[str]()
     to_visit = [obj]
@@ -115,7 +121,7 @@ def plan_owner(
     dependents: Sequence[ApiObject],
     dependents_of: Callable[[str], Iterable[ApiObject]],
 ) -> OwnerPlan:
-    """Deletes or orphans the dependents of an object that is being deleted, then removes its finalizer."""
+    """Plans to delete or orphan the dependents of an object being deleted, and to remove its finalizer."""
     metadata: meta.ObjectMeta = obj.metadata
     if not metadata.HasField("deletionTimestamp"):
         return OwnerPlan()
@@ -128,7 +134,8 @@ def plan_owner(
         for dependent in dependents
         for reference in dependent.metadata.ownerReferences
     )
-    # A dependent that waits itself was reconciled before, and queues its owner when it is removed.
+    # A dependent that is itself being deleted in the foreground needs no reconcile from here. Its removal
+    # will queue this owner again.
     queue = tuple(dependent for dependent in dependents if not is_deleted_in_foreground(dependent))
     if blocking and not in_cycle(obj, dependents_of):
         return OwnerPlan(queue=queue)

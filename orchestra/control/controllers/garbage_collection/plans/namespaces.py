@@ -1,4 +1,7 @@
-"""The plan of a namespace that is being deleted: delete its pods, then its other objects, then the namespace.
+"""Decides the steps of a namespace's deletion: first its pods, then its other objects, then the namespace.
+
+The namespace controller calls these pure functions, which also build the conditions of the namespace's
+status.
 
 Source: Kubernetes' pkg/controller/namespace/deletion, with ordered deletion.
 """
@@ -14,8 +17,9 @@ from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 
-# Kubernetes' conditions of a namespace that is being deleted, with reason and message while all is well.
-_WELL = {
+# Kubernetes' condition types for a namespace that is being deleted, each with its reason and message for the
+# case that there is no problem.
+_CONDITIONS_WITHOUT_PROBLEM = {
     "NamespaceDeletionDiscoveryFailure": ("ResourcesDiscovered", "All resources successfully discovered"),
     "NamespaceDeletionGroupVersionParsingFailure": (
         "ParsedGroupVersions",
@@ -28,19 +32,22 @@ _WELL = {
     "NamespaceContentRemaining": ("ContentRemoved", "All content successfully removed"),
     "NamespaceFinalizersRemaining": ("ContentHasNoFinalizers", "All content-preserving finalizers finished"),
 }
+# The most finalizers, and the most failures, that one condition's message lists.
 _FINALIZERS_NAMED_MAX = 100
 _FAILURES_NAMED_MAX = 10
-# `kubectl delete -f` deletes a manifest's namespace first, and fails for each later object that is gone by
-# then. Kubernetes leaves the content alone for 5 s. Here it stays until the cluster's deletions pause.
+# `kubectl delete -f` deletes a manifest's namespace first, and then reports an error for each later object
+# that is already gone. So Kubernetes leaves the content alone for 5 s. We wait only until no object has been
+# deleted in the cluster for _PAUSE_NS, and at most for _GRACE_NS.
 _PAUSE_NS = NS_PER_SECOND
 _GRACE_NS = 5 * NS_PER_SECOND
 
 
 @dataclass(frozen=True, slots=True)
 class NamespaceObserved:
-    """A namespace, and how many objects of each kind it has."""
+    """The input of `plan`: a namespace and its content."""
 
     namespace: core.Namespace
+    # The number of objects of each kind. Only whether it is 0 matters.
     counts: Mapping[Kind, int]
 
 
@@ -54,70 +61,77 @@ class NamespacePlan:
     finalize: bool = False
 
 
-def begins_at(marked_ns: int, last_deletion_ns: int) -> int:
-    """When to begin with the content of a namespace, given the time of the last deletion of any object."""
-    return min(max(marked_ns, last_deletion_ns) + _PAUSE_NS, marked_ns + _GRACE_NS)
+def content_deletion_start_ns(deleted_at_ns: int, last_deletion_ns: int) -> int:
+    """Returns when to begin deleting the content of a namespace that was deleted at `deleted_at_ns`.
+
+    `last_deletion_ns` is the time of the last deletion of any object in the cluster.
+    """
+    return min(max(deleted_at_ns, last_deletion_ns) + _PAUSE_NS, deleted_at_ns + _GRACE_NS)
 
 
 def plan(observed: NamespaceObserved) -> NamespacePlan:
-    """The next step of the deletion; nothing for a namespace that stays."""
+    """Returns the next step of the deletion, which is empty for a namespace that is not being deleted."""
     namespace = observed.namespace
     if not namespace.metadata.HasField("deletionTimestamp"):
         return NamespacePlan()
-    left = tuple(kind for kind, count in observed.counts.items() if count)
-    if POD in left:
+    remaining = tuple(kind for kind, count in observed.counts.items() if count)
+    if POD in remaining:
         return NamespacePlan(delete=(POD,))
-    if left:
-        return NamespacePlan(delete=left)
+    if remaining:
+        return NamespacePlan(delete=remaining)
     return NamespacePlan(finalize=FINALIZER in namespace.spec.finalizers)
 
 
 def conditions(
     namespace: core.Namespace,
-    left: Mapping[Any, Sequence[ApiObject]],
+    remaining: Mapping[Any, Sequence[ApiObject]],
     now_ns: int,
     undiscovered: Sequence[str] = (),
     undeleted: Sequence[str] = (),
 ) -> list[core.NamespaceCondition]:
-    """Returns the conditions that say what a deleted namespace waits for.
+    """Returns the conditions that show what a deleted namespace is waiting for.
 
-    `left` has outlasted its delete, by kind. `undiscovered` and `undeleted` say why aggregated servers have
-    not listed their kinds, or have not deleted their objects.
+    `remaining` has the objects that still exist after their deletion was requested, by built-in, custom or
+    aggregated kind. `undiscovered` and `undeleted` have the errors of aggregated API servers that failed to
+    list their kinds, or to delete their objects.
     """
     counts = sorted(
         f"{kind.plural}.{kind.group} has {len(each)} resource instances"
-        for kind, each in left.items()
+        for kind, each in remaining.items()
         if each
     )
-    finalizers = Counter(name for each in left.values() for obj in each for name in obj.metadata.finalizers)
-    held = [f"{name} in {count} resource instances" for name, count in sorted(finalizers.items())]
-    waiting = {}
+    finalizers = Counter(
+        name for each in remaining.values() for obj in each for name in obj.metadata.finalizers
+    )
+    finalizer_counts = [f"{name} in {count} resource instances" for name, count in sorted(finalizers.items())]
+    # The (reason, message) of each condition type that reports a problem.
+    problems = {}
     if undiscovered:
         failing = f"{len(undiscovered)} failing: {'; '.join(undiscovered[:_FAILURES_NAMED_MAX])}"
         message = f"Discovery failed for some groups, {failing}"
-        waiting["NamespaceDeletionDiscoveryFailure"] = "DiscoveryFailed", message
+        problems["NamespaceDeletionDiscoveryFailure"] = "DiscoveryFailed", message
     if undeleted:
         failing = f"{len(undeleted)} remaining: {'; '.join(undeleted[:_FAILURES_NAMED_MAX])}"
         message = f"Failed to delete all resource types, {failing}"
-        waiting["NamespaceDeletionContentFailure"] = "ContentDeletionFailed", message
+        problems["NamespaceDeletionContentFailure"] = "ContentDeletionFailed", message
     if counts:
-        waiting["NamespaceContentRemaining"] = (
+        problems["NamespaceContentRemaining"] = (
             "SomeResourcesRemain",
             f"Some resources are remaining: {', '.join(counts)}",
         )
-    if held:
-        named = ", ".join(held[:_FINALIZERS_NAMED_MAX])
+    if finalizer_counts:
+        named = ", ".join(finalizer_counts[:_FINALIZERS_NAMED_MAX])
         message = f"Some content in the namespace has finalizers remaining: {named}"
-        waiting["NamespaceFinalizersRemaining"] = "SomeFinalizersRemain", message
+        problems["NamespaceFinalizersRemaining"] = "SomeFinalizersRemain", message
     before = {each.type: each for each in namespace.status.conditions}
-    made = [each for each in namespace.status.conditions if each.type not in _WELL]
-    for type_, (reason, message) in (_WELL | waiting).items():
-        status = str(type_ in waiting)
+    result = [each for each in namespace.status.conditions if each.type not in _CONDITIONS_WITHOUT_PROBLEM]
+    for type_, (reason, message) in (_CONDITIONS_WITHOUT_PROBLEM | problems).items():
+        status = "True" if type_ in problems else "False"
         old = before.get(type_)
         since = old.lastTransitionTime if old is not None and old.status == status else time_from_ns(now_ns)
-        made.append(
+        result.append(
             core.NamespaceCondition(
                 type=type_, status=status, lastTransitionTime=since, reason=reason, message=message
             )
         )
-    return made
+    return result

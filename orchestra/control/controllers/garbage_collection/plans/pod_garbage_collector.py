@@ -1,4 +1,7 @@
-"""Pods that no agent will finish, and finished pods beyond a number.
+"""The rules of the pod garbage collector: which pods are abandoned, and which finished pods are surplus.
+
+A pod is abandoned if no node's agent will ever finish it: its node does not exist, or it was deleted before
+it was scheduled. The controller in `garbage_collection/pod_garbage_collector.py` calls these functions.
 
 Source: Kubernetes' pkg/controller/podgc.
 """
@@ -12,24 +15,25 @@ from orchestra.pb import core
 
 # Finished pods are kept for their logs and exit codes, up to this many; the oldest are removed first.
 FINISHED_PODS_MAX = 12_500
+# How long a pod whose manifest names an unknown node waits for that node to join.
 UNKNOWN_NODE_SECONDS = 40
 
 
 def garbage_reason(pod: core.Pod, node_exists: bool) -> str | None:
-    """Why no agent will ever finish the pod, None if one will. node_exists: whether its node does."""
+    """Returns why the pod is abandoned, or None if it is not."""
     if pod.spec.nodeName:
-        return None if node_exists else f"node {pod.spec.nodeName} {_absence(pod)}"
+        return None if node_exists else f"node {pod.spec.nodeName} {_describe_missing_node(pod)}"
     if is_deleting(pod) and pod.metadata.deletionGracePeriodSeconds:
         return "it is being deleted and was never bound to a node"
     return None
 
 
-def _absence(pod: core.Pod) -> str:
+def _describe_missing_node(pod: core.Pod) -> str:
     return "does not exist" if _names_its_node(pod) else "no longer exists"
 
 
 def _names_its_node(pod: core.Pod) -> bool:
-    """Whether a pod has its node from its manifest, and neither the scheduler nor an agent has seen it."""
+    """Whether a pod's nodeName comes from its manifest: no scheduler or agent has set its status."""
     return not pod.status.conditions and not pod.status.HasField("startTime")
 
 
@@ -47,12 +51,13 @@ class FinishedPods:
 
     def __init__(self, limit: int = FINISHED_PODS_MAX) -> None:
         self._limit = limit
+        # Sorted tuples of (creation time, name, namespace).
         self._order: list[tuple[int, str, str]] = []
 
     def changed(self, old: core.Pod | None, new: core.Pod | None) -> bool:
-        """Notes a change of a pod. Returns whether the finished pods have changed and are too many."""
-        before = _place(old)
-        after = _place(new)
+        """Records a change of a pod. Returns whether the finished pods have changed and exceed the limit."""
+        before = _sort_key(old)
+        after = _sort_key(new)
         if before == after:
             return False
         if before is not None:
@@ -61,13 +66,13 @@ class FinishedPods:
             insort(self._order, after)
         return len(self._order) > self._limit
 
-    def surplus(self, most: int) -> list[tuple[str, str]]:
-        """Returns the namespaces and names of up to `most` of the oldest pods beyond the limit."""
-        count = min(most, max(0, len(self._order) - self._limit))
+    def surplus(self, count_max: int) -> list[tuple[str, str]]:
+        """Returns the namespaces and names of up to `count_max` of the oldest pods beyond the limit."""
+        count = min(count_max, max(0, len(self._order) - self._limit))
         return [(namespace, name) for _, name, namespace in self._order[:count]]
 
 
-def _place(pod: core.Pod | None) -> tuple[int, str, str] | None:
+def _sort_key(pod: core.Pod | None) -> tuple[int, str, str] | None:
     if pod is None or not is_finished(pod) or is_deleting(pod):
         return None
     return ns_of(pod.metadata.creationTimestamp), pod.metadata.name, pod.metadata.namespace

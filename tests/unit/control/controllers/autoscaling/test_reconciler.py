@@ -137,8 +137,8 @@ async def test_a_hanging_adapter_holds_up_nothing_and_is_reported_once(world):
             "metrics API: no such metric",
         ),
         (ExtensionResponse(200, b'{"items": []}'), "no metrics returned from external metrics API"),
-        (ExtensionResponse(200, b'{"items": [{"value": "NaN"}]}'), "is no list of metrics"),
-        (ExtensionResponse(200, b"<html>"), "is no list of metrics"),
+        (ExtensionResponse(200, b'{"items": [{"value": "NaN"}]}'), "is not a list of metrics"),
+        (ExtensionResponse(200, b"<html>"), "is not a list of metrics"),
     ],
 )
 async def test_a_bad_answer_is_reported_until_a_good_one_comes(world, answer, said):

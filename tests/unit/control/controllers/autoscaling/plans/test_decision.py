@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.control.controllers.autoscaling.plans.decision import plan
-from orchestra.control.controllers.autoscaling.plans.history import History
-from orchestra.control.controllers.autoscaling.plans.model import Load, Observed, Reading
+from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory
+from orchestra.control.controllers.autoscaling.plans.model import AutoscalerObserved, MetricReading, PodUsage
 from orchestra.objects.pods.readiness import NODE_NOT_READY
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import autoscaling, core
@@ -29,7 +29,7 @@ class Workload:
 
     def __init__(self, replicas: int, *metrics: dict, **spec) -> None:
         self.autoscaler = autoscaler(*metrics, **{"behavior": NO_WINDOW} | spec)
-        self.replicas, self.seconds, self.history = replicas, 1000, History()
+        self.replicas, self.seconds, self.history = replicas, 1000, AutoscalerHistory()
         self.change_pod = lambda pod: None
         self.writes = 0
 
@@ -50,21 +50,26 @@ class Workload:
         serving = {
             f"p{at}": 0 for at in range(len(cpus)) if at not in joined and cpus[at] not in (PENDING, STARTING)
         }
-        history = History(
-            **{name: getattr(self.history, name) for name in History.__slots__} | {"serving": serving}
+        history = AutoscalerHistory(
+            **{name: getattr(self.history, name) for name in AutoscalerHistory.__slots__}
+            | {"serving": serving}
         )
         loads = {
-            f"p{at}": Load(now - window * SECOND, window * SECOND, {"main": (cpu, cpu << 20), "side": (7, 0)})
+            f"p{at}": PodUsage(
+                now - window * SECOND, window * SECOND, {"main": (cpu, cpu << 20), "side": (7, 0)}
+            )
             for at, cpu in enumerate(cpus)
             if isinstance(cpu, int)
         }
         scale = autoscaling.Scale(spec={"replicas": self.replicas}, status={"replicas": len(cpus)})
         scale.status.selector = seen.pop("selector", "app=web")
-        self.plan = made = plan(Observed(self.autoscaler, scale, now, now, pods, loads, **seen), history)
+        self.plan = made = plan(
+            AutoscalerObserved(self.autoscaler, scale, now, now, pods, loads, **seen), history
+        )
         self.history = made.history
         if made.replicas != self.replicas:
             self.history = self.history.with_change(made.replicas - self.replicas, now)
-        if made.report.is_news():
+        if made.report.is_worth_writing():
             self.autoscaler.status.CopyFrom(made.report.status)
             self.writes += 1
         self.replicas = made.replicas
@@ -149,13 +154,16 @@ def test_the_cpu_of_a_pod_counts_once_its_whole_window_was_ready():
     ],
 )
 def test_metrics_of_adapters_count_once_for_each_answer(source, items, expected):
-    web, readings = Workload(2, source), {0: Reading(1010 * SECOND, items)}
+    web, readings = Workload(2, source), {0: MetricReading(1010 * SECOND, items)}
     assert web.step(0, 0, readings=readings) == expected
     assert web.step(*[0] * expected, after=1, joined=range(2, 9), readings=readings) == expected
 
 
 def test_a_failed_metric_stops_a_scale_down_and_no_scale_up():
-    web, readings = Workload(3, resource(), metric(EXTERNAL, value="1")), {1: Reading(0, (), "it is down")}
+    web, readings = (
+        Workload(3, resource(), metric(EXTERNAL, value="1")),
+        {1: MetricReading(0, (), "it is down")},
+    )
     assert web.step(1, 1, 1, readings=readings) == 3
     assert web.reason("ScalingActive") == "FailedGetExternalMetric"
     assert web.plan.report.warnings[-1] == (
@@ -241,7 +249,12 @@ def test_a_window_begins_again_after_a_time_without_measurements():
         (0, {"is_asleep": True}, 0, "the target is asleep"),
         (2, {"selector": ""}, 2, "is missing a selector"),
         (2, {"selector": "a in"}, 2, "couldn't convert selector"),
-        (2, {"rivals": ["api"]}, 2, "controlled by multiple HPAs: [default/api default/web]"),
+        (
+            2,
+            {"overlapping_autoscalers": ["api"]},
+            2,
+            "controlled by multiple HPAs: [default/api default/web]",
+        ),
     ],
 )
 def test_what_comes_before_the_metrics(replicas, seen, expected, said):
