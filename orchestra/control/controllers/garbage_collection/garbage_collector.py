@@ -255,11 +255,11 @@ class GarbageCollector:
             # The kind belongs to another system, or this master has not seen its definition yet.
             self._with_unknown_owner.setdefault(_group_and_kind(reference), {})[_key(obj)] = None
             return OwnerState.PRESENT
-        if isinstance(kind, RemoteKind):
-            if kind.namespaced and not obj.metadata.namespace:
-                # A cluster-scoped object cannot have a namespaced owner: there is no namespace to look in.
-                return OwnerState.PRESENT
-        elif kind in self._caches and not self._caches[kind].synced.is_set():
+        if kind.namespaced and not obj.metadata.namespace:
+            # A cluster-scoped object cannot have a namespaced owner: there is no namespace to look in.
+            return OwnerState.PRESENT
+        cache = None if isinstance(kind, RemoteKind) else self._caches.get(kind)
+        if cache is not None and not cache.synced.is_set():
             # The cache of a new kind will report no event for an owner that is deleted before its first list.
             self.queue.add_after(_key(obj), _UNSYNCED_RETRY_SECONDS)
         try:

@@ -132,3 +132,14 @@ async def test_the_pods_of_a_namespace_are_deleted_first(world: World) -> None:
 
     await world.objects.mutate(POD, "shop", "held", release)
     await world.gone(NAMESPACE, "", "shop")
+
+
+async def test_a_cluster_scoped_object_with_a_namespaced_owner_is_kept(world: World) -> None:
+    """As in Kubernetes, such a reference cannot be resolved, so it does not count as an absent owner."""
+    owner = await world.objects.create(replica_set("web", 0))
+    dependent = core.Namespace(metadata=meta.ObjectMeta(name="team"))
+    dependent.metadata.ownerReferences.append(controller_reference(owner))
+    await world.objects.create(dependent)
+    await world.settle()
+    assert not (await world.objects.get(NAMESPACE, "", "team")).metadata.HasField("deletionTimestamp")
+    assert not any(controller.errors for controller in world.group.controllers)
