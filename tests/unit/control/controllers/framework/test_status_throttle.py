@@ -33,8 +33,8 @@ async def test_keys_are_called_in_order_and_all_at_the_end_of_the_burst_or_of_th
 @pytest.fixture
 def jammed(monkeypatch):
     """A burst never ends, and a key leaves the line only when its patience does."""
-    monkeypatch.setattr(status_throttle, "AT_ONCE", 0)
-    monkeypatch.setattr(pod_bursts, "CHANGES_LASTING", 0)
+    monkeypatch.setattr(status_throttle, "TOKENS_MAX", 0)
+    monkeypatch.setattr(pod_bursts, "BURST_END_CHANGES", 0)
 
 
 async def test_a_further_endpoint_waits_and_neither_the_first_nor_a_stopping_one_does(jammed):

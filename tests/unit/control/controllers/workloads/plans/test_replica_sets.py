@@ -180,6 +180,6 @@ def test_a_plan_in_many_steps_is_the_same(monkeypatch: pytest.MonkeyPatch, wante
     found += pod("a", of=""), pod("b", app="x"), pod("c", phase="Failed"), pod("d", leaving=True)
     observed = ReplicasObserved(owner(wanted, min_ready=10), found)
     at_once = plans.plan(observed, 106 * S)
-    monkeypatch.setattr(plans, "PODS_A_STEP", 2)
+    monkeypatch.setattr(plans, "PODS_PER_STEP", 2)
     assert len(list(plans.plan_in_steps(observed, 106 * S))) >= 4
     assert plans.plan(observed, 106 * S) == at_once
