@@ -33,7 +33,7 @@ from orchestra.control.controllers.autoscaling.plans.model import (
     PodUsage,
     is_from_agents,
 )
-from orchestra.control.controllers.autoscaling.plans.status import StatusReport, without_numbers
+from orchestra.control.controllers.autoscaling.plans.status import AutoscalerReport, without_numbers
 from orchestra.control.controllers.autoscaling.targets import ScaleTargets, group_of
 from orchestra.control.controllers.framework.contract import (
     DONE,
@@ -152,7 +152,7 @@ class AutoscalersReconciler:
                 raise
             self._follow(key, (), "")
             state.history = AutoscalerHistory()
-            report = StatusReport(autoscaler, self._context.clock.wall_ns())
+            report = AutoscalerReport(autoscaler, self._context.clock.wall_ns())
             report.scale_unreadable(str(error))
             await self._publish(autoscaler, state, report)
             return ReconcileResult(SYNC_SECONDS * NS_PER_SECOND)
@@ -239,7 +239,7 @@ class AutoscalersReconciler:
             self._recorder.record(autoscaler, "Normal", "SuccessfulRescale", event)
 
     async def _publish(
-        self, autoscaler: v2.HorizontalPodAutoscaler, state: _AutoscalerState, report: StatusReport
+        self, autoscaler: v2.HorizontalPodAutoscaler, state: _AutoscalerState, report: AutoscalerReport
     ) -> None:
         """Records new warnings, and writes the status if it has changed notably or the spec was edited."""
         for warning in report.warnings:

@@ -30,7 +30,7 @@ from orchestra.control.controllers.autoscaling.plans.status import (
     SCALING_ACTIVE,
     SCALING_LIMITED,
     VALID_METRIC,
-    StatusReport,
+    AutoscalerReport,
 )
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import parse_label_selector, selector_from
@@ -51,7 +51,7 @@ class AutoscalerPlan:
 
     replicas: int
     # The new status and the warnings. If the replicas change, the controller adds the outcome of that write.
-    report: StatusReport
+    report: AutoscalerReport
     # The history to pass to the next decision.
     history: AutoscalerHistory
     # Why the replicas change, for the event.
@@ -64,7 +64,7 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
     """Returns the decision for an autoscaler whose target's scale has been read."""
     spec = observed.autoscaler.spec
     current = observed.scale.spec.replicas
-    report = StatusReport(observed.autoscaler, observed.wall_ns)
+    report = AutoscalerReport(observed.autoscaler, observed.wall_ns)
     report.status.currentReplicas = report.status.desiredReplicas = current
     if not any(each.type == ABLE_TO_SCALE and each.status == "True" for each in report.status.conditions):
         report.set(ABLE_TO_SCALE, _GOT_SCALE, holds=True)
@@ -95,7 +95,7 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
 
 
 def _report_inactive(
-    report: StatusReport, why: behavior.ReasonAndMessage, metrics: list[v2.MetricStatus]
+    report: AutoscalerReport, why: behavior.ReasonAndMessage, metrics: list[v2.MetricStatus]
 ) -> None:
     """Reports why the autoscaler makes no recommendation."""
     report.set(ABLE_TO_SCALE, _GOT_SCALE, holds=True)
@@ -126,7 +126,7 @@ def _selector_fault(
 
 
 def _plan_from_metrics(
-    observed: AutoscalerObserved, history: AutoscalerHistory, report: StatusReport
+    observed: AutoscalerObserved, history: AutoscalerHistory, report: AutoscalerReport
 ) -> AutoscalerPlan:
     spec = observed.autoscaler.spec
     current = observed.scale.spec.replicas
@@ -190,7 +190,7 @@ def _failure_reason(metric: v2.MetricSpec) -> str:
 
 
 def _report_failures(
-    report: StatusReport,
+    report: AutoscalerReport,
     spec: v2.HorizontalPodAutoscalerSpec,
     failures: dict[int, UnusableMetric],
     statuses: list[v2.MetricStatus],

@@ -1,7 +1,7 @@
 """Builds the status and the warning events of a HorizontalPodAutoscaler for one decision.
 
 Measurements vary a little all the time. So this module also decides whether a new status differs enough from
-the stored one to be worth a write. `decision.plan` and the autoscaling controller fill a `StatusReport`.
+the stored one to be worth a write. `decision.plan` and the autoscaling controller fill a `AutoscalerReport`.
 """
 
 import re
@@ -33,7 +33,7 @@ def without_numbers(why: ReasonAndMessage) -> ReasonAndMessage:
     return why[0], _NUMBERS.sub("", why[1])
 
 
-class StatusReport:
+class AutoscalerReport:
     """The next status of an autoscaler, which begins as a copy of the present one, and its warnings."""
 
     def __init__(self, autoscaler: v2.HorizontalPodAutoscaler, wall_ns: int) -> None:
