@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.objects.codec import decode
@@ -115,7 +115,7 @@ def _decisions_per_s(nodes: Sequence[Manifest], manifests: Sequence[Manifest]) -
     view = ClusterView()
     for node in nodes:
         view.set_node(_stored(core.Node, node))
-    cycle = Cycle(view)
+    cycle = SchedulingCycle(view)
     pods = [_stored(core.Pod, each) for each in manifests]
     # The collector would go through the manifests again and again, which a master does not hold.
     gc.collect()

@@ -25,7 +25,7 @@ from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.client.waiting.replacements import WorkloadReader
 from orchestra.client.waiting.watches import wait_until_deleted
-from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, moves, rebooting
+from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, plan_moves, rebooting_node
 from orchestra.objects.kinds import (
     NAMESPACE,
     NETWORK_POLICY,
@@ -45,7 +45,7 @@ async def _plan_moves(
     """Reads the cluster, and returns the moves that would improve the placement of its pods."""
     client = session.client
     nodes = (await client.list(NODE, "")).items
-    if node := rebooting(nodes):
+    if node := rebooting_node(nodes):
         raise OrchestraError(f'node "{node}" is being rebooted: rebalance after that')
     namespace = session.namespace if "namespace" in session.given_flags else ""
     owners = [each for kind in OWNER_KINDS for each in (await client.list(kind, namespace)).items]
@@ -62,7 +62,7 @@ async def _plan_moves(
     )
     namespaces = (await client.list(NAMESPACE, "")).items if needs_labels else []
     # The planner also yields None, at the points where a caller could pause.
-    return filter(None, moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
+    return filter(None, plan_moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
 
 
 def _describe_move(move: Move) -> str:

@@ -23,8 +23,13 @@ from typing import Any, Final
 
 from orchestra.cli.printing.tabs import align
 from orchestra.control.scheduling.advice.commands import target_of
-from orchestra.control.scheduling.advice.explanation import Answer, NodeAnswer
-from orchestra.control.scheduling.advice.formatting import amount_text, as_sentence, counted, some
+from orchestra.control.scheduling.advice.explanation import NodeExplanation, SchedulingExplanation
+from orchestra.control.scheduling.advice.formatting import (
+    abbreviated_list,
+    amount_text,
+    as_sentence,
+    count_text,
+)
 from orchestra.control.scheduling.advice.subject import is_draft
 from orchestra.control.why.query import Result
 from orchestra.control.why.sentences import advice_of, nearest_of, obstacle_of
@@ -117,7 +122,7 @@ def answer_data(result: Result, namespace: str) -> dict[str, Any]:
     }
 
 
-def _node_data(node: NodeAnswer) -> dict[str, Any]:
+def _node_data(node: NodeExplanation) -> dict[str, Any]:
     reasons = []
     for each in node.reasons:
         amounts = {"asked": each.asked, "free": each.free} if each.asked else {}
@@ -127,7 +132,7 @@ def _node_data(node: NodeAnswer) -> dict[str, Any]:
     return {"name": node.name, "fits": not reasons, "reasons": reasons, "scores": node.scores}
 
 
-def _pod_name(answer: Answer) -> str:
+def _pod_name(answer: SchedulingExplanation) -> str:
     pod = answer.pod
     return f"the new pod {pod.metadata.name}" if is_draft(pod) else f"pod/{pod.metadata.name}"
 
@@ -165,17 +170,17 @@ def summary_sentence(result: Result) -> str:
     elif remaining:
         parts.append(f"{remaining} {'gets' if remaining == 1 else 'get'} no node")
     old = f", which replace {len(subject.outdated)} of an older template" if subject.outdated else ""
-    return f"{name} wants {counted(subject.replicas, 'pod')}{old}: {'; '.join(parts)}."
+    return f"{name} wants {count_text(subject.replicas, 'pod')}{old}: {'; '.join(parts)}."
 
 
 def _nodes_text(nodes: Sequence[str]) -> str:
     counts = sorted(Counter(nodes).items())
-    return some([f"{name} ({count})" if count > 1 else name for name, count in counts])
+    return abbreviated_list([f"{name} ({count})" if count > 1 else name for name, count in counts])
 
 
-def _preemption_lines(answer: Answer) -> list[str]:
+def _preemption_lines(answer: SchedulingExplanation) -> list[str]:
     victims = [f"{name} on {each.node}" for each in answer.outcome.placements for name in each.victims]
-    return [f"That takes the preemption of {some(victims)}."] if victims else []
+    return [f"That takes the preemption of {abbreviated_list(victims)}."] if victims else []
 
 
 def _permission_lines(result: Result) -> list[str]:
@@ -198,7 +203,9 @@ def _permission_lines(result: Result) -> list[str]:
 def _introduction(result: Result) -> str:
     answer = result.answer
     pod = result.answer.pod
-    requests = some([f"{amount_text(name, amount)} of {name}" for name, amount in answer.shape.requests])
+    requests = abbreviated_list(
+        [f"{amount_text(name, amount)} of {name}" for name, amount in answer.shape.requests]
+    )
     name = "It" if result.is_about_pod else as_sentence(_pod_name(answer)).replace("Pod/", "pod/")
     text = f"{name} asks {requests or 'no resources'}."
     if result.hidden:
@@ -217,22 +224,26 @@ def _introduction(result: Result) -> str:
     return f"{text} {as_sentence(when + count)}."
 
 
-def _group_rows(nodes: Sequence[NodeAnswer], limit: int) -> tuple[list[tuple[str, NodeAnswer]], list[str]]:
+def _group_rows(
+    nodes: Sequence[NodeExplanation], limit: int
+) -> tuple[list[tuple[str, NodeExplanation]], list[str]]:
     """Returns the label and the first node of each row, and a line about any nodes that get no row."""
-    groups: dict[object, list[NodeAnswer]] = {}
+    groups: dict[object, list[NodeExplanation]] = {}
     for node in nodes:
-        groups.setdefault(node.likeness if len(nodes) > limit else node.name, []).append(node)
+        groups.setdefault(node.similarity_key if len(nodes) > limit else node.name, []).append(node)
     shown = list(groups.values())[:limit]
     remaining = len(nodes) - sum(map(len, shown))
     rows = []
     for first, *similar in shown:
         label = f"{first.name} and {len(similar)} like it" if similar else first.name
         rows.append((label, first))
-    footer = [f"... and {counted(remaining, 'other node')}: see --node NAME or -o json"] if remaining else []
+    footer = (
+        [f"... and {count_text(remaining, 'other node')}: see --node NAME or -o json"] if remaining else []
+    )
     return rows, footer
 
 
-def _score_table(nodes: Sequence[NodeAnswer], limit: int) -> list[str]:
+def _score_table(nodes: Sequence[NodeExplanation], limit: int) -> list[str]:
     """Returns the table of the nodes that fit, with the scores in which they differ."""
     if not nodes:
         return []
@@ -249,7 +260,7 @@ def _score_table(nodes: Sequence[NodeAnswer], limit: int) -> list[str]:
     return [align("\n".join(map("\t".join, rows)), padding=3), *rest]
 
 
-def _rejection_table(nodes: Sequence[NodeAnswer], limit: int) -> list[str]:
+def _rejection_table(nodes: Sequence[NodeExplanation], limit: int) -> list[str]:
     """Returns the table of nodes with the reasons for which each rejects the pod."""
     if not nodes:
         return []
@@ -272,12 +283,12 @@ def _other_nodes_table(result: Result, node_names: Collection[str], limit: int) 
     return [title, *_rejection_table(others, limit)]
 
 
-def _shortage(answer: Answer) -> str:
+def _shortage(answer: SchedulingExplanation) -> str:
     """Returns the sentence that compares the nearest node's shortage with the measured usage, if any."""
     return f"{nearest_of(answer)}." if answer.uses else ""
 
 
-def _advice_lines(answer: Answer, namespace: str) -> Iterator[str]:
+def _advice_lines(answer: SchedulingExplanation, namespace: str) -> Iterator[str]:
     if not answer.nodes:
         yield "The cluster has no nodes."
     elif not answer.advice:

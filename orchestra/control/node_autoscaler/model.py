@@ -9,7 +9,7 @@ from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
 from orchestra.control.node_autoscaler.shapes import Shape, shape_name
 from orchestra.control.node_autoscaler.state import Record
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
 from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
@@ -94,7 +94,7 @@ class Model:
 
     def __init__(self, cluster: Cluster) -> None:
         self.view = ClusterView()
-        self.cycle = Cycle(self.view)
+        self.cycle = SchedulingCycle(self.view)
         self.nodes = {name_of(node): node for node in cluster.nodes}
         self.of_shape: dict[str, list[core.Node]] = {shape.name: [] for shape in cluster.shapes}
         # The unfinished pods of each node, and the pods of each controller by its uid. They are kept encoded,
@@ -158,7 +158,7 @@ class Model:
     def refusal(self, pod: core.Pod, node: str) -> str:
         """Returns why a pod does not fit a node, or ""."""
         shape, obstacle = self.wants(pod)
-        return obstacle or self.cycle.refusal(shape, self.view.nodes[node]) or ""
+        return obstacle or self.cycle.rejection_reason(shape, self.view.nodes[node]) or ""
 
     def place(self, pod: core.Pod, node: str) -> None:
         """Counts a pod on a node."""

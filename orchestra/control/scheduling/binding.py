@@ -8,7 +8,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger
 from orchestra.control.scheduling.algorithm.preemption import Preemption
-from orchestra.control.scheduling.cache import Ledger
+from orchestra.control.scheduling.cache import SchedulerCache
 from orchestra.control.scheduling.model.pod_states import (
     mark_unschedulable,
 )
@@ -35,14 +35,14 @@ class Binder:
     def __init__(
         self,
         objects: ObjectStore,
-        ledger: Ledger,
+        cache: SchedulerCache,
         preemptor: Preemptor,
         space: CapacityTracker,
         recorder: Recorder,
         clock: Clock,
     ) -> None:
         self._objects = objects
-        self._ledger = ledger
+        self._cache = cache
         self._preemptor = preemptor
         self._space = space
         self._recorder = recorder
@@ -65,18 +65,18 @@ class Binder:
                 self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
         else:
             # Only now: if the binding crashes, the pod is still in the queue.
-            if self._ledger.uids.get(key) == pod.metadata.uid:
-                self._ledger.queue.remove(key)
+            if self._cache.uids.get(key) == pod.metadata.uid:
+                self._cache.queue.remove(key)
             message = f"Successfully assigned {key} to {node}"
             self._recorder.record(pod, "Normal", "Scheduled", message)
 
     def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
-        self._ledger.assumed.discard(pod.metadata.uid)
+        self._cache.assumed.discard(pod.metadata.uid)
         # After any other error this try or an earlier one may have bound the pod, so it keeps its room.
         if error.is_from_review:
-            self._ledger.release(pod.metadata.uid)
-        self._ledger.queue.failed(key, self._clock.monotonic_ns(), parked=False)
-        self._ledger.changed(POD, pod)
+            self._cache.release(pod.metadata.uid)
+        self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
+        self._cache.mark_dirty(POD, pod)
 
     async def prepare(
         self, pod: core.Pod, node: str | None, needs: VolumeNeeds, preemption: Preemption | None
@@ -89,21 +89,21 @@ class Binder:
             elif node is None:
                 await self._report_unschedulable(pod, needs.obstacle)
             else:
-                if needs.awaited:
-                    self._recorder.record(pod, "Normal", "WaitForVolume", needs.awaited)
+                if needs.provisioner_message:
+                    self._recorder.record(pod, "Normal", "WaitForVolume", needs.provisioner_message)
                 await asyncio.gather(*(self._select_node(name_of(pod), each, node) for each in needs.unbound))
         finally:
-            self._ledger.awaited.discard(pod.metadata.uid)
+            self._cache.preparing.discard(pod.metadata.uid)
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
         for victim in preemption.victims:
             if victim.is_harmless and not victim.pod.spec.nodeName:
-                self._ledger.release(victim.pod.metadata.uid)
+                self._cache.release(victim.pod.metadata.uid)
         try:
             await self._preemptor.evict(preemption, pod)
         except ApiError as error:
             log.info("preemption failed, retrying", pod=name_of(pod), error=error)
-            self._ledger.queue.failed(name_of(pod), self._clock.monotonic_ns(), parked=False)
+            self._cache.queue.failed(name_of(pod), self._clock.monotonic_ns(), unschedulable=False)
         await self._report_unschedulable(pod, obstacle, preemption.node)
 
     async def _select_node(self, key: str, claim: storage.PersistentVolumeClaim, node: str) -> None:
@@ -117,16 +117,16 @@ class Binder:
         except ApiError as error:
             self._space.forget_claim(claim.metadata.uid)
             log.debug("a claim's node could not be written", claim=claim_key(claim), error=error)
-            self._ledger.queue.failed(key, self._clock.monotonic_ns(), parked=False)
+            self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
 
     async def _report_unschedulable(self, pod: core.Pod, message: str, nominated: str = "") -> None:
         """Sets the condition PodScheduled to False, and the nominated node, unless they are so already."""
-        its = pod.metadata
+        metadata = pod.metadata
         change = partial(mark_unschedulable, message, nominated, self._clock.wall_ns())
         self._recorder.record(pod, "Warning", "FailedScheduling", message)
         try:
             await self._objects.mutate(
-                POD, its.namespace, its.name, change, subresource="status", uid=its.uid
+                POD, metadata.namespace, metadata.name, change, subresource="status", uid=metadata.uid
             )
         except ApiError as error:
             log.debug("the condition PodScheduled could not be written", pod=name_of(pod), error=error)

@@ -5,12 +5,12 @@ from collections import OrderedDict
 from collections.abc import Callable
 
 from orchestra.base.clock import Clock
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.algorithm.queue import SchedulingQueue
-from orchestra.control.scheduling.algorithm.unschedulable import WaitingPods
+from orchestra.control.scheduling.algorithm.unschedulable import UnschedulablePods
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import as_placed, is_for_this_scheduler, shape_of
-from orchestra.control.scheduling.model.pod_states import failure_counts_ns
+from orchestra.control.scheduling.model.pod_states import failure_penalty_ns
 from orchestra.objects.kinds import NAMESPACE, NODE, POD, ApiObject, Kind
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
@@ -19,10 +19,11 @@ from orchestra.store.informer import Informers
 from orchestra.store.objects.verbs.evicting import BY_API
 
 
-class Ledger:
+class SchedulerCache:
     """Where each pod is or is about to be, and which pods wait. A `key` is a pod's namespace/name.
 
-    Changes of the caches are noted by `changed`, which calls `wake`, and are entered by `enter_next`.
+    Changes of the caches are noted by `mark_dirty`, which calls `wake`, and are entered by
+    `apply_next_change`.
     """
 
     def __init__(self, informers: Informers, clock: Clock, wake: Callable[[], None]) -> None:
@@ -34,9 +35,9 @@ class Ledger:
         # The objects whose changes are not entered yet, by the number of their kind, namespace and name.
         self.dirty: OrderedDict[tuple[int, str, str], None] = OrderedDict()
         self.view = ClusterView()
-        self.cycle = Cycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
+        self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
         self.queue = SchedulingQueue()
-        self.waiting = WaitingPods(self.cycle, clock.monotonic_ns)
+        self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
         self.uids: dict[str, str] = {}
         # The keys of the pods that have room on a node, while the cache shows them without one. By uid.
@@ -44,35 +45,35 @@ class Ledger:
         # The uids of pods whose binding is being written, or is not in the cache yet.
         self.assumed: set[str] = set()
         # The uids of pods that cannot be bound yet, while the writes for that are under way.
-        self.awaited: set[str] = set()
+        self.preparing: set[str] = set()
         # For each pod whose decision was paused, the node on which it had room before. By uid.
-        self.earlier: dict[str, str] = {}
+        self.previous_nodes: dict[str, str] = {}
         self._has_node_changed = False
 
-    def changed(self, kind: Kind, obj: ApiObject) -> None:
+    def mark_dirty(self, kind: Kind, obj: ApiObject) -> None:
         """Notes that a pod, a node or a namespace has changed."""
         metadata = obj.metadata
         self.dirty[kind.number, metadata.namespace, metadata.name] = None
         self._wake()
 
-    def enter_next(self) -> None:
+    def apply_next_change(self) -> None:
         """Enters the oldest change."""
         number, namespace, name = self.dirty.popitem(last=False)[0]
         if number == NODE.number:
-            self._enter_node(name)
+            self._update_node(name)
         elif number == NAMESPACE.number:
             found = self._namespaces.get("", name)
             self.view.set_namespace(name, {} if found is None else dict(found.metadata.labels))
         else:
-            self._enter_pod(namespace, name)
+            self._update_pod(namespace, name)
 
-    def retry_helped(self) -> None:
+    def retry_after_changes(self) -> None:
         """Activates the parked pods that the changes since the last call may have helped."""
         now_ns = self._clock.monotonic_ns()
         if self._has_node_changed:
             self._has_node_changed = False
-            self.waiting.nodes_changed()
-        for key, fits in self.waiting.helped():
+            self.unschedulable.nodes_changed()
+        for key, fits in self.unschedulable.pods_to_retry():
             if fits:
                 self.queue.retry(key)
             else:
@@ -81,21 +82,21 @@ class Ledger:
     def dequeue(self, key: str) -> None:
         """Removes a pod that needs no node any more from the queue."""
         self.queue.remove(key)
-        self.waiting.remove(key)
+        self.unschedulable.remove(key)
 
     def release(self, uid: str) -> None:
         """Frees the room of a pod."""
         self.reserved.pop(uid, None)
         if self.view.release(uid):
-            self.queue.retry_parked(self._clock.monotonic_ns())
+            self.queue.retry_unschedulable(self._clock.monotonic_ns())
 
-    def _enter_node(self, name: str) -> None:
+    def _update_node(self, name: str) -> None:
         node = self._nodes.get("", name)
         if self.view.remove_node(name) if node is None else self.view.set_node(node):
             self._has_node_changed = True
-            self.queue.retry_parked(self._clock.monotonic_ns())
+            self.queue.retry_unschedulable(self._clock.monotonic_ns())
 
-    def _enter_pod(self, namespace: str, name: str) -> None:
+    def _update_pod(self, namespace: str, name: str) -> None:
         key = f"{namespace}/{name}"
         pod: core.Pod | None = self._pods.get(namespace, name)
         known = self.uids.get(key)
@@ -108,13 +109,13 @@ class Ledger:
         if pod.status.phase in FINISHED:
             self.dequeue(key)
             self.release(uid)
-            self._count_failure(pod)
+            self._record_failure(pod)
         elif node := pod.spec.nodeName:
             self.dequeue(key)
             if not self._is_as_assumed(pod) and self.view.place(
                 uid, sys.intern(node), as_placed(shape_of(pod))
             ):
-                self.queue.retry_parked(self._clock.monotonic_ns())
+                self.queue.retry_unschedulable(self._clock.monotonic_ns())
             self.assumed.discard(uid)
             self.reserved.pop(uid, None)
         elif pod.metadata.HasField("deletionTimestamp") or not is_for_this_scheduler(pod.spec):
@@ -129,20 +130,20 @@ class Ledger:
         if uid not in self.assumed or self.view.node_of(uid) != pod.spec.nodeName:
             return False
         placed = self.view.placed_shape(uid)
-        is_ending = pod.metadata.HasField("deletionTimestamp")
-        return placed is not None and placed.labels == labels_of(pod) and not is_ending
+        is_terminating = pod.metadata.HasField("deletionTimestamp")
+        return placed is not None and placed.labels == labels_of(pod) and not is_terminating
 
-    def _count_failure(self, pod: core.Pod) -> None:
+    def _record_failure(self, pod: core.Pod) -> None:
         if any(each.reason == BY_API.reason for each in pod.status.conditions):
             # A drain has ended it. That must not keep pods off the node when it is back.
             return
         controller = next((o.uid for o in pod.metadata.ownerReferences if o.controller), None)
-        if controller and (for_ns := failure_counts_ns(pod, self._clock.wall_ns())):
-            self.view.failed(pod.spec.nodeName, controller, self._clock.monotonic_ns() + for_ns)
+        if controller and (for_ns := failure_penalty_ns(pod, self._clock.wall_ns())):
+            self.view.record_failure(pod.spec.nodeName, controller, self._clock.monotonic_ns() + for_ns)
 
     def _forget(self, key: str, uid: str) -> None:
         del self.uids[key]
         self.assumed.discard(uid)
-        self.earlier.pop(uid, None)
+        self.previous_nodes.pop(uid, None)
         self.dequeue(key)
         self.release(uid)

@@ -5,8 +5,8 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
-from orchestra.control.scheduling.advice.reasons import Examiner, Reason, distance, nearest_text
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.advice.reasons import NodeExaminer, RejectionReason, distance, nearest_text
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.pods.placement import NEAREST_NODE, unscheduled_message
 from orchestra.pb import core
@@ -19,14 +19,16 @@ DELAY_SECONDS: Final = 2.0
 BACKLOG_MAX: Final = 1000
 BATCH: Final = 50
 # It pauses after each slice of nodes, and so takes about a tenth of the leader's time while it works.
-_SLICE: Final = 50
+_NODES_PER_SLICE: Final = 50
 _PAUSE_SECONDS: Final = 0.02
 
 
-class NearestNodes:
+class NearestNodeReporter:
     """An actor beside the scheduler. A pod gets one event each time that the scheduler's message changes."""
 
-    def __init__(self, pods: Informer[core.Pod], recorder: Recorder, cycle: Callable[[], Cycle]) -> None:
+    def __init__(
+        self, pods: Informer[core.Pod], recorder: Recorder, cycle: Callable[[], SchedulingCycle]
+    ) -> None:
         self._pods = pods
         self._recorder = recorder
         self._cycle = cycle
@@ -34,7 +36,7 @@ class NearestNodes:
         self._waiting: dict[tuple[str, str, str], PodShape] = {}
         self._wake = asyncio.Event()
 
-    def refused(self, pod: core.Pod, shape: PodShape, message: str) -> None:
+    def enqueue(self, pod: core.Pod, shape: PodShape, message: str) -> None:
         """Takes a pod that no node fits, before the scheduler writes its message into the pod."""
         if message != unscheduled_message(pod) and len(self._waiting) < BACKLOG_MAX:
             self._waiting[pod.metadata.namespace, pod.metadata.name, pod.metadata.uid] = shape
@@ -53,21 +55,21 @@ class NearestNodes:
                 if pod is None or pod.metadata.uid != uid or not unscheduled_message(pod):
                     continue
                 if shape not in texts:
-                    texts[shape] = await self._text(shape)
+                    texts[shape] = await self._describe_nearest(shape)
                 if texts[shape]:
                     command = f"orchestra why pod/{name} -n {namespace}"
                     self._recorder.record(pod, "Normal", NEAREST_NODE, f"{texts[shape]}. See: {command}")
             if not self._waiting:
                 self._wake.clear()
 
-    async def _text(self, shape: PodShape) -> str:
+    async def _describe_nearest(self, shape: PodShape) -> str:
         """Returns the reasons of the nearest node, or "" if there is no node or one fits by now."""
         cycle = self._cycle()
         # The event's readers may have no right to see nodes or other pods.
-        examiner = Examiner(cycle, shape, None, {})
-        best: tuple[float, str, list[Reason]] | None = None
+        examiner = NodeExaminer(cycle, shape, None, {})
+        best: tuple[float, str, list[RejectionReason]] | None = None
         for number, node in enumerate(examiner.candidates()):
-            if number % _SLICE == _SLICE - 1:
+            if number % _NODES_PER_SLICE == _NODES_PER_SLICE - 1:
                 await asyncio.sleep(_PAUSE_SECONDS)
             if cycle.view.nodes.get(node.name) is node:
                 reasons = examiner.reasons(node)

@@ -8,7 +8,7 @@ from typing import Final
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, moves, rebooting
+from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, plan_moves, rebooting_node
 from orchestra.objects.kinds import (
     NAMESPACE,
     NETWORK_POLICY,
@@ -34,8 +34,8 @@ _CAUSE: Final = replace(BY_API, message="another node suits the pod better")
 _SLICE_NS: Final = 2_000_000
 # A replacement that is not ready holds up all moves for at most this long. A workload is also left alone for
 # this long after a move that did not help.
-_REST_NS: Final = 3600 * NS_PER_SECOND
-_OFF_SECONDS: Final = 10.0
+_COOLDOWN_NS: Final = 3600 * NS_PER_SECOND
+_DISABLED_POLL_SECONDS: Final = 10.0
 
 
 class Rebalancer:
@@ -58,8 +58,8 @@ class Rebalancer:
         self._interval_seconds = interval_seconds
         self._nodes = informers.of(NODE)
         self._pods = informers.of(POD)
-        self._last: tuple[Move, int] | None = None
-        self._resting_until_ns: dict[str, int] = {}
+        self._last_move: tuple[Move, int] | None = None
+        self._cooldown_until_ns: dict[str, int] = {}
         # The nodes that have been ready without a break since the last round.
         self._steady: set[str] = set()
         self._nodes.subscribe(self._node_changed)
@@ -76,43 +76,43 @@ class Rebalancer:
             async for node in self._nodes.iterate():
                 if is_ready(node):
                     self._steady.add(name_of(node))
-            await asyncio.sleep(self._interval_seconds() or _OFF_SECONDS)
-            if self._interval_seconds() and self._finish_last() and (move := await self._plan()):
+            await asyncio.sleep(self._interval_seconds() or _DISABLED_POLL_SECONDS)
+            if self._interval_seconds() and self._finish_last_move() and (move := await self._plan()):
                 with writing_as(controller_author("rebalancer")):
                     await self._evict(move)
 
     def _workload(self, move: Move) -> Workload | None:
-        its = move.owner.metadata
-        owner = self._informers.of(kind_of(move.owner)).get(its.namespace, its.name)
-        return None if owner is None else Workload(owner, self._pods.by_index(BY_CONTROLLER, its.uid))
+        metadata = move.owner.metadata
+        owner = self._informers.of(kind_of(move.owner)).get(metadata.namespace, metadata.name)
+        return None if owner is None else Workload(owner, self._pods.by_index(BY_CONTROLLER, metadata.uid))
 
-    def _finish_last(self) -> bool:
+    def _finish_last_move(self) -> bool:
         """Judges whether the last move has helped, and returns whether the next one may begin.
 
         No move begins while the replacement is still starting, because its node might break every pod.
         """
         now_ns = self._now_ns()
-        self._resting_until_ns = {uid: ns for uid, ns in self._resting_until_ns.items() if ns > now_ns}
-        if self._last is not None:
-            move, began_ns = self._last
+        self._cooldown_until_ns = {uid: ns for uid, ns in self._cooldown_until_ns.items() if ns > now_ns}
+        if self._last_move is not None:
+            move, began_ns = self._last_move
             workload = self._workload(move)
-            if workload and not workload.is_settled and now_ns - began_ns < _REST_NS:
+            if workload and not workload.is_settled and now_ns - began_ns < _COOLDOWN_NS:
                 return False
             if workload and not move.has_helped(workload):
-                self._resting_until_ns[move.owner.metadata.uid] = now_ns + _REST_NS
-            self._last = None
+                self._cooldown_until_ns[move.owner.metadata.uid] = now_ns + _COOLDOWN_NS
+            self._last_move = None
         return True
 
     async def _plan(self) -> Move | None:
         of = self._informers.of
-        resting = self._resting_until_ns
+        resting = self._cooldown_until_ns
         owners = [
             each for kind in OWNER_KINDS for each in of(kind).list() if each.metadata.uid not in resting
         ]
         budgets = of(POD_DISRUPTION_BUDGET).list()
         policies = of(NETWORK_POLICY).list()
         paused_ns = self._now_ns()
-        for move in moves(
+        for move in plan_moves(
             self._nodes.list(),
             self._pods.iterate_sync(),
             owners,
@@ -131,15 +131,15 @@ class Rebalancer:
     async def _evict(self, move: Move) -> None:
         # The cluster has gone on while the plan was made.
         workload = self._workload(move)
-        its = move.pod.metadata
-        if workload is None or not workload.can_spare_one or rebooting(self._nodes.list()):
+        metadata = move.pod.metadata
+        if workload is None or not workload.can_spare_one or rebooting_node(self._nodes.list()):
             return
-        options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=its.uid))
-        self._last = move, self._now_ns()
+        options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
+        self._last_move = move, self._now_ns()
         try:
-            last, _ = await self._objects.evict(its.namespace, its.name, options, _CAUSE)
+            last, _ = await self._objects.evict(metadata.namespace, metadata.name, options, _CAUSE)
             self._recorder.record(
-                move.owner, "Normal", "Rebalanced", f"Evicted pod {its.name}: {move.reason}"
+                move.owner, "Normal", "Rebalanced", f"Evicted pod {metadata.name}: {move.reason}"
             )
             await self._pods.wait_revision(int(last.metadata.resourceVersion))
         except ApiError as error:

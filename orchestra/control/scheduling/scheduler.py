@@ -13,14 +13,14 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.control.scheduling.algorithm.preemption import Preemption
 from orchestra.control.scheduling.binding import Binder
-from orchestra.control.scheduling.cache import Ledger
+from orchestra.control.scheduling.cache import SchedulerCache
 from orchestra.control.scheduling.model.pod_shape import PodShape, as_placed, shape_of
 from orchestra.control.scheduling.model.pod_states import (
-    has_new_needs,
-    matters,
+    affects_scheduling,
+    has_new_spec_or_labels,
 )
-from orchestra.control.scheduling.model.work_budget import Paused
-from orchestra.control.scheduling.nearest_node import NearestNodes
+from orchestra.control.scheduling.model.work_budget import DecisionPaused
+from orchestra.control.scheduling.nearest_node import NearestNodeReporter
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
 from orchestra.objects.kinds import (
@@ -55,11 +55,11 @@ BATCH = 256
 # A round ends once its decisions have taken this time, so that the next ones know of the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
 # A decision gives way after about this many microseconds of filling caches.
-EFFORT = 1500
+WORK_BUDGET_UNITS = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
 # The scheduler is one task, and would starve in line with the hundreds that create pods for it.
-_give_way = partial(yield_if_due, for_cache=True)
+_yield_if_due = partial(yield_if_due, for_cache=True)
 
 
 class Scheduler:
@@ -78,26 +78,31 @@ class Scheduler:
         self._preemptor = Preemptor(objects, informers, recorder)
         self._policies = informers.of(NETWORK_POLICY)
         self.selections = PolicySelections()
-        self.space = CapacityTracker(on_room=partial(self._retry_users, UNBOUND))
-        self._drivers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
-        self._nearest = NearestNodes(self._pods, recorder, lambda: self._ledger.cycle)
+        self.space = CapacityTracker(on_room=partial(self._retry_pods_of_claim, UNBOUND))
+        self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
+        self._nearest = NearestNodeReporter(self._pods, recorder, lambda: self._cache.cycle)
         self._reset()
         self._has_run = False
-        for informer in (self._volumes.classes, self._volumes.volumes, self._volumes.claims, *self._drivers):
+        for informer in (
+            self._volumes.classes,
+            self._volumes.volumes,
+            self._volumes.claims,
+            *self._csi_informers,
+        ):
             informer.subscribe(self.space.object_changed)
         self._policies.subscribe(self._policy_changed)
         self._volumes.claims.subscribe(partial(self._storage_changed, claim_key))
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
-        self._volumes.classes.subscribe(lambda old, new: self._retry_users(UNBOUND))
+        self._volumes.classes.subscribe(lambda old, new: self._retry_pods_of_claim(UNBOUND))
         self._pods.subscribe(self._pod_changed)
         self._nodes.subscribe(partial(self._changed, NODE))
         self._namespaces.subscribe(partial(self._changed, NAMESPACE))
 
     def _reset(self) -> None:
-        self._ledger = ledger = Ledger(self._informers, self._clock, self._wake.set)
-        self._queue = ledger.queue
-        self._claims = PodClaims(self._volumes, ledger.view, self.space)
-        self._binder = Binder(self._objects, ledger, self._preemptor, self.space, self._recorder, self._clock)
+        self._cache = cache = SchedulerCache(self._informers, self._clock, self._wake.set)
+        self._queue = cache.queue
+        self._claims = PodClaims(self._volumes, cache.view, self.space)
+        self._binder = Binder(self._objects, cache, self._preemptor, self.space, self._recorder, self._clock)
 
     def start(self, supervisor: Supervisor) -> None:
         """Starts the scheduler under a supervisor."""
@@ -110,12 +115,16 @@ class Scheduler:
 
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
         """Says why pods could not move to a node that has the pods `present`; "" if they could."""
-        return why_unplaced(pods, node, present, self.selections, self._ledger.cycle)
+        return why_unplaced(pods, node, present, self.selections, self._cache.cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if old is None or new is None or matters(old, new, is_only_status=self._pods.changed_parts == STATUS):
+        if (
+            old is None
+            or new is None
+            or affects_scheduling(old, new, is_only_status=self._pods.changed_parts == STATUS)
+        ):
             self._changed(POD, old, new)
-        if old is not None and new is not None and not new.spec.nodeName and has_new_needs(old, new):
+        if old is not None and new is not None and not new.spec.nodeName and has_new_spec_or_labels(old, new):
             self._queue.retry(name_of(new))
 
     def _policy_changed(
@@ -123,13 +132,13 @@ class Scheduler:
     ) -> None:
         self.selections.policy_changed(old, new)
         if old is not None:
-            self._queue.retry_parked(self._clock.monotonic_ns())
+            self._queue.retry_unschedulable(self._clock.monotonic_ns())
             self._wake.set()
 
     def _storage_changed(self, key_of: Callable[[ObjectT], str], old: ObjectT, new: ObjectT) -> None:
-        self._retry_users(key_of(latest(old, new)))
+        self._retry_pods_of_claim(key_of(latest(old, new)))
 
-    def _retry_users(self, key: str) -> None:
+    def _retry_pods_of_claim(self, key: str) -> None:
         """Tries the pods of a claim again; for UNBOUND, those of all claims without a volume."""
         for claim in map(claim_key, self._volumes.claims_for(key)) if key == UNBOUND else [key]:
             for pod in self._volumes.pods_using(claim):
@@ -137,7 +146,7 @@ class Scheduler:
                 self._wake.set()
 
     def _changed(self, kind: Kind, old: ApiObject | None, new: ApiObject | None) -> None:
-        self._ledger.changed(kind, latest(old, new))
+        self._cache.mark_dirty(kind, latest(old, new))
 
     async def follow(self) -> None:
         """Keeps the view current while another master leads. Returns once run() has taken over."""
@@ -145,15 +154,15 @@ class Scheduler:
         while not self._has_run:
             self._wake.clear()
             try:
-                await self._update()
+                await self._apply_changes()
             except Exception:
                 self._start_over()
                 raise
-            self._ledger.view.expire_failures(self._clock.monotonic_ns())
+            self._cache.view.expire_failures(self._clock.monotonic_ns())
             await self._wake.wait()
 
     async def _wait_synced(self) -> None:
-        others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._drivers
+        others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._csi_informers
         informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others)
         for informer in informers:
             if informer is not self._pods:
@@ -163,7 +172,7 @@ class Scheduler:
         """Empties the view after a crash. The next update fills it."""
         self._reset()
         for informer in (self._namespaces, self._nodes, self._pods):
-            self._ledger.dirty.update(((informer.kind.number, *key), None) for key in informer.all_keys())
+            self._cache.dirty.update(((informer.kind.number, *key), None) for key in informer.all_keys())
 
     async def run(self) -> None:
         """Schedules pods until cancelled."""
@@ -173,17 +182,17 @@ class Scheduler:
             self._start_over()
         self._has_run = True
         self._wake.set()
-        await run_workers(self._round, 1, SCHEDULER)
+        await run_workers(self._run_round, 1, SCHEDULER)
 
-    async def _round(self) -> None:
+    async def _run_round(self) -> None:
         """The next round begins early if a write of this one waits for a webhook."""
         # A policy or a namespace that was stored before a pod counts for it.
         revision = self._pods.revision
         await self._policies.catch_up(revision)
         await self._namespaces.catch_up(revision)
         self._wake.clear()
-        await self._update()
-        self._ledger.retry_helped()
+        await self._apply_changes()
+        self._cache.retry_after_changes()
         if await self._schedule():
             self._wake.set()
         else:
@@ -191,7 +200,7 @@ class Scheduler:
 
     async def _idle(self) -> None:
         due = min(
-            (ns for ns in (self._queue.next_ns(), self._ledger.waiting.next_ns()) if ns is not None),
+            (ns for ns in (self._queue.next_ns(), self._cache.unschedulable.next_ns()) if ns is not None),
             default=None,
         )
         seconds = None if due is None else max(0.0, (due - self._clock.monotonic_ns()) / NS_PER_SECOND)
@@ -201,39 +210,39 @@ class Scheduler:
         except TimeoutError:
             return
 
-    async def _update(self) -> None:
+    async def _apply_changes(self) -> None:
         """Returns when the view has every change that the caches have now."""
-        for _ in range(len(self._ledger.dirty)):
-            await _give_way()
-            if not self._ledger.dirty:
+        for _ in range(len(self._cache.dirty)):
+            await _yield_if_due()
+            if not self._cache.dirty:
                 return
-            self._ledger.enter_next()
+            self._cache.apply_next_change()
 
     async def _schedule(self) -> bool:
         """Schedules up to BATCH pods. Returns False if none was due."""
-        ledger = self._ledger
+        cache = self._cache
         began_ns = self._clock.monotonic_ns()
-        ledger.view.expire_failures(began_ns)
+        cache.view.expire_failures(began_ns)
         writes: list[_Write] = []
         is_due = False
         spent_ns = 0
         while len(writes) < BATCH and (key := self._queue.pop(began_ns)) is not None:
             is_due = True
             (namespace, name) = key.split("/", 1)
-            if (POD.number, namespace, name) in ledger.dirty:
+            if (POD.number, namespace, name) in cache.dirty:
                 # The ledger has to learn first what has become of the pod.
                 self._queue.put_back(key)
                 break
             step_ns = self._clock.monotonic_ns()
             try:
                 if (pod := self._pods.get(namespace, name)) is None:
-                    ledger.dequeue(key)
+                    cache.dequeue(key)
                 elif not self._decide(key, pod, writes) or spent_ns > ROUND_NS:
                     break
-            except Paused:
+            except DecisionPaused:
                 self._queue.put_back(key)
             spent_ns += self._clock.monotonic_ns() - step_ns
-            await _give_way()
+            await _yield_if_due()
         async with asyncio.TaskGroup() as group:
             for write in writes:
                 group.create_task(write())
@@ -241,27 +250,27 @@ class Scheduler:
 
     def _decide(self, key: str, pod: core.Pod, writes: list[_Write]) -> bool:
         """Decides on a pod, and adds its writes. Returns whether the round may go on. Raises: Paused."""
-        ledger = self._ledger
-        uid = self._ledger.uids[key]
+        cache = self._cache
+        uid = self._cache.uids[key]
         node, needs, preemption, refused = self._place(key, uid, pod)
-        if (following := ledger.waiting.tried(key)) is not None:
+        if (following := cache.unschedulable.attempt_finished(key)) is not None:
             self._queue.retry(following)
         if refused is None:
-            ledger.waiting.remove(key)
+            cache.unschedulable.remove(key)
         else:
-            ledger.waiting.add(key, self._queue.rank(key), refused)
-            self._nearest.refused(pod, refused, needs.obstacle)
+            cache.unschedulable.add(key, self._queue.rank(key), refused)
+            self._nearest.enqueue(pod, refused, needs.obstacle)
         if node is not None and preemption is None and not needs.unbound:
-            ledger.assumed.add(uid)
+            cache.assumed.add(uid)
             writes.append(partial(self._binder.bind, pod, node))
             return True
         # With unbound claims it keeps its room on the node while the binder works.
         is_plain = refused is not None and not refused.volume_nodes and not refused.policy
         is_watched = is_plain and not self._preemptor.may_preempt(pod)
-        self._queue.failed(key, self._clock.monotonic_ns(), parked=True, is_watched=is_watched)
-        if uid in ledger.awaited:
+        self._queue.failed(key, self._clock.monotonic_ns(), unschedulable=True, is_watched=is_watched)
+        if uid in cache.preparing:
             return True
-        ledger.awaited.add(uid)
+        cache.preparing.add(uid)
         if node is not None and preemption is None:
             for claim in needs.unbound:
                 self.space.assume_claim(claim, node)
@@ -278,15 +287,15 @@ class Scheduler:
 
         With a preemption the pod does not fit yet, but keeps others from taking the room of its victims.
         """
-        ledger = self._ledger
-        view = self._ledger.view
-        cycle = self._ledger.cycle
+        cache = self._cache
+        view = self._cache.view
+        cycle = self._cache.cycle
         shape = shape_of(pod)
         policy = self.selections.first_of(pod)
-        if before := view.node_of(uid) or ledger.earlier.get(uid):
-            ledger.earlier[uid] = before
+        if before := view.node_of(uid) or cache.previous_nodes.get(uid):
+            cache.previous_nodes[uid] = before
         view.release(uid)
-        ledger.reserved.pop(uid, None)
+        cache.reserved.pop(uid, None)
         needs = self._claims.needs(pod)
         node = None
         preemption = None
@@ -296,23 +305,23 @@ class Scheduler:
             if needs.nodes or policy:
                 limited = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
             # The binder may be making volumes on the node of an earlier try.
-            earlier = view.nodes.get(before or needs.selected)
-            with view.numbered.effort.limited(EFFORT):
-                if earlier is not None and cycle.refusal(limited, earlier) is None:
+            earlier = view.nodes.get(before or needs.selected_node)
+            with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
+                if earlier is not None and cycle.rejection_reason(limited, earlier) is None:
                     node = earlier.name
                 else:
                     decision = cycle.choose(limited)
                     node = decision.node
                     needs.obstacle = "" if decision.node else decision.message
                 if node is None:
-                    preemption = self._preemptor.plan(ledger, pod, limited)
+                    preemption = self._preemptor.plan(cache, pod, limited)
             if node is None:
                 self.space.notify_when_satisfiable(needs.refused)
                 node, refused = (preemption.node, None) if preemption else (None, limited)
-        ledger.earlier.pop(uid, None)
+        cache.previous_nodes.pop(uid, None)
         if node is not None:
             view.place(uid, node, as_placed(shape))
-            ledger.reserved[uid] = key
+            cache.reserved[uid] = key
         if before not in (None, node):
-            self._queue.retry_parked(self._clock.monotonic_ns())
+            self._queue.retry_unschedulable(self._clock.monotonic_ns())
         return node, needs, preemption, refused

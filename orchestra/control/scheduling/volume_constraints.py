@@ -30,10 +30,10 @@ class VolumeNeeds:
     # What the claims want of each disk that has too little room.
     refused: list[DiskDemand] = field(default_factory=list)
     # For which program of others an unbound claim waits once it has a node, or "".
-    awaited: str = ""
+    provisioner_message: str = ""
 
     @property
-    def selected(self) -> str:
+    def selected_node(self) -> str:
         """The node that a scheduler has chosen for an unbound claim, or ""."""
         return max(
             (each.metadata.annotations.get(volumes.SELECTED_NODE, "") for each in self.unbound), default=""
@@ -59,19 +59,19 @@ class PodClaims:
         needs = VolumeNeeds()
         for name in volumes.claim_names(pod):
             claim = self._caches.claims.get(pod.metadata.namespace, name)
-            why = "not found" if claim is None else self._add(needs, pod, claim)
+            why = "not found" if claim is None else self._add_claim(needs, pod, claim)
             if why:
                 return VolumeNeeds(f'persistentvolumeclaim "{name}" {why}')
-        if unreserved := [claim for claim in needs.unbound if not self._reserved(claim)]:
+        if unreserved := [claim for claim in needs.unbound if not self._reserved_volumes(claim)]:
             self._add_unreserved(needs, unreserved)
         return needs
 
-    def _reserved(self, claim: storage.PersistentVolumeClaim) -> list[storage.PersistentVolume]:
-        offered = self._caches.volumes_for(matching.claim_key(claim))
-        own = [volume for volume in offered if volume.spec.claimRef.uid == claim.metadata.uid]
-        return own or matching.suitable(claim, offered)
+    def _reserved_volumes(self, claim: storage.PersistentVolumeClaim) -> list[storage.PersistentVolume]:
+        matching_volumes = self._caches.volumes_for(matching.claim_key(claim))
+        own = [volume for volume in matching_volumes if volume.spec.claimRef.uid == claim.metadata.uid]
+        return own or matching.suitable(claim, matching_volumes)
 
-    def _add(self, needs: VolumeNeeds, pod: core.Pod, claim: storage.PersistentVolumeClaim) -> str:
+    def _add_claim(self, needs: VolumeNeeds, pod: core.Pod, claim: storage.PersistentVolumeClaim) -> str:
         """Adds the needs of one claim. Returns what is wrong with the claim, or ""."""
         if claim.metadata.HasField("deletionTimestamp"):
             return "is being deleted"
@@ -81,7 +81,7 @@ class PodClaims:
         if volume is None:
             if claim.spec.volumeName:
                 return f'is not bound to its volume "{claim.spec.volumeName}"'
-            volume = next(iter(self._reserved(claim)), None)
+            volume = next(iter(self._reserved_volumes(claim)), None)
             if volume is None and not matching.waits_for_pod(self._caches.class_of(claim)):
                 return f"is not bound: see `orchestra describe pvc {claim.metadata.name}`"
             needs.unbound.append(claim)
@@ -118,49 +118,51 @@ class PodClaims:
         return ""
 
     def _add_unreserved(self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]) -> None:
-        wishes = [self._wish(needs, claim) for claim in claims]
+        claim_options = [self._options_of(needs, claim) for claim in claims]
         served = set()
         roomy = set()
         for node in self._view.nodes.values():
-            if (to_make := _to_make(wishes, node)) is not None:
+            if (to_provision := _claims_to_provision(claim_options, node)) is not None:
                 served.add(node.name)
-                if self._has_room(needs, to_make, node):
+                if self._has_room(needs, to_provision, node):
                     roomy.add(node.name)
         needs.nodes.append((frozenset(served), NO_VOLUME))
         if len(roomy) < len(served):
             needs.nodes.append((frozenset(roomy), NO_SPACE))
 
-    def _wish(self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim) -> "_Wish":
+    def _options_of(self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim) -> "_ClaimOptions":
         name = claim.metadata.name
-        made_by = self._caches.class_of(claim)
-        offered = matching.suitable(claim, self._caches.free_volumes(volumes.class_of(claim)))
-        if made_by is None or (why := matching.why_not_provisioned(claim, made_by)):
-            if made_by is not None and not offered:
+        storage_class = self._caches.class_of(claim)
+        matching_volumes = matching.suitable(claim, self._caches.free_volumes(volumes.class_of(claim)))
+        if storage_class is None or (why := matching.why_not_provisioned(claim, storage_class)):
+            if storage_class is not None and not matching_volumes:
                 needs.obstacle = f'no persistentvolume suits the claim "{name}", and {why}'
-            return _Wish(offered)
-        if volumes.is_external(made_by) and not offered:
-            needs.awaited = f'persistentvolumeclaim "{name}" {matching.awaited_provisioner(made_by)}'
-        return _Wish(
-            offered,
-            made_by,
+            return _ClaimOptions(matching_volumes)
+        if volumes.is_external(storage_class) and not matching_volumes:
+            needs.provisioner_message = (
+                f'persistentvolumeclaim "{name}" {matching.awaited_provisioner(storage_class)}'
+            )
+        return _ClaimOptions(
+            matching_volumes,
+            storage_class,
             volumes.storage_bytes(claim.spec.resources.requests),
-            volumes.checked_folder(made_by),
-            volumes.space_rule(made_by) == volumes.SPACE_RESERVED,
+            volumes.checked_folder(storage_class),
+            volumes.space_rule(storage_class) == volumes.SPACE_RESERVED,
             self.space.assumed_node(claim),
-            volumes.class_of(claim) if volumes.is_external(made_by) else "",
+            volumes.class_of(claim) if volumes.is_external(storage_class) else "",
         )
 
-    def _has_room(self, needs: VolumeNeeds, wishes: Sequence["_Wish"], node: NodeView) -> bool:
+    def _has_room(self, needs: VolumeNeeds, claim_options: Sequence["_ClaimOptions"], node: NodeView) -> bool:
         """Whether a node has room for new volumes together. Notes in `needs` what its disks lack."""
         wanted: dict[str, tuple[bool, int]] = {}
-        for wish in wishes:
+        for options in claim_options:
             # The room of a claim that has its node is counted already, and a provisioner may be using it.
-            if wish.given_to == node.name:
+            if options.assumed_node == node.name:
                 continue
-            if wish.folder is not None:
-                reserves, size = wanted.get(wish.folder, (False, 0))
-                wanted[wish.folder] = reserves or wish.reserves, size + wish.size
-            elif not self.space.driver_has_room(wish.external_class, wish.size, node.labels):
+            if options.folder is not None:
+                reserves, size = wanted.get(options.folder, (False, 0))
+                wanted[options.folder] = reserves or options.reserves, size + options.size_bytes
+            elif not self.space.driver_has_room(options.external_class, options.size_bytes, node.labels):
                 return False
         for folder, (reserves, size) in wanted.items():
             allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
@@ -172,32 +174,36 @@ class PodClaims:
 
 
 @dataclass(frozen=True, slots=True)
-class _Wish:
+class _ClaimOptions:
     """What a claim without a volume can get: one of the free volumes, or a new one."""
 
-    offered: Sequence[storage.PersistentVolume]
+    matching_volumes: Sequence[storage.PersistentVolume]
     # The class that can make a volume for the claim. The other fields describe that volume.
-    made_by: storage.StorageClass | None = None
-    size: int = 0
+    storage_class: storage.StorageClass | None = None
+    size_bytes: int = 0
     # The folder whose disk needs room, or None.
     folder: str | None = None
     reserves: bool = False
     # The node against which the claim counts already, or "".
-    given_to: str = ""
+    assumed_node: str = ""
     # The name of the class if it has another provisioner, or "".
     external_class: str = ""
 
 
-def _to_make(wishes: Sequence[_Wish], node: NodeView) -> list[_Wish] | None:
+def _claims_to_provision(
+    claim_options: Sequence[_ClaimOptions], node: NodeView
+) -> list[_ClaimOptions] | None:
     """Returns the wishes that need new volumes on a node, or None if one of them can get no volume there."""
     taken: set[str] = set()
-    to_make = []
-    for wish in wishes:
-        near = (each.metadata.name for each in wish.offered if matching.is_reachable(each, node))
-        if wish.offered and (name := next((name for name in near if name not in taken), "")):
+    to_provision = []
+    for options in claim_options:
+        near = (each.metadata.name for each in options.matching_volumes if matching.is_reachable(each, node))
+        if options.matching_volumes and (name := next((name for name in near if name not in taken), "")):
             taken.add(name)
-        elif wish.made_by is not None and matching.is_in_topology(wish.made_by, node.labels):
-            to_make.append(wish)
+        elif options.storage_class is not None and matching.is_in_topology(
+            options.storage_class, node.labels
+        ):
+            to_provision.append(options)
         else:
             return None
-    return to_make
+    return to_provision

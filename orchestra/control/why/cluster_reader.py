@@ -6,7 +6,7 @@ from typing import Any, Final, Protocol, cast
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, OrchestraError
 from orchestra.client.revisions import Lister
-from orchestra.control.scheduling.advice.model import Facts
+from orchestra.control.scheduling.advice.model import ClusterSnapshot
 from orchestra.control.scheduling.advice.request_sizing import Usages
 from orchestra.control.why.storage import ListedStorage
 from orchestra.objects import kinds
@@ -141,7 +141,7 @@ class Reading:
                     self.storage.add_claim(each)
         return self.storage
 
-    async def facts(self, namespaces: Sequence[str]) -> Facts:
+    async def facts(self, namespaces: Sequence[str]) -> ClusterSnapshot:
         """Returns the facts for questions about pods of some namespaces."""
 
         async def each_namespace(kind: "Kind[ObjectT]") -> "list[ObjectT]":
@@ -155,7 +155,7 @@ class Reading:
         labelled |= {each.metadata.name: each for each in await self.written(kinds.NAMESPACE)}
         for name, namespace in labelled.items():
             namespace.metadata.labels[NAME_LABEL] = name
-        facts = Facts(
+        facts = ClusterSnapshot(
             nodes=await self.stored(kinds.NODE),
             pods=pods,
             namespaces=list(labelled.values()),

@@ -5,10 +5,10 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.advice.explanation import Answer, advise, examine
-from orchestra.control.scheduling.advice.model import Model
-from orchestra.control.scheduling.advice.simulation import rehearse
-from orchestra.control.scheduling.advice.subject import Subject
+from orchestra.control.scheduling.advice.explanation import SchedulingExplanation, advise, examine
+from orchestra.control.scheduling.advice.model import SimulatedCluster
+from orchestra.control.scheduling.advice.simulation import simulate
+from orchestra.control.scheduling.advice.subject import SchedulingSubject
 from orchestra.control.why.cluster_reader import Reading
 from orchestra.control.why.subjects import Subjects
 from orchestra.objects.kinds import POD, ApiObject, kind_of
@@ -24,7 +24,7 @@ class Result:
     """The answer for one object that the user has named."""
 
     asked: ApiObject
-    answer: Answer
+    answer: SchedulingExplanation
     # What the user may not list, so that the rehearsal has seen less than the scheduler does.
     hidden: Sequence[str]
     # For such a user, the scheduler's event about the nearest node.
@@ -71,11 +71,11 @@ async def ask(
     subjects = Subjects(reading, may_write=may_write)
     made = [await subjects.of(obj, files.get(id(obj), "")) for obj in objects]
     facts = await reading.facts(sorted({obj.metadata.namespace for obj in objects}))
-    model: Model = await compute(partial(Model, facts))
+    model: SimulatedCluster = await compute(partial(SimulatedCluster, facts))
     results = []
     for obj, subject in zip(objects, made, strict=True):
         uid = obj.metadata.uid if kind_of(obj) is POD else ""
-        answer: Answer = await compute(partial(examine, model, subject, uid))
+        answer: SchedulingExplanation = await compute(partial(examine, model, subject, uid))
         if answer.is_stuck and not model.facts.hidden:
             short = [
                 node for node, reasons in answer.nearest.items() if any(r.kind == "resource" for r in reasons)
@@ -83,12 +83,12 @@ async def ask(
             usages = await reading.usages(obj.metadata.namespace, _selector(subject), short) if short else {}
             await compute(partial(advise, model, answer, usages))
         if subject.file:
-            rehearse(model, subject)
+            simulate(model, subject)
         results.append(Result(obj, answer, model.facts.hidden))
     return results
 
 
-def _selector(subject: Subject) -> str:
+def _selector(subject: SchedulingSubject) -> str:
     """Returns the label selector of a workload whose running pods are worth measuring, or ""."""
     source = subject.source
     running = len(subject.placed) + len(subject.outdated)

@@ -17,7 +17,7 @@ from orchestra.control.controllers.workloads.plans import (
 )
 from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, node_of
 from orchestra.control.scheduling.advice.commands import spec_of, target_of
-from orchestra.control.scheduling.advice.subject import Order, Subject, draft_uid
+from orchestra.control.scheduling.advice.subject import ReplacementOrder, SchedulingSubject, draft_uid
 from orchestra.control.why.admission import admitted
 from orchestra.control.why.cluster_reader import Reading
 from orchestra.objects import kinds
@@ -52,7 +52,7 @@ class Subjects:
         self._reading = reading
         self._may_write = may_write
 
-    async def of(self, obj: Any, file: str = "") -> Subject:
+    async def of(self, obj: Any, file: str = "") -> SchedulingSubject:
         """Returns the subject of a workload, or of a pod. That of a workload's pod is its workload."""
         if kind_of(obj) is not kinds.POD:
             subject = await self._of_workload(obj)
@@ -62,7 +62,7 @@ class Subjects:
             pods = await self._reading.pods(obj.metadata.namespace)
             old = [pod for pod in pods if pod.metadata.name == obj.metadata.name and is_active(pod)]
             subject = await self._completed(
-                Subject(obj, outdated=old, order=Order.BY_NAME, unavailable=1), [obj]
+                SchedulingSubject(obj, outdated=old, order=ReplacementOrder.BY_NAME, unavailable=1), [obj]
             )
         if any(map(claim_names, (*subject.waiting[:1], *subject.placed[:1]))):
             storage = await self._reading.read_storage(obj.metadata.namespace)
@@ -77,7 +77,7 @@ class Subjects:
         flags = self._reading.session.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
-    async def _is_autoscaled(self, subject: Subject) -> bool:
+    async def _is_autoscaled(self, subject: SchedulingSubject) -> bool:
         kind = kind_of(subject.source)
         its = subject.source.metadata
         if not kind.scalable or not subject.waiting:
@@ -86,7 +86,7 @@ class Subjects:
         targets = (each.spec.scaleTargetRef for each in autoscalers)
         return any((each.kind, each.name) == (kind.kind, its.name) for each in targets)
 
-    async def _of_pod(self, pod: core.Pod, *, alone: bool) -> Subject:
+    async def _of_pod(self, pod: core.Pod, *, alone: bool) -> SchedulingSubject:
         top: ApiObject = pod
         uid = pod.metadata.uid
         with suppress(NotFound, Forbidden):
@@ -101,9 +101,9 @@ class Subjects:
             subject = await self._of_workload(top)
             if any(each.metadata.uid == uid for each in (*subject.placed, *subject.waiting)):
                 return subject
-        return _with_pods(Subject(pod), [pod])
+        return _with_pods(SchedulingSubject(pod), [pod])
 
-    async def _of_workload(self, obj: Any) -> Subject:
+    async def _of_workload(self, obj: Any) -> SchedulingSubject:
         kind = kind_of(obj)
         if kind is kinds.DEPLOYMENT:
             return await self._of_deployment(obj)
@@ -113,7 +113,7 @@ class Subjects:
             return await self._of_daemon_set(obj)
         owner = jobs.job_from(obj, obj.metadata.name) if kind is kinds.CRON_JOB else obj
         wanted = _parallel_pods(owner) if isinstance(owner, batch.Job) else owner.spec.replicas
-        return await self._replicated(Subject(obj), owner, wanted)
+        return await self._replicated(SchedulingSubject(obj), owner, wanted)
 
     async def _owned(self, owners: Sequence[ApiObject], namespace: str) -> list[core.Pod]:
         """Returns the active pods of some controllers, the youngest first, as they would be deleted."""
@@ -122,7 +122,9 @@ class Subjects:
         found = [pod for pod in pods if (owner := owner_of(pod)) and owner.uid in uids and is_active(pod)]
         return sorted(found, key=lambda pod: -ns_of(pod.metadata.creationTimestamp))
 
-    async def _replicated(self, subject: Subject, owner: "WorkloadObject", wanted: int) -> Subject:
+    async def _replicated(
+        self, subject: SchedulingSubject, owner: "WorkloadObject", wanted: int
+    ) -> SchedulingSubject:
         pods = await self._owned([owner], owner.metadata.namespace)
         if not wanted and not pods:
             self._reading.note(
@@ -148,7 +150,7 @@ class Subjects:
             )
         return found[:most]
 
-    async def _of_deployment(self, obj: apps.Deployment) -> Subject:
+    async def _of_deployment(self, obj: apps.Deployment) -> SchedulingSubject:
         sets = owned_replica_sets(obj, await self._reading.stored(kinds.REPLICA_SET, obj.metadata.namespace))
         new = deployment_revisions.find_new(obj, sets)
         if new is None:
@@ -160,14 +162,14 @@ class Subjects:
             if deployment_scaling.is_rolling(obj)
             else max(1, obj.spec.replicas)
         )
-        subject = Subject(obj, outdated=old, unavailable=unavailable, rolls=True)
+        subject = SchedulingSubject(obj, outdated=old, unavailable=unavailable, rolls=True)
         if obj.spec.paused:
             self._reading.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")
         return await self._replicated(subject, new, obj.spec.replicas)
 
     async def _by_revision(
-        self, obj: apps.StatefulSet | apps.DaemonSet, subject: Subject
-    ) -> tuple[Subject, str]:
+        self, obj: apps.StatefulSet | apps.DaemonSet, subject: SchedulingSubject
+    ) -> tuple[SchedulingSubject, str]:
         """Adds the pods of a StatefulSet or a DaemonSet. Also returns the revision of its template."""
         pods = await self._owned([obj], obj.metadata.namespace)
         revision = "new"
@@ -182,18 +184,18 @@ class Subjects:
             if same_template(each.template, obj.spec.template):
                 revision = (
                     hash_of(cast("apps.ControllerRevision", each.holder))
-                    if subject.order is Order.BY_NODE
+                    if subject.order is ReplacementOrder.BY_NODE
                     else each.holder.metadata.name
                 )
         old = [pod for pod in pods if pod.metadata.labels.get(REVISION_LABEL) != revision]
         current = [pod for pod in pods if pod.metadata.labels.get(REVISION_LABEL) == revision]
         return _with_pods(replace(subject, outdated=old), current), revision
 
-    async def _of_stateful_set(self, obj: apps.StatefulSet) -> Subject:
+    async def _of_stateful_set(self, obj: apps.StatefulSet) -> SchedulingSubject:
         strategy = obj.spec.updateStrategy
         rolls = strategy.type == "RollingUpdate" and not strategy.rollingUpdate.partition
         subject, revision = await self._by_revision(
-            obj, Subject(obj, order=Order.BY_NAME, unavailable=1, rolls=rolls)
+            obj, SchedulingSubject(obj, order=ReplacementOrder.BY_NAME, unavailable=1, rolls=rolls)
         )
         observed = stateful_sets.StatefulSetObserved(
             obj, (), [apps.ControllerRevision(metadata=meta.ObjectMeta(name=revision))]
@@ -206,10 +208,13 @@ class Subjects:
         missing = self._limited((n for n in ordinals if f"{obj.metadata.name}-{n}" not in names), obj)
         return await self._completed(subject, [stateful_sets.new_pod(observed, n) for n in missing])
 
-    async def _of_daemon_set(self, obj: apps.DaemonSet) -> Subject:
+    async def _of_daemon_set(self, obj: apps.DaemonSet) -> SchedulingSubject:
         daemon = DaemonSetGeneration(obj, "")
-        subject = Subject(
-            obj, order=Order.BY_NODE, unavailable=int(not daemon.uses_surge), rolls=daemon.is_rolling_update
+        subject = SchedulingSubject(
+            obj,
+            order=ReplacementOrder.BY_NODE,
+            unavailable=int(not daemon.uses_surge),
+            rolls=daemon.is_rolling_update,
         )
         subject, revision = await self._by_revision(obj, subject)
         daemon = DaemonSetGeneration(obj, revision)
@@ -229,7 +234,7 @@ class Subjects:
             drafts[0].spec.affinity.CopyFrom(spec_of(obj).affinity)
         return await self._completed(subject, drafts)
 
-    async def _completed(self, subject: Subject, drafts: Sequence[core.Pod]) -> Subject:
+    async def _completed(self, subject: SchedulingSubject, drafts: Sequence[core.Pod]) -> SchedulingSubject:
         """Adds pods that do not exist yet. All get what admission gives the first one."""
         if not drafts:
             return subject
@@ -246,7 +251,7 @@ class Subjects:
             its.labels.update(draft.metadata.labels)
             del pod.spec.volumes[:]
             pod.spec.volumes.extend(draft.spec.volumes)
-            if subject.order is Order.BY_NODE:
+            if subject.order is ReplacementOrder.BY_NODE:
                 pod.spec.affinity.nodeAffinity.CopyFrom(draft.spec.affinity.nodeAffinity)
             if pod.spec.nodeName:
                 self._reading.note(
@@ -257,7 +262,7 @@ class Subjects:
         return replace(subject, waiting=[*subject.waiting, *pods], refusal=refusal)
 
 
-def _with_pods(subject: Subject, pods: Sequence[core.Pod]) -> Subject:
+def _with_pods(subject: SchedulingSubject, pods: Sequence[core.Pod]) -> SchedulingSubject:
     pods = sorted(pods, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
     placed = [pod for pod in pods if pod.spec.nodeName]
     return replace(subject, placed=placed, waiting=[pod for pod in pods if not pod.spec.nodeName])

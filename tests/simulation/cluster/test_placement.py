@@ -64,6 +64,6 @@ def test_rollouts_under_faults() -> None:
 
 
 def test_a_scheduler_that_ignores_the_rule_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(InterPodAffinity, "bars", lambda *_: ())
+    monkeypatch.setattr(InterPodAffinity, "exclusions", lambda *_: ())
     with pytest.raises(Failed, match="against its rule"):
         simulate(1, rollouts_under_faults)

@@ -8,7 +8,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.route_checks.observations import Observation
 from orchestra.control.insight.sources import Sources
-from orchestra.control.scheduling.advice.formatting import some
+from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import kinds
 from orchestra.objects.traffic.peers import PROXY_END, SYSTEM, End, node_ends, own_addresses, pod_end
 from orchestra.objects.traffic.selecting import PolicySelections
@@ -58,7 +58,7 @@ class ProxyPolicies:
         if not isolating:
             return None
         which = "NetworkPolicy" if len(isolating) == 1 else "NetworkPolicies"
-        text = f"No rule of the {which} {some(isolating)} lets the proxy reach port {port} of its pods."
+        text = f"No rule of the {which} {abbreviated_list(isolating)} lets the proxy reach port {port} of its pods."
         return Observation(pb.BAD, text, (listing(kinds.NETWORK_POLICY, namespace),), _ADVICE)
 
     async def _selections_of(self, namespace: str) -> PolicySelections:

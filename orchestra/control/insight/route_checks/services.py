@@ -22,7 +22,7 @@ from orchestra.control.insight.route_checks.policies import ProxyPolicies
 from orchestra.control.insight.route_checks.rules import Backend
 from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
 from orchestra.control.insight.sources import Sources
-from orchestra.control.scheduling.advice.formatting import counted
+from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.objects import kinds
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import RevisionedObject
@@ -194,7 +194,7 @@ class ServiceChecks:
                 return Observation(pb.WELL, "It has neither a selector nor ports.")
             if count:
                 return Observation(
-                    pb.WELL, f"Its port {port.port} has {counted(count, 'ready endpoint')}.", needs
+                    pb.WELL, f"Its port {port.port} has {count_text(count, 'ready endpoint')}.", needs
                 )
             named = f'the port name "{port.name}"' if port.name else "a port without a name"
             text = f"It has no selector, and no EndpointSlice has a ready endpoint with {named}."
@@ -207,7 +207,7 @@ class ServiceChecks:
             return Observation(pb.WELL, "It has ready pods.", needs)
         if not count:
             return self._without_port(service, port, sample[0][0])
-        text = f"Its port {port.port} leads to {counted(count, 'ready pod')}."
+        text = f"Its port {port.port} leads to {count_text(count, 'ready pod')}."
         if port.protocol not in ("", "TCP"):
             return Observation(pb.WELL, text, needs)
         probed = []

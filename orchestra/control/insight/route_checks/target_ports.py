@@ -12,7 +12,7 @@ from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation
 from orchestra.control.insight.route_checks.sockets import Measured
-from orchestra.control.scheduling.advice.formatting import some
+from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import intstr, kinds
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.printers.ages import time_ns
@@ -52,7 +52,7 @@ def target_of(port: core.ServicePort) -> int | str:
 
 def missing_port(wanted: int | str, ports: Sequence[core.ServicePort]) -> Observation:
     """Returns the fault of a rule that names a port which is not among its Service's TCP ports."""
-    has = some([f"{each.port} ({each.name})" if each.name else str(each.port) for each in ports])
+    has = abbreviated_list([f"{each.port} ({each.name})" if each.name else str(each.port) for each in ports])
     text = f"It has no TCP port {wanted}, only {has}." if has else "It has no TCP port."
     advice = "Name one of its ports in the rule."
     if meant := [each.port for each in ports if target_of(each) == wanted]:
@@ -70,7 +70,9 @@ def unknown_name(service: core.Service, port: core.ServicePort, pod: core.Pod) -
     """Returns the fault of a port whose targetPort is a name that no ready pod has. `pod` is one of them."""
     protocol = port.protocol or "TCP"
     names = [name for its_protocol, name in named_ports(pod) if its_protocol == protocol]
-    known = f"Their {protocol} ports are named {some(names)}." if names else "They name no such port."
+    known = (
+        f"Their {protocol} ports are named {abbreviated_list(names)}." if names else "They name no such port."
+    )
     text = (
         f'Its port {port.port} has the targetPort "{target_of(port)}", but no container of its pods has a '
         f"{protocol} port of that name. {known}"
@@ -101,7 +103,7 @@ def not_listening(
     line = ""
     if bound:
         wildcard = "::" if ":" in first.address else "0.0.0.0"
-        text += f", but {who} listens there only on {some(bound)}, and not on its address {first.address}."
+        text += f", but {who} listens there only on {abbreviated_list(bound)}, and not on its address {first.address}."
         advice = f"Make the application listen on {wildcard}."
     elif first.measured.is_shared:
         # The other sockets belong to the node and to other pods, so they are not for this caller.
@@ -114,7 +116,11 @@ def not_listening(
     else:
         ports = first.open_ports
         text += f", but nothing listens there in {who}. "
-        text += f"That pod listens on {some([*map(str, ports)])}." if ports else "It has no open TCP port."
+        text += (
+            f"That pod listens on {abbreviated_list([*map(str, ports)])}."
+            if ports
+            else "It has no open TCP port."
+        )
         advice, line = _change(service, port, ports)
     state = pb.BAD
     if first.is_starting:

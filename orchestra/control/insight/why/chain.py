@@ -17,7 +17,7 @@ from orchestra.control.insight.history.marker import mark_of
 from orchestra.control.insight.permissions import Rights
 from orchestra.control.insight.refs import Name, application_of_pod
 from orchestra.control.insight.why.containers import container_steps
-from orchestra.control.scheduling.advice.formatting import counted
+from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.objects import kinds, volumes
 from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
 from orchestra.objects.findings.cluster import node_findings
@@ -156,7 +156,7 @@ class Chain:
         if state not in (pb.WELL, pb.IDLE):
             await self._causes(pod, step, depth)
         if others:
-            step.text += f" The same holds for {counted(others, 'other pod')}."
+            step.text += f" The same holds for {count_text(others, 'other pod')}."
 
     async def _causes(self, pod: core.Pod, step: pb.Step, depth: int) -> None:
         events = await self._events(pod)
@@ -244,7 +244,7 @@ def _workload_text(obj: WorkloadOrCronJob, verdict: health.Verdict, ready: int) 
     updated = health.updated_pods(obj)
     who = f"Revision {revision_of(obj)}" if isinstance(obj, apps.ReplicaSet) and revision_of(obj) else "It"
     parts = [
-        f"{who} wants {counted(wanted, 'pod')}, and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."
+        f"{who} wants {count_text(wanted, 'pod')}, and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."
     ]
     if updated is not None:
         parts.append(f"A rollout has updated {updated}.")

@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.refs import Name
-from orchestra.control.scheduling.advice.formatting import amount_text, counted
+from orchestra.control.scheduling.advice.formatting import amount_text, count_text
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -104,7 +104,7 @@ def _explain_end(
     if status.restartCount:
         is_looping = status.state.waiting.reason == "CrashLoopBackOff"
         again = ", and waits longer before each new start (CrashLoopBackOff)" if is_looping else ""
-        step.text += f" It has been restarted {counted(status.restartCount, 'time')}{again}."
+        step.text += f" It has been restarted {count_text(status.restartCount, 'time')}{again}."
     step.log = "current" if status.state.HasField("terminated") else "previous"
     words = "-c", spec.name, *["--previous"] * (step.log == "previous")
     step.advice.add(text="Read what it printed.", commands=[command("logs", Name.in_ref(step.ref), *words)])

@@ -21,7 +21,7 @@ from orchestra.control.insight.route_checks.services import ServiceChecks
 from orchestra.control.insight.route_checks.sockets import SocketCache
 from orchestra.control.insight.sources import Sources
 from orchestra.control.insight.why.chain import Advise, Chain
-from orchestra.control.scheduling.advice.formatting import counted, some
+from orchestra.control.scheduling.advice.formatting import abbreviated_list, count_text
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.families import WorkloadObject
@@ -86,7 +86,7 @@ class SiteChain(Chain):
             await self._entry(entry, rules, 0)
         if not self._steps:
             for entry, _ in candidates[:_SHOWN_MAX]:
-                paths = some(list(dict.fromkeys(rule.path[:100] or "/" for rule in entry.rules)))
+                paths = abbreviated_list(list(dict.fromkeys(rule.path[:100] or "/" for rule in entry.rules)))
                 text = f"None of its rules matches {url}, so the answer is 404. It has the paths {paths}."
                 self._steps.append(pb.Step(ref=entry.name.ref, state=pb.BAD, text=text))
         return pb.Explanation(steps=self._steps)
@@ -173,7 +173,7 @@ class SiteChain(Chain):
             bad = sum(verdict.state == pb.BAD for _, verdict in judged)
             if bad and step.state == pb.WELL:
                 step.state = pb.BUSY
-                step.text += f" It has {counted(bad, 'pod')} with a fault."
+                step.text += f" It has {count_text(bad, 'pod')} with a fault."
             if step.state in (pb.BAD, pb.BUSY):
                 first = len(self._steps)
                 self._closed_port(service, observations[0], depth + 1)

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from orchestra.control.scheduling.advice.request_sizing import WHOLE_POD, resources_in
-from orchestra.control.scheduling.advice.subject import Edit, Subject
+from orchestra.control.scheduling.advice.subject import SchedulingSubject, SpecEdit
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
@@ -30,7 +30,7 @@ def target_of(source: ApiObject) -> str:
     return f"{kind_of(source).singular}/{source.metadata.name}"
 
 
-def edited(source: "ObjectWithSpec", edits: Sequence[Edit]) -> "ObjectWithSpec":
+def edited(source: "ObjectWithSpec", edits: Sequence[SpecEdit]) -> "ObjectWithSpec":
     """Returns a copy of a pod or a workload with some edits made."""
     changed = copy_of(source)
     for edit in edits:
@@ -38,13 +38,13 @@ def edited(source: "ObjectWithSpec", edits: Sequence[Edit]) -> "ObjectWithSpec":
     return changed
 
 
-def patch_words(source: "ObjectWithSpec", patch: Any, *flags: str) -> tuple[str, ...]:
+def patch_command(source: "ObjectWithSpec", patch: Any, *flags: str) -> tuple[str, ...]:
     """Returns the words of the command that patches an object."""
     text = json.dumps(patch, separators=(",", ":"))
     return ("patch", target_of(source), *flags, "-p", text, "-n", source.metadata.namespace)
 
 
-def edit_words(subject: Subject, changed: "ObjectWithSpec") -> tuple[str, ...]:
+def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple[str, ...]:
     """Returns the command that changes the source, or nothing if its pods cannot be changed so."""
     source = subject.source
     kind = kind_of(subject.source)
@@ -53,9 +53,9 @@ def edit_words(subject: Subject, changed: "ObjectWithSpec") -> tuple[str, ...]:
     if kind is POD:
         patch = three_way(type(source), before, after, before)
         if not validate_update(changed, source):
-            return patch_words(source, _tidy(patch))
-        if _set_resources(source, changed) and not validate_update(changed, source, "resize"):
-            return patch_words(source, _tidy(patch), "--subresource", "resize")
+            return patch_command(source, _without_element_order(patch))
+        if _set_resources_command(source, changed) and not validate_update(changed, source, "resize"):
+            return patch_command(source, _without_element_order(patch), "--subresource", "resize")
         return ()
     if not subject.rolls and kind is not CRON_JOB:
         return ()
@@ -65,19 +65,23 @@ def edit_words(subject: Subject, changed: "ObjectWithSpec") -> tuple[str, ...]:
         patch = three_way_merge(before, after, before)
         flags = ["--type=merge"]
     else:
-        patch = _tidy(three_way(type(source), before, after, before))
+        patch = _without_element_order(three_way(type(source), before, after, before))
         flags = []
-    return _set_resources(source, changed) or patch_words(source, patch, *flags)
+    return _set_resources_command(source, changed) or patch_command(source, patch, *flags)
 
 
-def _tidy(patch: Any) -> Any:
+def _without_element_order(patch: Any) -> Any:
     """Returns a patch without the directives for the order of lists, which no edit changes."""
     if isinstance(patch, dict):
-        return {key: _tidy(value) for key, value in patch.items() if not key.startswith("$setElementOrder")}
-    return [_tidy(each) for each in patch] if isinstance(patch, list) else patch
+        return {
+            key: _without_element_order(value)
+            for key, value in patch.items()
+            if not key.startswith("$setElementOrder")
+        }
+    return [_without_element_order(each) for each in patch] if isinstance(patch, list) else patch
 
 
-def _set_resources(source: "ObjectWithSpec", changed: "ObjectWithSpec") -> tuple[str, ...]:
+def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") -> tuple[str, ...]:
     """Returns `set resources`, if the requests of one container are all that differs."""
     old = resources_in(spec_of(source))
     new = resources_in(spec_of(changed))

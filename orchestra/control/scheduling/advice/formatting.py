@@ -28,7 +28,7 @@ def amount_text(resource: str, amount: int, *, round_up: bool = True) -> str:
     return str(quantity_of_bytes((amount + (MIB - 1) * round_up) // MIB * MIB))
 
 
-def some(names: Sequence[str], total: int = 0) -> str:
+def abbreviated_list(names: Sequence[str], total: int = 0) -> str:
     """Returns the first few of `total` names, as in `a, b, c and 7 more`."""
     shown = list(names[:_NAMES_MAX])
     if left := max(total, len(names)) - len(shown):
@@ -36,6 +36,6 @@ def some(names: Sequence[str], total: int = 0) -> str:
     return " and ".join(filter(None, (", ".join(shown[:-1]), *shown[-1:])))
 
 
-def counted(count: int, noun: str) -> str:
+def count_text(count: int, noun: str) -> str:
     """Returns a number with its noun, such as `1 pod` or `2 pods`."""
     return f"{count} {noun}{'s' * (count != 1)}"

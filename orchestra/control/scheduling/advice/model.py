@@ -8,7 +8,7 @@ from functools import partial
 from typing import Protocol
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
 from orchestra.objects.kinds import name_of
@@ -21,7 +21,7 @@ from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, networking, policy
 
 
-class Storage(Protocol):
+class SimulatedStorage(Protocol):
     """The claims and volumes of a cluster. Each change lasts until the end of its block."""
 
     def needs(self, view: ClusterView, pod: core.Pod) -> tuple[str, Sequence[tuple[frozenset[str], str]]]:
@@ -46,7 +46,7 @@ class Storage(Protocol):
 
 
 @dataclass(slots=True)
-class Facts:
+class ClusterSnapshot:
     """The objects that decide where pods go."""
 
     nodes: Sequence[core.Node] = ()
@@ -57,18 +57,18 @@ class Facts:
     quotas: Sequence[core.ResourceQuota] = ()
     limit_ranges: Sequence[core.LimitRange] = ()
     # None if no pod in question has claims, or if the claims are not known.
-    storage: Storage | None = None
+    storage: SimulatedStorage | None = None
     # What the user may not read, in plural nouns such as "nodes".
     hidden: list[str] = field(default_factory=list)
 
 
-class Model:
+class SimulatedCluster:
     """The scheduler's view of some Facts. A change within `trial` is taken back at the end of the block."""
 
-    def __init__(self, facts: Facts) -> None:
+    def __init__(self, facts: ClusterSnapshot) -> None:
         self.facts = facts
         self.view = ClusterView()
-        self.cycle = Cycle(self.view)
+        self.cycle = SchedulingCycle(self.view)
         self.nodes = {node.metadata.name: node for node in facts.nodes}
         # All pods that have not finished, by uid.
         self.pods: dict[str, core.Pod] = {}
@@ -76,7 +76,7 @@ class Model:
         for budget in facts.budgets:
             self.budgets[budget.metadata.namespace].append(budget)
         self._selections = PolicySelections(facts.policies)
-        self._used = [amounts.parsed(quota.status.used) for quota in facts.quotas]
+        self._quota_usage = [amounts.parsed(quota.status.used) for quota in facts.quotas]
         self._undo = ExitStack()
         # No pod of the model has ever had a lower priority.
         self.lowest_priority = USER_PRIORITY_MAX
@@ -94,7 +94,7 @@ class Model:
         """Takes back all changes of the block at its end."""
         outer, self._undo = self._undo, ExitStack()
         # A new cycle breaks ties as the last one did, so that equal trials have equal results.
-        self.cycle = Cycle(self.view)
+        self.cycle = SchedulingCycle(self.view)
         try:
             with self._undo:
                 yield
@@ -109,7 +109,7 @@ class Model:
         """Returns the pods that take room on a node."""
         return [self.pods[uid] for uid in self.view.pods_on(node)]
 
-    def name_in(self, namespace: str, uid: str) -> str:
+    def display_name(self, namespace: str, uid: str) -> str:
         """Returns a pod's name, with its namespace if that is another one."""
         return name_of(self.pods[uid]).removeprefix(f"{namespace}/")
 
@@ -129,7 +129,7 @@ class Model:
             return ""
         ranges = [each for each in self.facts.limit_ranges if each.metadata.namespace == namespace]
         found = limit_ranges.violations(pod, ranges) if ranges else []
-        for quota, used in zip(self.facts.quotas, self._used, strict=True):
+        for quota, used in zip(self.facts.quotas, self._quota_usage, strict=True):
             if quota.metadata.namespace == namespace:
                 more = quotas.growth(quota, pod, old, 0)
                 found.append(quotas.excess(quota, defaultdict(lambda: ZERO, used), more))
@@ -139,10 +139,10 @@ class Model:
         """Adds, changes or moves a pod. Without a node it takes no room, and None removes it."""
         old = self.pods.get(uid)
         self._undo.callback(self._put, uid, old, self.view.node_of(uid) or "")
-        self._undo.callback(partial(setattr, self, "_used", self._used))
-        self._used = [
-            _charged(quota, _charged(quota, used, old, -1), pod, 1)
-            for quota, used in zip(self.facts.quotas, self._used, strict=True)
+        self._undo.callback(partial(setattr, self, "_quota_usage", self._quota_usage))
+        self._quota_usage = [
+            _quota_usage_after(quota, _quota_usage_after(quota, used, old, -1), pod, 1)
+            for quota, used in zip(self.facts.quotas, self._quota_usage, strict=True)
         ]
         self._put(uid, pod, node)
 
@@ -179,7 +179,7 @@ class Model:
         self.view.remove_node(name)
 
 
-def _charged(
+def _quota_usage_after(
     quota: core.ResourceQuota, used: amounts.Amounts, pod: core.Pod | None, sign: int
 ) -> amounts.Amounts:
     """Returns the use of a quota with a pod added (sign 1) or removed (sign -1)."""

@@ -5,10 +5,10 @@ from itertools import islice
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.advice.formatting import amount_text, counted, some
-from orchestra.control.scheduling.algorithm.cycle import Cycle, Obstacle
+from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text, count_text
+from orchestra.control.scheduling.algorithm.cycle import RuleViolation, SchedulingCycle
 from orchestra.control.scheduling.model.nodes import NodeView
-from orchestra.control.scheduling.model.placement_rules import Spread
+from orchestra.control.scheduling.model.placement_rules import SpreadConstraint
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.control.scheduling.plugins import affinity, pod_affinity, spreading
 from orchestra.control.scheduling.plugins.ports import conflicts
@@ -18,7 +18,7 @@ from orchestra.pb import core
 
 UNSCHEDULABLE_TAINT: Final = "node.kubernetes.io/unschedulable"
 HOSTNAME: Final = "kubernetes.io/hostname"
-_RULES: Final = {
+_RULE_KINDS: Final = {
     pod_affinity.AFFINITY: "affinity",
     pod_affinity.ANTI_AFFINITY: "antiAffinity",
     pod_affinity.EXISTING_ANTI_AFFINITY: "existingAntiAffinity",
@@ -27,7 +27,7 @@ _OPERATORS: Final = {"In": "in", "NotIn": "notin", "Gt": ">", "Lt": "<"}
 
 
 @dataclass(frozen=True, slots=True)
-class Reason:
+class RejectionReason:
     """One thing that keeps a pod off a node, or off all nodes."""
 
     kind: str
@@ -47,19 +47,19 @@ class Reason:
         return min(1, (self.asked - self.free) / self.asked) if self.asked else 1
 
 
-def distance(reasons: Sequence[Reason]) -> float:
+def distance(reasons: Sequence[RejectionReason]) -> float:
     """How far a node is from fitting. A node that only lacks a little room is nearest."""
     return sum(reason.distance for reason in reasons)
 
 
-def nearest_text(node: str, reasons: Sequence[Reason]) -> str:
+def nearest_text(node: str, reasons: Sequence[RejectionReason]) -> str:
     """Returns a node's reasons in one sentence without its full stop, with what the pod asks."""
     asked = [amount_text(reason.key, reason.asked) for reason in reasons if reason.asked]
-    texts = some([reason.text for reason in reasons])
-    return f"{node} {texts}" + f"; the pod asks {some(asked)}" * bool(asked)
+    texts = abbreviated_list([reason.text for reason in reasons])
+    return f"{node} {texts}" + f"; the pod asks {abbreviated_list(asked)}" * bool(asked)
 
 
-def unmet(shape: PodShape, node: NodeView) -> list[core.NodeSelectorRequirement]:
+def unmet_requirements(shape: PodShape, node: NodeView) -> list[core.NodeSelectorRequirement]:
     """Returns what a node misses of the pod's nodeSelector, and of the nearest term of its node affinity."""
     found = [
         core.NodeSelectorRequirement(key=key, operator="In", values=[value])
@@ -86,7 +86,7 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
     return f"{wanted.key} {_OPERATORS[wanted.operator]} ({','.join(wanted.values)})"
 
 
-class Examiner:
+class NodeExaminer:
     """Finds the reasons of nodes for one pod. It changes nothing, and so may use the scheduler's own view.
 
     `name_of` returns the name of a pod by its uid. Without it the reasons are for a reader who may see only
@@ -96,7 +96,7 @@ class Examiner:
 
     def __init__(
         self,
-        cycle: Cycle,
+        cycle: SchedulingCycle,
         shape: PodShape,
         name_of: Callable[[str], str] | None,
         space: Mapping[str, tuple[int, int]],
@@ -113,38 +113,40 @@ class Examiner:
         nodes = self._view.nodes
         return [nodes[pinned]] if pinned in nodes else list(nodes.values())
 
-    def reasons(self, node: NodeView) -> list[Reason]:
+    def reasons(self, node: NodeView) -> list[RejectionReason]:
         """Returns the reasons why a node does not fit. A node that fits has none."""
-        found: dict[str, Reason] = {}
-        for refusal in islice(self._cycle.refusals(self._shape, node), _REASONS_MAX):
-            for reason in list(islice(self._details(refusal, node), _REASONS_MAX)) or [_plain(refusal)]:
+        found: dict[str, RejectionReason] = {}
+        for message in islice(self._cycle.rejection_reasons(self._shape, node), _REASONS_MAX):
+            for reason in list(islice(self._details(message, node), _REASONS_MAX)) or [
+                _generic_reason(message)
+            ]:
                 found[reason.text] = reason
         # Replicas that avoid each other would be named twice, for the pod's rule and for theirs.
         own = [(each.key, each.pods) for each in found.values() if each.kind == "antiAffinity"]
         return [r for r in found.values() if r.kind != "existingAntiAffinity" or (r.key, r.pods) not in own]
 
-    def _details(self, refusal: str, node: NodeView) -> Iterator[Reason]:
-        if refusal.startswith("Insufficient "):
-            yield self._shortage(refusal.removeprefix("Insufficient "), node)
-        elif refusal == "Too many pods":
-            yield Reason("pods", f"has {node.pod_count} pods and allows {node.pods_allowed}")
-        elif refusal == "node(s) were unschedulable":
+    def _details(self, message: str, node: NodeView) -> Iterator[RejectionReason]:
+        if message.startswith("Insufficient "):
+            yield self._shortage(message.removeprefix("Insufficient "), node)
+        elif message == "Too many pods":
+            yield RejectionReason("pods", f"has {node.pod_count} pods and allows {node.pods_allowed}")
+        elif message == "node(s) were unschedulable":
             yield _CORDONED
-        elif refusal == "node(s) were not ready":
+        elif message == "node(s) were not ready":
             yield _NOT_READY
-        elif "untolerated taint" in refusal:
+        elif "untolerated taint" in message:
             yield from self._taints(node)
-        elif refusal == affinity.REFUSAL:
+        elif message == affinity.REJECTION_REASON:
             yield from self._labels(node)
-        elif "free storage" in refusal and node.name in self._space:
+        elif "free storage" in message and node.name in self._space:
             yield _lack_of_space(*self._space[node.name])
-        elif "free ports" in refusal:
+        elif "free ports" in message:
             yield from self._ports(node)
-        elif refusal in _RULES or refusal.startswith(spreading.SKEWED):
-            found = self._cycle.obstacles(self._shape, node)
-            yield from (self._rule(each) for each in found if each.bar.reason == refusal)
+        elif message in _RULE_KINDS or message.startswith(spreading.SKEWED):
+            found = self._cycle.violations(self._shape, node)
+            yield from (self._rule(each) for each in found if each.exclusion.reason == message)
 
-    def _shortage(self, resource: str, node: NodeView) -> Reason:
+    def _shortage(self, resource: str, node: NodeView) -> RejectionReason:
         asked = dict(self._shape.requests)[resource]
         whole = node.allocatable.get(resource, 0)
         free = whole - node.requested.get(resource, 0)
@@ -152,9 +154,9 @@ class Examiner:
         if whole:
             left, of = (amount_text(resource, each, round_up=False) for each in (max(0, free), whole))
             text = f"lacks {amount_text(resource, asked - free)} of {resource} ({left} of {of} free)"
-        return Reason("resource", text, resource, asked=asked, free=free)
+        return RejectionReason("resource", text, resource, asked=asked, free=free)
 
-    def _taints(self, node: NodeView) -> Iterator[Reason]:
+    def _taints(self, node: NodeView) -> Iterator[RejectionReason]:
         for taint in node.taints:
             if taint.effect == "PreferNoSchedule" or self._shape.tolerates(taint):
                 continue
@@ -163,62 +165,62 @@ class Examiner:
             elif taint.key == UNSCHEDULABLE_TAINT:
                 yield _CORDONED
             else:
-                written = f"{taint.key}{'=' * bool(taint.value)}{taint.value}:{taint.effect}"
-                yield Reason("taint", f"has the taint {written}", written)
+                formatted = f"{taint.key}{'=' * bool(taint.value)}{taint.value}:{taint.effect}"
+                yield RejectionReason("taint", f"has the taint {formatted}", formatted)
 
-    def _labels(self, node: NodeView) -> Iterator[Reason]:
-        for wanted in unmet(self._shape, node):
+    def _labels(self, node: NodeView) -> Iterator[RejectionReason]:
+        for wanted in unmet_requirements(self._shape, node):
             key = wanted.key
-            written = requirement_text(wanted)
+            formatted = requirement_text(wanted)
             if key == "metadata.name":
-                text = f"has another name, and the pod wants {written}"
+                text = f"has another name, and the pod wants {formatted}"
             elif wanted.operator == "Exists":
                 text = f"has no label {key}, which the pod wants"
             elif wanted.operator == "DoesNotExist":
                 text = f"has the label {key}, which the pod rules out"
             elif self._name_of is None:
-                text = f"does not match {written}, which the pod wants"
+                text = f"does not match {formatted}, which the pod wants"
             else:
                 has = f"has {key}={node.labels[key]}" if key in node.labels else f"has no label {key}"
-                text = f"{has}, and the pod wants {written}"
-            yield Reason("label", text, written)
+                text = f"{has}, and the pod wants {formatted}"
+            yield RejectionReason("label", text, formatted)
 
-    def _ports(self, node: NodeView) -> Iterator[Reason]:
+    def _ports(self, node: NodeView) -> Iterator[RejectionReason]:
         ports = list(islice(conflicts(self._shape.host_ports, node.host_ports), _REASONS_MAX))
         pods = self._view.pods_on(node.name)
         taken_by = {uid: set(conflicts(ports, other.host_ports)) for uid, other in pods.items()}
         for port in ports:
             uids = [uid for uid, taken in taken_by.items() if port in taken]
             names = self._names(uids)
-            written = f"{port[2]}/{port[0]}"
-            by = f" by {some(names, len(uids))}" if names else ""
-            yield Reason("port", f"has its port {written} taken{by}", written, names)
+            formatted = f"{port[2]}/{port[0]}"
+            by = f" by {abbreviated_list(names, len(uids))}" if names else ""
+            yield RejectionReason("port", f"has its port {formatted} taken{by}", formatted, names)
 
     def _names(self, uids: Sequence[str]) -> list[str]:
         return sorted(filter(None, map(self._name_of, uids))) if self._name_of else []
 
-    def _rule(self, obstacle: Obstacle) -> Reason:
-        bar = obstacle.bar
-        rule = obstacle.bar.rule
-        names = self._names(obstacle.pods)
+    def _rule(self, violation: RuleViolation) -> RejectionReason:
+        exclusion = violation.exclusion
+        rule = violation.exclusion.rule
+        names = self._names(violation.pods)
         if rule is None:
-            return _plain(bar.reason)
-        kind = "spread" if isinstance(rule, Spread) else _RULES[bar.reason]
+            return _generic_reason(exclusion.reason)
+        kind = "spread" if isinstance(rule, SpreadConstraint) else _RULE_KINDS[exclusion.reason]
         key = rule.key
         wanted = str(rule.scope.selector)
-        domain = f"{key}={obstacle.domain}"
+        domain = f"{key}={violation.domain}"
         if self._name_of is None:
             domain = f"of {key}"
             wanted = wanted * (kind != "existingAntiAffinity")
         where = "" if key == HOSTNAME else f" in its domain {domain}"
-        pods = some(names, obstacle.count) if names else counted(obstacle.count, "pod")
-        if obstacle.domain is None:
+        pods = abbreviated_list(names, violation.count) if names else count_text(violation.count, "pod")
+        if violation.domain is None:
             text = f"has no label {key}, which the pod's {kind} needs"
-        elif isinstance(rule, Spread):
+        elif isinstance(rule, SpreadConstraint):
             listed = f" ({pods})" if names else ""
             text = (
-                f"has {counted(obstacle.count, 'matching pod')}{listed}{where}, "
-                f"against {bar.fewest} in the emptiest domain, with maxSkew {rule.max_skew}"
+                f"has {count_text(violation.count, 'matching pod')}{listed}{where}, "
+                f"against {exclusion.min_count} in the emptiest domain, with maxSkew {rule.max_skew}"
             ) + f" and minDomains {rule.min_domains}" * (rule.min_domains > 1)
         elif kind == "affinity":
             text = f"has no pod{f' with {wanted}' * bool(wanted)}{where}, which the pod's affinity wants"
@@ -228,28 +230,28 @@ class Examiner:
             )
         else:
             text = f"has {pods}{where}, whose anti-affinity{f' to {wanted}' * bool(wanted)} rules the pod out"
-        return Reason(kind, text, key, names)
+        return RejectionReason(kind, text, key, names)
 
 
-def _lack_of_space(wanted: int, free: int) -> Reason:
+def _lack_of_space(wanted: int, free: int) -> RejectionReason:
     resource = "storage"
     lacking = amount_text(resource, wanted - free)
     left = amount_text(resource, max(0, free), round_up=False)
-    return Reason(
+    return RejectionReason(
         "space", f"lacks {lacking} of disk space for new volumes ({left} free)", resource, (), wanted, free
     )
 
 
 # A pod can ask for thousands of resources or ports. At most this many of each are explained.
 _REASONS_MAX: Final = 32
-_CORDONED: Final = Reason("cordon", "is cordoned")
-_NOT_READY: Final = Reason("ready", "is not ready")
+_CORDONED: Final = RejectionReason("cordon", "is cordoned")
+_NOT_READY: Final = RejectionReason("ready", "is not ready")
 
 
-def _plain(refusal: str) -> Reason:
+def _generic_reason(message: str) -> RejectionReason:
     """Returns a filter's own words, which already have the names in them."""
-    is_storage = any(word in refusal.lower() for word in ("claim", "volume", "storage"))
-    text = refusal.removeprefix("node(s) ")
+    is_storage = any(word in message.lower() for word in ("claim", "volume", "storage"))
+    text = message.removeprefix("node(s) ")
     for past, present in (
         ("didn't", "does not"),
         ("couldn't", "cannot"),
@@ -258,4 +260,4 @@ def _plain(refusal: str) -> Reason:
     ):
         if text.startswith(f"{past} "):
             text = present + text.removeprefix(past)
-    return Reason("volume" if is_storage else "other", text, refusal)
+    return RejectionReason("volume" if is_storage else "other", text, message)

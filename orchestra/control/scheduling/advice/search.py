@@ -8,23 +8,28 @@ from itertools import islice, product
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.advice.changes import Change, Proposer, Size, for_hold
-from orchestra.control.scheduling.advice.commands import edited, patch_words, spec_of, target_of
-from orchestra.control.scheduling.advice.formatting import amount_text, counted, some
-from orchestra.control.scheduling.advice.model import Model
-from orchestra.control.scheduling.advice.reasons import HOSTNAME, Reason
+from orchestra.control.scheduling.advice.changes import (
+    ChangeImpact,
+    ChangeProposer,
+    ProposedChange,
+    changes_for_blocker,
+)
+from orchestra.control.scheduling.advice.commands import edited, patch_command, spec_of, target_of
+from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text, count_text
+from orchestra.control.scheduling.advice.model import SimulatedCluster
+from orchestra.control.scheduling.advice.reasons import HOSTNAME, RejectionReason
 from orchestra.control.scheduling.advice.request_sizing import (
-    STEPS,
+    REQUEST_STEPS,
     WHOLE_POD,
     Usages,
-    capping,
+    cap_requests,
+    measured_usage,
     requests_in,
     resources_in,
-    total_with,
-    use_of,
+    total_request_after,
 )
-from orchestra.control.scheduling.advice.simulation import Outcome, rehearse
-from orchestra.control.scheduling.advice.subject import Order, Subject
+from orchestra.control.scheduling.advice.simulation import SimulationResult, simulate
+from orchestra.control.scheduling.advice.subject import ReplacementOrder, SchedulingSubject
 from orchestra.objects.kinds import DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET, kind_of
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.objects.volumes import claim_names
@@ -37,26 +42,28 @@ WORK_MAX: Final = 400_000
 _COMBINATIONS_PER_NODE: Final = 4
 # Without a measured peak, advice lowers a request to no less than this share.
 _SHARE_MIN: Final = 0.1
-_SCALED: Final = (DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET)
+_SCALABLE_KINDS: Final = (DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET)
 
 
 @dataclass(frozen=True, slots=True)
 class Advice:
     """Changes that help together, with the outcome of their rehearsal."""
 
-    changes: Sequence[Change]
-    outcome: Outcome
+    changes: Sequence[ProposedChange]
+    outcome: SimulationResult
 
     @property
-    def size(self) -> int:
+    def impact(self) -> int:
         """How much the changes disturb."""
-        return sum(change.size for change in self.changes)
+        return sum(change.impact for change in self.changes)
 
 
-class Search:
+class AdviceSearch:
     """The search for one subject, whose rehearsal has left a pod without a node."""
 
-    def __init__(self, model: Model, subject: Subject, outcome: Outcome, usages: Usages) -> None:
+    def __init__(
+        self, model: SimulatedCluster, subject: SchedulingSubject, outcome: SimulationResult, usages: Usages
+    ) -> None:
         assert outcome.stuck is not None
         self._model = model
         self._subject = subject
@@ -70,20 +77,25 @@ class Search:
         """Whether the search has reached its limit of work."""
         return self._work > WORK_MAX
 
-    def run(self, holds: Sequence[Reason], nearest: Mapping[str, Sequence[Reason]]) -> list[Advice]:
+    def run(
+        self, holds: Sequence[RejectionReason], nearest: Mapping[str, Sequence[RejectionReason]]
+    ) -> list[Advice]:
         """Returns the best advice first. `nearest` has the reasons of the nodes that are worth a try."""
-        always = [change for reason in holds for change in for_hold(reason)]
-        found = [self._tried(always)] if always else []
-        making_way = list(self._making_way())
-        for changes, short in self._combinations(nearest):
-            found.append(advice := self._lowered([*always, *changes], short))
+        unblocking = [change for reason in holds for change in changes_for_blocker(reason)]
+        found = [self._try_changes(unblocking)] if unblocking else []
+        rollout_changes = list(self._raise_max_unavailable())
+        for changes, scarce in self._combinations(nearest):
+            found.append(advice := self._try_lower_requests([*unblocking, *changes], scarce))
             # An edit starts a rollout, for which an old pod may have to make way.
-            if (short or any(each.edit for each in changes)) and (advice is None or advice.outcome.stuck):
-                found += [self._lowered([*always, *changes, each], short) for each in making_way]
+            if (scarce or any(each.edit for each in changes)) and (advice is None or advice.outcome.stuck):
+                found += [
+                    self._try_lower_requests([*unblocking, *changes, each], scarce)
+                    for each in rollout_changes
+                ]
         if self._subject.outdated:
-            found += [self._tried([*always, change]) for change in making_way]
-        found += [self._tried([*always, change]) for change in self._scaling()]
-        found += [self._with_nodes(always, node) for node in islice(nearest, 1)]
+            found += [self._try_changes([*unblocking, change]) for change in rollout_changes]
+        found += [self._try_changes([*unblocking, change]) for change in self._scale_down()]
+        found += [self._try_new_nodes(unblocking, node) for node in islice(nearest, 1)]
         best: list[Advice] = []
         for advice in sorted(filter(None, found), key=self._rank):
             texts = {change.text for change in advice.changes}
@@ -94,38 +106,45 @@ class Search:
     def _rank(self, advice: Advice) -> tuple[bool, int, int, int]:
         outcome = advice.outcome
         victims = sum(len(each.victims) for each in outcome.placements)
-        return outcome.stuck is not None, advice.size + Size.WIDE * bool(victims), -outcome.placed, victims
+        return (
+            outcome.stuck is not None,
+            advice.impact + ChangeImpact.WIDE * bool(victims),
+            -outcome.placed,
+            victims,
+        )
 
-    def _combinations(self, nearest: Mapping[str, Sequence[Reason]]) -> list[tuple[list[Change], list[str]]]:
+    def _combinations(
+        self, nearest: Mapping[str, Sequence[RejectionReason]]
+    ) -> list[tuple[list[ProposedChange], list[str]]]:
         """Returns sets of changes that each remove all reasons of a node, with the requests to lower too."""
-        found: dict[tuple[str, ...], tuple[list[Change], list[str]]] = {}
+        found: dict[tuple[str, ...], tuple[list[ProposedChange], list[str]]] = {}
         with self._model.trial():
-            rehearse(self._model, self._subject, self._pod)
+            simulate(self._model, self._subject, self._pod)
             shape, _ = self._model.shape(self._pod)
-            proposer = Proposer(self._model, self._subject, self._pod, shape, self._usages)
+            proposer = ChangeProposer(self._model, self._subject, self._pod, shape, self._usages)
             for node, reasons in nearest.items():
-                options: list[list[Change | str]] = [
+                options: list[list[ProposedChange | str]] = [
                     [
-                        *[r.key] * (r.kind == "resource" and r.key in STEPS),
-                        *self._possible(proposer.changes(r, node)),
+                        *[r.key] * (r.kind == "resource" and r.key in REQUEST_STEPS),
+                        *self._applicable(proposer.changes(r, node)),
                     ]
                     for r in reasons
                 ]
                 for picked in (
-                    *zip(proposer.waiting(node)),
+                    *zip(proposer.wait_for_terminating(node)),
                     *islice(product(*options), _COMBINATIONS_PER_NODE),
                 ):
-                    changes = {each.text: each for each in picked if isinstance(each, Change)}
-                    short = [each for each in picked if isinstance(each, str)]
-                    found[*changes, *short] = (list(changes.values()), short)
+                    changes = {each.text: each for each in picked if isinstance(each, ProposedChange)}
+                    scarce = [each for each in picked if isinstance(each, str)]
+                    found[*changes, *scarce] = (list(changes.values()), scarce)
         return [each for key, each in found.items() if key]
 
-    def _possible(self, changes: Iterator[Change]) -> list[Change]:
+    def _applicable(self, changes: Iterator[ProposedChange]) -> list[ProposedChange]:
         """Drops the edits of what the user has not written, such as the selector of a RuntimeClass."""
         source = self._subject.source
         return [each for each in changes if each.edit is None or edited(source, [each.edit]) != source]
 
-    def _tried(self, changes: Sequence[Change]) -> Advice | None:
+    def _try_changes(self, changes: Sequence[ProposedChange]) -> Advice | None:
         """Rehearses some changes. Returns them as advice if they help."""
         if self.is_cut_short:
             return None
@@ -133,66 +152,76 @@ class Search:
         subject = self._subject
         with model.trial():
             for change in changes:
-                if change.cluster is not None:
-                    change.cluster(model)
-                if change.workload is not None:
-                    subject = change.workload(subject)
+                if change.edit_cluster is not None:
+                    change.edit_cluster(model)
+                if change.edit_subject is not None:
+                    subject = change.edit_subject(subject)
             if edits := [change.edit for change in changes if change.edit]:
                 subject = subject.edited(edits)
             each_pod = len(model.nodes) if claim_names(self._pod) else 5
             self._work += len(model.nodes) + each_pod * len(subject.waiting)
-            outcome = rehearse(model, subject)
+            outcome = simulate(model, subject)
         return Advice(changes, outcome) if outcome.stuck is None or outcome.placed > self._placed else None
 
-    def _lowered(self, others: Sequence[Change], short: Sequence[str]) -> Advice | None:
-        """Finds the highest requests of the `short` resources that help as much as the lowest ones do."""
-        ranges = {resource: self._range(resource) for resource in short}
+    def _try_lower_requests(self, others: Sequence[ProposedChange], scarce: Sequence[str]) -> Advice | None:
+        """Finds the highest requests of the `scarce` resources that help as much as the lowest ones do."""
+        ranges = {resource: self._possible_caps(resource) for resource in scarce}
         if not all(ranges.values()):
             return None
         caps = {resource: each[0] for resource, each in ranges.items()}
 
         def attempt(resource: str = "", index: int = 0) -> Advice | None:
             tried = caps | ({resource: ranges[resource][index]} if resource else {})
-            return self._tried([*others, *(self._lowering(name, cap) for name, cap in tried.items())])
+            return self._try_changes(
+                [*others, *(self._lower_request(name, cap) for name, cap in tried.items())]
+            )
 
         best = attempt()
-        for resource in short:
+        for resource in scarce:
             if best is not None:
                 index, best = _last_as_good(best, len(ranges[resource]), partial(attempt, resource))
                 caps[resource] = ranges[resource][index]
         return best
 
-    def _asked(self, resource: str) -> dict[str, int]:
+    def _editable_requests(self, resource: str) -> dict[str, int]:
         """Returns the requests that the user can change. Those of injected containers are not among them."""
         return requests_in(self._pod.spec, resource, resources_in(spec_of(self._subject.source)))
 
-    def _range(self, resource: str) -> range:
+    def _possible_caps(self, resource: str) -> range:
         """Returns the caps for the containers' requests that leave the pod what it is known to need."""
-        asked = self._asked(resource)
+        requested = self._editable_requests(resource)
         spec = self._pod.spec
-        step = STEPS[resource]
-        use = use_of(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
+        step = REQUEST_STEPS[resource]
+        use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
         floor = use.amount if use else 0
         if use is None or not use.is_peak:
             floor = max(floor, int(pod_amounts(spec)[resource] * _SHARE_MIN))
-        caps = range(step, max(asked.values()), step)
+        caps = range(step, max(requested.values()), step)
         first = bisect_left(
-            caps, floor, key=lambda cap: total_with(spec, resource, [capping(resource, asked, cap)])
+            caps,
+            floor,
+            key=lambda cap: total_request_after(spec, resource, [cap_requests(resource, requested, cap)]),
         )
         return caps[first:]
 
-    def _lowering(self, resource: str, cap: int) -> Change:
-        asked = self._asked(resource)
-        names = [name or "the pod" for name, amount in asked.items() if amount > cap]
-        whose = f" of {some(names)}" if len(asked) > 2 or asked[WHOLE_POD] else ""
-        most = max(asked.values())
-        use = use_of(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
-        size = Size.SMALL if use and use.is_peak else Size.SETTING if 2 * cap >= most else Size.LARGE
+    def _lower_request(self, resource: str, cap: int) -> ProposedChange:
+        requested = self._editable_requests(resource)
+        names = [name or "the pod" for name, amount in requested.items() if amount > cap]
+        whose = f" of {abbreviated_list(names)}" if len(requested) > 2 or requested[WHOLE_POD] else ""
+        most = max(requested.values())
+        use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
+        size = (
+            ChangeImpact.SMALL
+            if use and use.is_peak
+            else ChangeImpact.SETTING
+            if 2 * cap >= most
+            else ChangeImpact.LARGE
+        )
         before = f" from {amount_text(resource, most)}" if len(names) == 1 else ""
         text = f"lower the {resource} request{whose}{before} to {amount_text(resource, cap)}"
-        return Change(text, size, edit=capping(resource, asked, cap))
+        return ProposedChange(text, size, edit=cap_requests(resource, requested, cap))
 
-    def _making_way(self) -> Iterator[Change]:
+    def _raise_max_unavailable(self) -> Iterator[ProposedChange]:
         """Yields the maxUnavailable that lets one more pod of a Deployment leave than may now."""
         subject = self._subject
         source = self._subject.source
@@ -200,49 +229,56 @@ class Search:
         count = max(0, subject.replicas - running) + 1
         if kind_of(source) is DEPLOYMENT and running and count > subject.unavailable:
             patch = {"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": count}}}}
-            yield Change(
+            yield ProposedChange(
                 f"set maxUnavailable to {count}, so that an old pod leaves before its replacement starts",
-                Size.SMALL,
-                () if subject.file else patch_words(source, patch),
-                workload=lambda each: replace(each, unavailable=count),
+                ChangeImpact.SMALL,
+                () if subject.file else patch_command(source, patch),
+                edit_subject=lambda each: replace(each, unavailable=count),
             )
 
-    def _scaling(self) -> Iterator[Change]:
+    def _scale_down(self) -> Iterator[ProposedChange]:
         subject = self._subject
         source = self._subject.source
         count = self._placed
-        if kind_of(source) in _SCALED and count and not subject.outdated and not subject.is_autoscaled:
+        if (
+            kind_of(source) in _SCALABLE_KINDS
+            and count
+            and not subject.outdated
+            and not subject.is_autoscaled
+        ):
             words = ("scale", target_of(source), f"--replicas={count}", "-n", source.metadata.namespace)
-            yield Change(
-                f"scale to {counted(count, 'replica')}",
-                Size.FEWER,
+            yield ProposedChange(
+                f"scale to {count_text(count, 'replica')}",
+                ChangeImpact.SCALE_DOWN,
                 () if subject.file else words,
-                workload=lambda each: replace(each, waiting=each.waiting[: count - len(each.placed)]),
+                edit_subject=lambda each: replace(each, waiting=each.waiting[: count - len(each.placed)]),
             )
 
-    def _with_nodes(self, others: Sequence[Change], like: str) -> Advice | None:
+    def _try_new_nodes(self, others: Sequence[ProposedChange], like: str) -> Advice | None:
         """Finds the fewest new nodes that help. They have the labels of `like`, and room for the pod."""
-        if self._subject.order is Order.BY_NODE:
+        if self._subject.order is ReplacementOrder.BY_NODE:
             return None
-        model_node = self._model.nodes[like]
-        has = amounts_of(model_node.status.allocatable)
+        template_node = self._model.nodes[like]
+        has = amounts_of(template_node.status.allocatable)
         more = {
             name: amount for name, amount in pod_amounts(self._pod.spec).items() if amount > has.get(name, 0)
         }
-        larger = some([f"{amount_text(name, amount)} of {name}" for name, amount in sorted(more.items())])
-
-        unlike = [f"with at least {larger}"] * bool(more) + ["without its taints"] * bool(
-            model_node.spec.taints
+        larger = abbreviated_list(
+            [f"{amount_text(name, amount)} of {name}" for name, amount in sorted(more.items())]
         )
 
-        def add(count: int, model: Model) -> None:
+        unlike = [f"with at least {larger}"] * bool(more) + ["without its taints"] * bool(
+            template_node.spec.taints
+        )
+
+        def add(count: int, model: SimulatedCluster) -> None:
             for number in range(1, count + 1):
                 name = f"new-node-{number}"
-                node = core.Node(metadata=meta.ObjectMeta(name=name, labels=model_node.metadata.labels))
+                node = core.Node(metadata=meta.ObjectMeta(name=name, labels=template_node.metadata.labels))
                 node.metadata.labels[HOSTNAME] = name
-                node.metadata.annotations.update(model_node.metadata.annotations)
-                node.spec.podCIDRs.extend(model_node.spec.podCIDRs)
-                node.status.CopyFrom(model_node.status)
+                node.metadata.annotations.update(template_node.metadata.annotations)
+                node.spec.podCIDRs.extend(template_node.spec.podCIDRs)
+                node.status.CopyFrom(template_node.status)
                 node.status.conditions.add(type="Ready", status="True")
                 for resource, amount in more.items():
                     node.status.allocatable[resource].string = amount_text(resource, amount)
@@ -254,7 +290,9 @@ class Search:
             count = most - fewer
             nodes = "a node" if count == 1 else f"{count} nodes"
             text = f"add {nodes} like {like}" + f", but {' and '.join(unlike)}" * bool(unlike)
-            return self._tried([*others, Change(text, Size.MACHINE, cluster=partial(add, count))])
+            return self._try_changes(
+                [*others, ProposedChange(text, ChangeImpact.ADD_NODES, edit_cluster=partial(add, count))]
+            )
 
         best = attempt(0)
         return best and _last_as_good(best, most, attempt)[1]

@@ -4,10 +4,15 @@ from collections.abc import Container, Sequence
 from dataclasses import field
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.advice.formatting import some
-from orchestra.control.scheduling.advice.model import Model
-from orchestra.control.scheduling.advice.reasons import Reason
-from orchestra.control.scheduling.advice.subject import Order, Step, Subject, is_draft
+from orchestra.control.scheduling.advice.formatting import abbreviated_list
+from orchestra.control.scheduling.advice.model import SimulatedCluster
+from orchestra.control.scheduling.advice.reasons import RejectionReason
+from orchestra.control.scheduling.advice.subject import (
+    PlacementStep,
+    ReplacementOrder,
+    SchedulingSubject,
+    is_draft,
+)
 from orchestra.control.scheduling.algorithm import preemption
 from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShape
 from orchestra.objects.pods.phases import FINISHED
@@ -27,7 +32,7 @@ class Placement:
 
 
 @dataclass(slots=True)
-class Outcome:
+class SimulationResult:
     """The result of a rehearsal."""
 
     # How many of the subject's pods have a node in the end.
@@ -37,26 +42,28 @@ class Outcome:
     stuck: core.Pod | None = None
 
 
-def holds(model: Model, subject: Subject, pod: core.Pod, obstacle: str) -> list[Reason]:
+def blocking_reasons(
+    model: SimulatedCluster, subject: SchedulingSubject, pod: core.Pod, obstacle: str
+) -> list[RejectionReason]:
     """Returns what keeps a pod off every node. `obstacle` is that of its claims."""
     found = []
     spec = pod.spec
     if why := (subject.refusal if is_draft(pod) else "") or model.admission_refusal(pod):
-        found.append(Reason("admission", f"admission refuses the pod: {why}"))
+        found.append(RejectionReason("admission", f"admission refuses the pod: {why}"))
     if pod.metadata.HasField("deletionTimestamp") or pod.status.phase in FINISHED:
-        found.append(Reason("ended", "the pod has ended or is being deleted"))
+        found.append(RejectionReason("ended", "the pod has ended or is being deleted"))
     if gates := [gate.name for gate in spec.schedulingGates]:
-        text = f"the pod waits for the scheduling gate{'s' * (len(gates) > 1)} {some(gates)}"
-        found.append(Reason("gates", text))
+        text = f"the pod waits for the scheduling gate{'s' * (len(gates) > 1)} {abbreviated_list(gates)}"
+        found.append(RejectionReason("gates", text))
     if spec.schedulerName not in ("", SCHEDULER_NAME):
-        found.append(Reason("scheduler", f'the pod waits for the scheduler "{spec.schedulerName}"'))
+        found.append(RejectionReason("scheduler", f'the pod waits for the scheduler "{spec.schedulerName}"'))
     if obstacle:
-        found.append(Reason("claim", obstacle))
+        found.append(RejectionReason("claim", obstacle))
     return found
 
 
 def preempt(
-    model: Model, pod: core.Pod, shape: PodShape, priority: int, spared: Container[str] = ()
+    model: SimulatedCluster, pod: core.Pod, shape: PodShape, priority: int, spared: Container[str] = ()
 ) -> preemption.Preemption | None:
     """Returns the preemption that the scheduler would plan for a pod if it had this priority.
 
@@ -65,7 +72,7 @@ def preempt(
 
     def occupants(node: str) -> list[preemption.Occupant]:
         return [
-            preemption.occupant(
+            preemption.make_occupant(
                 each,
                 placed,
                 [it for it in model.budgets[each.metadata.namespace] if selected(it, [each])],
@@ -80,15 +87,17 @@ def preempt(
 
     if priority <= model.lowest_priority:
         return None
-    return preemption.choose(model.cycle, shape, occupants, pod.status.nominatedNodeName)
+    return preemption.choose_preemption(model.cycle, shape, occupants, pod.status.nominatedNodeName)
 
 
-def rehearse(model: Model, subject: Subject, until: core.Pod | None = None) -> Outcome:
+def simulate(
+    model: SimulatedCluster, subject: SchedulingSubject, until: core.Pod | None = None
+) -> SimulationResult:
     """Places the subject's waiting pods. It changes the model, and so belongs into a trial.
 
     With `until`, it leaves the model as that pod finds it.
     """
-    outcome = Outcome(len(subject.placed))
+    outcome = SimulationResult(len(subject.placed))
     for step in subject.steps():
         uid = step.pod.metadata.uid
         for leaving in step.before:
@@ -102,16 +111,16 @@ def rehearse(model: Model, subject: Subject, until: core.Pod | None = None) -> O
             outcome.placements.append(placement)
             continue
         outcome.stuck = outcome.stuck or step.pod
-        if subject.order is not Order.BY_NODE:
+        if subject.order is not ReplacementOrder.BY_NODE:
             break
     return outcome
 
 
-def _place(model: Model, subject: Subject, step: Step) -> Placement | None:
+def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementStep) -> Placement | None:
     pod = step.pod
     victims = []
     shape, obstacle = model.shape(pod)
-    if holds(model, subject, pod, obstacle):
+    if blocking_reasons(model, subject, pod, obstacle):
         return None
     node = model.cycle.choose(shape).node
     if node is None:
@@ -122,7 +131,7 @@ def _place(model: Model, subject: Subject, step: Step) -> Placement | None:
             return None
         node = found.node
         for uid in [victim.pod.metadata.uid for victim in found.victims]:
-            victims.append(model.name_in(pod.metadata.namespace, uid))
+            victims.append(model.display_name(pod.metadata.namespace, uid))
             model.set_pod(uid, None)
     if model.facts.storage is not None and claim_names(pod):
         model.during_trial(model.facts.storage.used_by(model.view, pod, node))

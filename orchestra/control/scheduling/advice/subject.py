@@ -17,13 +17,13 @@ from orchestra.pb import core
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ObjectWithSpec
 
-Edit: TypeAlias = Callable[[core.PodSpec], None]
+SpecEdit: TypeAlias = Callable[[core.PodSpec], None]
 
 _NEXT_REVISION: Final = "next"
 _DRAFT: Final = "draft/"
 
 
-class Order(Enum):
+class ReplacementOrder(Enum):
     """How a controller replaces its pods."""
 
     # As a Deployment: any old pod leaves as soon as enough others are available.
@@ -35,7 +35,7 @@ class Order(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class PlacementStep:
     """One pod that needs a node, with the uids of the pods that leave before and after it is placed."""
 
     pod: core.Pod
@@ -44,7 +44,7 @@ class Step:
 
 
 @dataclass(frozen=True, slots=True)
-class Subject:
+class SchedulingSubject:
     """A pod, or a workload with its pods."""
 
     # The pod or the workload, as the cluster or a manifest has it.
@@ -55,7 +55,7 @@ class Subject:
     waiting: Sequence[core.Pod] = ()
     # The pods of older templates, in the order in which they leave.
     outdated: Sequence[core.Pod] = ()
-    order: Order = Order.COUNTED
+    order: ReplacementOrder = ReplacementOrder.COUNTED
     # How many pods may be unavailable during a rollout.
     unavailable: int = 0
     # Whether a change of the source's template replaces the pods that exist.
@@ -74,28 +74,28 @@ class Subject:
         """How many pods there are to be."""
         return len(self.placed) + len(self.waiting)
 
-    def steps(self) -> Iterator[Step]:
+    def steps(self) -> Iterator[PlacementStep]:
         """Yields the waiting pods in their order, each with the old pods that make way for it."""
-        if self.order is Order.COUNTED:
+        if self.order is ReplacementOrder.COUNTED:
             # Old pods without a node are not available, and so they leave first.
             old = [pod.metadata.uid for pod in sorted(self.outdated, key=lambda pod: bool(pod.spec.nodeName))]
             running = sum(bool(pod.spec.nodeName) for pod in self.outdated)
             gone = 0
             for index, pod in enumerate(self.waiting):
                 staying = min(running, max(0, len(self.waiting) - index - self.unavailable))
-                yield Step(pod, old[gone : len(old) - staying])
+                yield PlacementStep(pod, old[gone : len(old) - staying])
                 gone = len(old) - staying
             return
-        slot = _node_of if self.order is Order.BY_NODE else _name_of
+        slot = _node_of if self.order is ReplacementOrder.BY_NODE else _name_of
         uids = {slot(pod): [pod.metadata.uid] for pod in self.outdated}
         for pod in self.waiting:
             old = uids.get(slot(pod), [])
-            yield Step(pod, old) if self.unavailable else Step(pod, (), old)
+            yield PlacementStep(pod, old) if self.unavailable else PlacementStep(pod, (), old)
 
-    def edited(self, edits: Sequence[Edit]) -> "Subject":
+    def edited(self, edits: Sequence[SpecEdit]) -> "SchedulingSubject":
         """Returns the subject after a change of its pods' spec, which may start a rollout."""
         replaced = self.placed if self.rolls else ()
-        renewed = [_renewed(pod, edits, rolls=self.rolls) for pod in (*self.waiting, *replaced)]
+        renewed = [_edited_pod(pod, edits, rolls=self.rolls) for pod in (*self.waiting, *replaced)]
         if not self.rolls:
             return replace(self, waiting=renewed)
         return replace(self, placed=(), waiting=renewed, outdated=(*self.outdated, *self.waiting, *replaced))
@@ -119,7 +119,7 @@ def _name_of(pod: core.Pod) -> str:
     return pod.metadata.name
 
 
-def unbound(pod: core.Pod) -> core.Pod:
+def without_node(pod: core.Pod) -> core.Pod:
     """Returns a pod as it was before it got a node."""
     fresh = core.Pod(
         metadata=pod.metadata, spec=pod.spec, status=core.PodStatus(qosClass=pod.status.qosClass)
@@ -128,8 +128,8 @@ def unbound(pod: core.Pod) -> core.Pod:
     return fresh
 
 
-def _renewed(pod: core.Pod, edits: Sequence[Edit], *, rolls: bool) -> core.Pod:
-    fresh = unbound(pod) if rolls else copy_of(pod)
+def _edited_pod(pod: core.Pod, edits: Sequence[SpecEdit], *, rolls: bool) -> core.Pod:
+    fresh = without_node(pod) if rolls else copy_of(pod)
     for edit in edits:
         edit(fresh.spec)
     if not rolls:

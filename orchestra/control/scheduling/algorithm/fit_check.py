@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
-from orchestra.control.scheduling.model.pod_shape import shape_of, without_neighbours
+from orchestra.control.scheduling.model.pod_shape import shape_of, without_inter_pod_rules
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.pb import core
@@ -17,7 +17,7 @@ def why_unplaced(
     node: core.Node,
     present: Sequence[core.Pod],
     policies: PolicySelections | None = None,
-    cluster: Cycle | None = None,
+    cluster: SchedulingCycle | None = None,
 ) -> str:
     """Names a pod that would not fit beside the others and the node's `present` ones, and why; else "".
 
@@ -38,14 +38,16 @@ def why_unplaced(
         ):
             view.place(pod.metadata.uid, name, shape_of(pod))
     for pod in staying:
-        shape = without_neighbours(shape_of(pod, "" if policies is None else policies.first_of(pod)))
-        if why := Cycle(view).refusal(shape, view.nodes[name]):
+        shape = without_inter_pod_rules(shape_of(pod, "" if policies is None else policies.first_of(pod)))
+        if why := SchedulingCycle(view).rejection_reason(shape, view.nodes[name]):
             return f'pod "{pod.metadata.name}" ({why})'
         view.place(pod.metadata.uid, name, shape)
-    return _why_barred(cluster, pods, staying, name) if cluster and name in cluster.view.nodes else ""
+    return _why_excluded(cluster, pods, staying, name) if cluster and name in cluster.view.nodes else ""
 
 
-def _why_barred(cycle: Cycle, pods: Sequence[core.Pod], staying: Sequence[core.Pod], name: str) -> str:
+def _why_excluded(
+    cycle: SchedulingCycle, pods: Sequence[core.Pod], staying: Sequence[core.Pod], name: str
+) -> str:
     view = cycle.view
     target = cycle.view.nodes[name]
     placed = [(view.node_of(pod.metadata.uid), view.placed_shape(pod.metadata.uid)) for pod in pods]
@@ -53,10 +55,12 @@ def _why_barred(cycle: Cycle, pods: Sequence[core.Pod], staying: Sequence[core.P
         view.without((view.nodes[node], shape) for node, shape in placed if node and shape),
         ExitStack() as undo,
     ):
-        rest = [(pod.metadata.name, replace(shape_of(pod), is_ending=False)) for pod in staying]
+        rest = [(pod.metadata.name, replace(shape_of(pod), is_terminating=False)) for pod in staying]
         while rest:
             # A pod may need another one of these beside it, so any that fits goes next.
-            whys = [next((b.reason for b in cycle.bars(s) if b.nodes & target.bit), "") for _, s in rest]
+            whys = [
+                next((b.reason for b in cycle.exclusions(s) if b.nodes & target.bit), "") for _, s in rest
+            ]
             if all(whys):
                 return f'pod "{rest[0][0]}" ({whys[0]})'
             _, shape = rest.pop(whys.index(""))

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from orchestra.base.records import dataclass
 from orchestra.base.steps import Steps, finish
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.algorithm.resource_fit import shortages
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.node_sets import NodeSet
@@ -41,10 +41,10 @@ class Preemption:
     node: str
     victims: Sequence[Occupant]
     # The uids of the victims whose eviction violates a disruption budget.
-    beyond_budget: frozenset[str]
+    budget_violations: frozenset[str]
 
 
-def occupant(
+def make_occupant(
     pod: core.Pod, shape: PodShape, selecting: Iterable[policy.PodDisruptionBudget], *, is_bound: bool
 ) -> Occupant:
     """Returns a pod as an occupant, with those of its budgets that its eviction counts against."""
@@ -56,7 +56,7 @@ def occupant(
     return Occupant(pod, shape, not is_bound or pod.metadata.HasField("deletionTimestamp"), counting)
 
 
-def why_hopeless(view: ClusterView, shape: PodShape, node: NodeView) -> list[str]:
+def why_preemption_cannot_help(view: ClusterView, shape: PodShape, node: NodeView) -> list[str]:
     """Says why a node would not take a pod even without its pods of a lower priority. It reads no Pod."""
     lower = [each for each in view.pods_on(node.name).values() if each.priority < shape.priority]
     if not lower:
@@ -67,32 +67,36 @@ def why_hopeless(view: ClusterView, shape: PodShape, node: NodeView) -> list[str
     return shortages(shape, trial)
 
 
-def choose(
-    cycle: Cycle, shape: PodShape, occupants: Callable[[str], Sequence[Occupant]], first: str = ""
+def choose_preemption(
+    cycle: SchedulingCycle, shape: PodShape, occupants: Callable[[str], Sequence[Occupant]], first: str = ""
 ) -> Preemption | None:
     """Returns the least harmful preemption, or None if none helps.
 
     `occupants` returns the pods of a lower priority on a node. The search begins with the node `first`. As in
     Kubernetes, all victims are on one node, even if a rule is about its whole zone.
     """
-    return finish(choosing(cycle, shape, occupants, first, cycle.suited(shape)))
+    return finish(choose_preemption_in_steps(cycle, shape, occupants, first, cycle.potential_nodes(shape)))
 
 
-def choosing(
-    cycle: Cycle, shape: PodShape, occupants: Callable[[str], Sequence[Occupant]], first: str, nodes: NodeSet
+def choose_preemption_in_steps(
+    cycle: SchedulingCycle,
+    shape: PodShape,
+    occupants: Callable[[str], Sequence[Occupant]],
+    first: str,
+    nodes: NodeSet,
 ) -> Steps[Preemption | None]:
-    """Does what `choose` does among some suited nodes, in a step for each. The view must stay as it is."""
-    for bar in cycle.bars(shape):
+    """Does the work of `choose_preemption`, one node in each step."""
+    for exclusion in cycle.exclusions(shape):
         # Evictions lift a rule only on a node that has some of the pods which it counts.
-        nodes &= ~bar.nodes | (bar.tally.hosts() if bar.tally else 0)
-    suited = sorted(cycle.listed(nodes), key=lambda node: node.name != first)
+        nodes &= ~exclusion.nodes | (exclusion.counter.nodes_with_pods() if exclusion.counter else 0)
+    suited = sorted(cycle.nodes_of(nodes), key=lambda node: node.name != first)
     # A pod that is too large for every node must not cost a trial of all pods of the cluster.
     large = (
         n for n in suited if all(amount <= n.allocatable.get(name, 0) for name, amount in shape.requests)
     )
     candidates = []
     for node in large:
-        if (found := _on_node(cycle, shape, node, occupants(node.name))) is not None:
+        if (found := _select_victims_on_node(cycle, shape, node, occupants(node.name))) is not None:
             candidates.append(found)
             if len(candidates) == CANDIDATES_MAX:
                 break
@@ -102,11 +106,11 @@ def choosing(
 
 def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:
     priorities = sorted((v.pod.spec.priority for v in preemption.victims if not v.is_harmless), reverse=True)
-    return len(preemption.beyond_budget), priorities[:1], len(priorities), priorities
+    return len(preemption.budget_violations), priorities[:1], len(priorities), priorities
 
 
-def _on_node(
-    cycle: Cycle, shape: PodShape, node: NodeView, occupants: Sequence[Occupant]
+def _select_victims_on_node(
+    cycle: SchedulingCycle, shape: PodShape, node: NodeView, occupants: Sequence[Occupant]
 ) -> Preemption | None:
     """Takes all occupants off the node, then puts back those that fit, the most valuable first.
 
@@ -114,41 +118,48 @@ def _on_node(
     """
     view = cycle.view
     wanted = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
-    queries = [bar.tally.query for bar in cycle.bars(shape) if bar.tally and bar.nodes & node.bit]
-    if not all(any(view.census.answers(each.shape, query) for each in occupants) for query in queries):
+    queries = [
+        exclusion.counter.query
+        for exclusion in cycle.exclusions(shape)
+        if exclusion.counter and exclusion.nodes & node.bit
+    ]
+    if not all(any(view.topology.matches(each.shape, query) for each in occupants) for query in queries):
         return None
     if wanted:
         with view.without((node, each.shape) for each in occupants):
-            needs_them = any(bar.nodes & node.bit and not bar.yields_to_eviction for bar in cycle.bars(shape))
+            needs_them = any(
+                exclusion.nodes & node.bit and not exclusion.is_resolvable
+                for exclusion in cycle.exclusions(shape)
+            )
         occupants = [
-            each for each in occupants if not (needs_them and view.census.is_in(each.shape, *wanted))
+            each for each in occupants if not (needs_them and view.topology.is_in_scopes(each.shape, *wanted))
         ]
     if not occupants:
         return None
     with view.without((node, each.shape) for each in occupants):
-        if not cycle.has_room(shape, node):
+        if not cycle.fits_beside_pods(shape, node):
             return None
-    ranked = sorted(occupants, key=_rank)
-    guarded = _beyond_budget(reversed(ranked))
+    ranked = sorted(occupants, key=_importance_order)
+    guarded = _budget_violations(reversed(ranked))
     victims = []
     for each in ranked:
         view.count(node, each.shape, -1)
     for each in sorted(ranked, key=lambda each: each.pod.metadata.uid not in guarded):
         view.count(node, each.shape, 1)
-        if not cycle.has_room(shape, node):
+        if not cycle.fits_beside_pods(shape, node):
             view.count(node, each.shape, -1)
             victims.append(each)
     for each in victims:
         view.count(node, each.shape, 1)
-    return Preemption(node.name, victims, _beyond_budget(victims))
+    return Preemption(node.name, victims, _budget_violations(victims))
 
 
-def _rank(occupant: Occupant) -> tuple[bool, int, int]:
-    pod = occupant.pod
-    return occupant.is_harmless, -pod.spec.priority, ns_of(pod.metadata.creationTimestamp)
+def _importance_order(make_occupant: Occupant) -> tuple[bool, int, int]:
+    pod = make_occupant.pod
+    return make_occupant.is_harmless, -pod.spec.priority, ns_of(pod.metadata.creationTimestamp)
 
 
-def _beyond_budget(leaving: Iterable[Occupant]) -> frozenset[str]:
+def _budget_violations(leaving: Iterable[Occupant]) -> frozenset[str]:
     """Returns the uids of the pods whose budget would be used up already, if they left in this order."""
     spent: Counter[str] = Counter()
     beyond = set()

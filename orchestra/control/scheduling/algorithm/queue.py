@@ -1,7 +1,7 @@
 """The queue of pods without a node: by priority, then in order of arrival.
 
 As in Kubernetes a pod is in one of three places: active (to schedule now), in back-off (after a failure), or
-parked (no node fits: it is tried again when a change may help it, and after PARKED_LIMIT_MS in any case).
+parked (no node fits: it is tried again when a change may help it, and after five minutes in any case).
 """
 
 import heapq
@@ -12,7 +12,7 @@ from orchestra.base.units import NS_PER_MS
 
 BACKOFF_INITIAL_MS = 50
 BACKOFF_LIMIT_MS = 10_000
-PARKED_LIMIT_MS = 300_000
+UNSCHEDULABLE_LIMIT_MS = 300_000
 # Parked pods that a change only may have helped are tried at this rate, and so many seconds' worth at once.
 RETRIES_PER_SECOND = 200
 _BURST_SECONDS = 5
@@ -25,12 +25,12 @@ class _Entry:
     arrival: int
     failures: int = 0
     # When its back-off ends, and when it is tried again without a change.
-    until_ns: int = 0
+    backoff_end_ns: int = 0
     due_ns: int = 0
     stamp: int = 0
-    is_parked: bool = False
+    is_unschedulable: bool = False
     # Whether it waits for its turn among the pods that a change may have helped.
-    is_woken: bool = False
+    is_retry_requested: bool = False
 
 
 class SchedulingQueue:
@@ -44,12 +44,12 @@ class SchedulingQueue:
         self._active: list[tuple[int, int, str, int]] = []
         self._timed: list[tuple[int, str, int]] = []
         # The parked pods that any change of the cluster may help.
-        self._parked: dict[str, None] = {}
+        self._unschedulable: dict[str, None] = {}
         # A heap of the woken pods: by priority, then in the order in which they were woken.
-        self._woken: list[tuple[int, int, _Entry]] = []
-        self._pace = TokenBucketLimiter(RETRIES_PER_SECOND, _BURST_SECONDS)
+        self._retry_requests: list[tuple[int, int, _Entry]] = []
+        self._retry_limiter = TokenBucketLimiter(RETRIES_PER_SECOND, _BURST_SECONDS)
         # When the pace lets the next of them go on.
-        self._turn_ns = 0
+        self._next_retry_ns = 0
         self._arrivals = 0
         self._stamps = 0
 
@@ -67,7 +67,7 @@ class SchedulingQueue:
         """Removes a pod that has a node or is gone."""
         if self._entries.pop(key, None) is None:
             return
-        self._parked.pop(key, None)
+        self._unschedulable.pop(key, None)
         # On a master that follows, nothing pops the items of removed pods.
         if len(self._active) > 2 * len(self._entries) + 64:
             self._active = [item for item in self._active if self._is_current(*item[2:])]
@@ -88,7 +88,7 @@ class SchedulingQueue:
 
     def pop(self, now_ns: int) -> str | None:
         """The next pod to schedule, None if none is due. remove() or failed() must follow."""
-        self._admit_woken(now_ns)
+        self._admit_retries(now_ns)
         while self._timed and self._timed[0][0] <= now_ns:
             _, key, stamp = heapq.heappop(self._timed)
             entry = self._entries.get(key)
@@ -102,11 +102,11 @@ class SchedulingQueue:
                 return key
         return None
 
-    def failed(self, key: str, now_ns: int, *, parked: bool, is_watched: bool = False) -> None:
+    def failed(self, key: str, now_ns: int, *, unschedulable: bool, is_watched: bool = False) -> None:
         """Notes that scheduling the pod has failed.
 
-        `parked` says that no node fits. `is_watched` says that the caller will know when a change helps, so
-        that `retry_parked` leaves the pod alone.
+        `unschedulable` says that no node fits. `is_watched` says that the caller will know when a change
+        helps, so that `retry_unschedulable` leaves the pod alone.
         """
         entry = self._entries.get(key)
         if entry is None:
@@ -114,56 +114,59 @@ class SchedulingQueue:
         backoff_ms = min(BACKOFF_INITIAL_MS << min(entry.failures, 20), BACKOFF_LIMIT_MS)
         entry.failures += 1
         self._restamp(entry)
-        entry.until_ns = now_ns + backoff_ms * NS_PER_MS
-        entry.is_parked = parked
-        if parked:
+        entry.backoff_end_ns = now_ns + backoff_ms * NS_PER_MS
+        entry.is_unschedulable = unschedulable
+        if unschedulable:
             if not is_watched:
-                self._parked[key] = None
-            self._wait(entry, now_ns + PARKED_LIMIT_MS * NS_PER_MS)
+                self._unschedulable[key] = None
+            self._activate_at(entry, now_ns + UNSCHEDULABLE_LIMIT_MS * NS_PER_MS)
         else:
-            self._wait(entry, entry.until_ns)
+            self._activate_at(entry, entry.backoff_end_ns)
 
-    def retry_parked(self, now_ns: int) -> None:
+    def retry_unschedulable(self, now_ns: int) -> None:
         """Activates parked pods, each at the end of its back-off, because the cluster may have more room."""
-        parked, self._parked = self._parked, {}
-        for key in parked:
+        unschedulable, self._unschedulable = self._unschedulable, {}
+        for key in unschedulable:
             self.retry_soon(key, now_ns)
 
     def retry_soon(self, key: str, now_ns: int) -> None:
         """Activates a parked pod at the end of its back-off, or later if the pace demands it."""
         entry = self._entries.get(key)
-        if entry is not None and entry.is_parked and not entry.is_woken:
-            entry.is_woken = True
+        if entry is not None and entry.is_unschedulable and not entry.is_retry_requested:
+            entry.is_retry_requested = True
             self._stamps += 1
-            heapq.heappush(self._woken, (-entry.priority, self._stamps, entry))
-            self._admit_woken(now_ns)
+            heapq.heappush(self._retry_requests, (-entry.priority, self._stamps, entry))
+            self._admit_retries(now_ns)
 
-    def _admit_woken(self, now_ns: int) -> None:
-        while self._woken and self._turn_ns <= now_ns:
-            entry = heapq.heappop(self._woken)[2]
-            entry.is_woken = False
-            if not entry.is_parked or self._entries.get(entry.key) is not entry:
+    def _admit_retries(self, now_ns: int) -> None:
+        while self._retry_requests and self._next_retry_ns <= now_ns:
+            entry = heapq.heappop(self._retry_requests)[2]
+            entry.is_retry_requested = False
+            if not entry.is_unschedulable or self._entries.get(entry.key) is not entry:
                 continue
-            if entry.until_ns <= now_ns:
+            if entry.backoff_end_ns <= now_ns:
                 self._activate(entry)
-            elif entry.due_ns > entry.until_ns:
+            elif entry.due_ns > entry.backoff_end_ns:
                 self._restamp(entry)
-                self._wait(entry, entry.until_ns)
+                self._activate_at(entry, entry.backoff_end_ns)
             else:
                 continue
-            self._turn_ns = now_ns + self._pace.spend(now_ns)
+            self._next_retry_ns = now_ns + self._retry_limiter.spend(now_ns)
 
     def retry(self, key: str) -> None:
         """Activates a parked pod at once, because something that it waits for has changed."""
         entry = self._entries.get(key)
-        if entry is not None and entry.is_parked:
+        if entry is not None and entry.is_unschedulable:
             self._activate(entry)
 
     def next_ns(self) -> int | None:
         """When the next pod is due, None if no pod waits for a time."""
         while self._timed and not self._is_current(*self._timed[0][1:]):
             heapq.heappop(self._timed)
-        times = [*(item[0] for item in self._timed[:1]), *([self._turn_ns] if self._woken else ())]
+        times = [
+            *(item[0] for item in self._timed[:1]),
+            *([self._next_retry_ns] if self._retry_requests else ()),
+        ]
         return min(times, default=None)
 
     def _restamp(self, entry: _Entry) -> None:
@@ -172,11 +175,11 @@ class SchedulingQueue:
         entry.stamp = self._stamps
 
     def _activate(self, entry: _Entry) -> None:
-        self._parked.pop(entry.key, None)
-        entry.is_parked = False
+        self._unschedulable.pop(entry.key, None)
+        entry.is_unschedulable = False
         self._restamp(entry)
         heapq.heappush(self._active, (-entry.priority, entry.arrival, entry.key, entry.stamp))
 
-    def _wait(self, entry: _Entry, until_ns: int) -> None:
+    def _activate_at(self, entry: _Entry, until_ns: int) -> None:
         entry.due_ns = until_ns
         heapq.heappush(self._timed, (until_ns, entry.key, entry.stamp))

@@ -11,12 +11,17 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape, is_for_this_scheduler, shape_of
-from orchestra.control.scheduling.model.topology_counts import EACH_ZONE, Query, Tally
-from orchestra.control.scheduling.plugins.spreading import SKEWED, siblings, spreads_by_zone, tallies_of
+from orchestra.control.scheduling.model.topology_counts import EACH_ZONE, DomainCounter, PodQuery
+from orchestra.control.scheduling.plugins.spreading import (
+    SKEWED,
+    sibling_counter,
+    spread_counters,
+    spreads_by_zone,
+)
 from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, Kind, name_of
 from orchestra.objects.nodes.reboots import UNDER_WAY, reboot_of
 from orchestra.objects.pods.phases import FINISHED
@@ -47,21 +52,21 @@ class Move:
     # The nodes among which the scheduler will choose. Each is better than the pod's present node.
     targets: Sequence[str]
     # How many pods of the workload are on the targets before the move.
-    there: int
+    pods_on_targets: int
     reason: str
 
     def has_helped(self, workload: Workload) -> bool:
         """Whether the replacement is where the plan expected it."""
         targets = set(self.targets)
-        return sum(pod.spec.nodeName in targets for pod in workload.ready) > self.there
+        return sum(pod.spec.nodeName in targets for pod in workload.ready) > self.pods_on_targets
 
 
-def rebooting(nodes: Iterable[core.Node]) -> str:
+def rebooting_node(nodes: Iterable[core.Node]) -> str:
     """Returns the node that is being rebooted, or "". Rebalancing pauses then: a reboot moves pods too."""
     return next((name_of(n) for n in nodes if (reboot := reboot_of(n)) and reboot.stage in UNDER_WAY), "")
 
 
-def moves(
+def plan_moves(
     nodes: Iterable[core.Node],
     pods: Iterable[core.Pod],
     owners: "Iterable[ScalableObject]",
@@ -90,41 +95,43 @@ def moves(
             view.place(pod.metadata.uid, pod.spec.nodeName, shape)
             owned.setdefault(shape.owner, []).append(pod.SerializeToString())
         yield None
-    spent: dict[str, list[policy.PodDisruptionBudget]] = {}
+    exhausted_budgets: dict[str, list[policy.PodDisruptionBudget]] = {}
     for budget in budgets:
         if budget.status.disruptionsAllowed < 1:
-            spent.setdefault(budget.metadata.namespace, []).append(budget)
+            exhausted_budgets.setdefault(budget.metadata.namespace, []).append(budget)
     candidates = []
     for owner in sorted(owners, key=name_of):
         workload = Workload(owner, list(map(core.Pod.FromString, owned.pop(owner.metadata.uid, ()))))
-        movable = _movable(workload, spent.get(owner.metadata.namespace, ()))
+        movable = _movable_pods(workload, exhausted_budgets.get(owner.metadata.namespace, ()))
         candidates.append((owner, [pod.SerializeToString() for pod in movable]))
         yield None
-    yield from _sweep(view, candidates, is_steady)
+    yield from _moves_until_stable(view, candidates, is_steady)
 
 
-def _movable(workload: Workload, spent: Iterable[policy.PodDisruptionBudget]) -> list[core.Pod]:
+def _movable_pods(
+    workload: Workload, exhausted_budgets: Iterable[policy.PodDisruptionBudget]
+) -> list[core.Pod]:
     spec = workload.owner.spec.template.spec
     if spec.nodeName or not is_for_this_scheduler(spec):
         return []
     if not workload.can_spare_one:
         return []
-    kept = {pod.metadata.uid for budget in spent for pod in selected(budget, workload.pods)}
-    return [pod for pod in workload.pods if pod.metadata.uid not in kept and not _stays(pod)]
+    kept = {pod.metadata.uid for budget in exhausted_budgets for pod in selected(budget, workload.pods)}
+    return [pod for pod in workload.pods if pod.metadata.uid not in kept and not _must_stay(pod)]
 
 
-def _stays(pod: core.Pod) -> bool:
+def _must_stay(pod: core.Pod) -> bool:
     sources = (volume.volumeSource for volume in pod.spec.volumes)
     has_data = any(each.HasField("emptyDir") or each.HasField("hostPath") for each in sources)
     return has_data or bool(claim_names(pod)) or pod.metadata.annotations.get(ANNOTATION) == "false"
 
 
-def _sweep(
+def _moves_until_stable(
     view: ClusterView,
     candidates: "Sequence[tuple[ScalableObject, list[bytes]]]",
     is_steady: Callable[[str], bool],
 ) -> Iterator[Move | None]:
-    cycle = Cycle(view)
+    cycle = SchedulingCycle(view)
     has_moved = True
     while has_moved:
         has_moved = False
@@ -135,38 +142,40 @@ def _sweep(
                 yield None
                 continue
             yield move
-            view.place(move.pod.metadata.uid, move.targets[0], _shape(view, move.pod))
+            view.place(move.pod.metadata.uid, move.targets[0], _placed_shape(view, move.pod))
             del encoded[pods.index(move.pod)]
             has_moved = True
 
 
-def _shape(view: ClusterView, pod: core.Pod) -> PodShape:
+def _placed_shape(view: ClusterView, pod: core.Pod) -> PodShape:
     shape = view.placed_shape(pod.metadata.uid)
     return shape_of(pod) if shape is None else shape
 
 
-class _Standing(NamedTuple):
+class _Crowding(NamedTuple):
     """How much company a pod has on a node. The pod itself does not count, except in the load."""
 
     # For each of its rules of spread and anti-affinity, the other pods in the node's domain.
-    crowding: tuple[int, ...]
+    rule_counts: tuple[int, ...]
     siblings: int
     load: float
 
 
-def _tallies(view: ClusterView, shape: PodShape) -> list[Tally]:
+def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
     """Returns the counts that the pod's rules want to be low."""
-    found = [each[2] for kind in (True, False) for each in tallies_of(view, shape, is_required=kind)]
+    found = [each[2] for kind in (True, False) for each in spread_counters(view, shape, is_required=kind)]
     found += [
-        view.census.tally(Query((term.scope,)), term.key) for term in shape.rules.terms if term.weight < 0
+        view.topology.counter(PodQuery((term.scope,)), term.key)
+        for term in shape.rules.terms
+        if term.weight < 0
     ]
-    return [*found, siblings(view, shape, EACH_ZONE)] if spreads_by_zone(view, shape) else found
+    return [*found, sibling_counter(view, shape, EACH_ZONE)] if spreads_by_zone(view, shape) else found
 
 
-def _standings(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) -> list[_Standing]:
+def _crowding_on(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) -> list[_Crowding]:
     """Returns the standing that one more pod of the shape would have on each node."""
-    tallies = _tallies(view, shape)
-    own = siblings(view, shape)
+    tallies = _rule_counters(view, shape)
+    own = sibling_counter(view, shape)
     found = []
     for node in nodes:
         cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
@@ -174,24 +183,24 @@ def _standings(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) ->
             node.allocatable.get("memory") or 1
         )
         crowding = tuple(each.count_at(node) for each in tallies)
-        found.append(_Standing(crowding, own.count_at(node), (cpu + memory) / 2))
+        found.append(_Crowding(crowding, own.count_at(node), (cpu + memory) / 2))
     return found
 
 
-def _is_better(new: _Standing, old: _Standing) -> bool:
-    if new.crowding != old.crowding:
-        return all(left <= right for left, right in zip(new.crowding, old.crowding, strict=True))
+def _is_better(new: _Crowding, old: _Crowding) -> bool:
+    if new.rule_counts != old.rule_counts:
+        return all(left <= right for left, right in zip(new.rule_counts, old.rule_counts, strict=True))
     return (new.siblings, new.load) < (old.siblings, old.load * _LOAD_SHARE)
 
 
-def _best_move(cycle: Cycle, owner: "ScalableObject", pods: Sequence[core.Pod]) -> Move | None:
+def _best_move(cycle: SchedulingCycle, owner: "ScalableObject", pods: Sequence[core.Pod]) -> Move | None:
     # A replacement is most like the youngest pod. A pod of another shape, as after a resize, stays.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
     view = cycle.view
-    shape = _shape(cycle.view, by_age[-1])
+    shape = _placed_shape(cycle.view, by_age[-1])
     sources = {view.nodes[p.spec.nodeName]: p for p in by_age if view.placed_shape(p.metadata.uid) == shape}
-    standings = dict(zip(sources, _standings(view, shape, sources), strict=True))
-    company = {node: (sum(each.crowding), each.siblings, each.load) for node, each in standings.items()}
+    standings = dict(zip(sources, _crowding_on(view, shape, sources), strict=True))
+    company = {node: (sum(each.rule_counts), each.siblings, each.load) for node, each in standings.items()}
     ranked = sorted(sorted(sources, key=lambda node: node.name), key=company.__getitem__, reverse=True)
     for node in ranked[:_SOURCES_TRIED]:
         if move := _move_from(cycle, owner, sources[node], shape):
@@ -199,22 +208,28 @@ def _best_move(cycle: Cycle, owner: "ScalableObject", pods: Sequence[core.Pod]) 
     return None
 
 
-def _move_from(cycle: Cycle, owner: "ScalableObject", pod: core.Pod, shape: PodShape) -> Move | None:
+def _move_from(
+    cycle: SchedulingCycle, owner: "ScalableObject", pod: core.Pod, shape: PodShape
+) -> Move | None:
     view = cycle.view
     uid = pod.metadata.uid
     source = cycle.view.nodes[pod.spec.nodeName]
     # The replacement may be placed while the pod is ending, or after it is gone.
-    view.place(uid, source.name, replace(shape, is_ending=True))
-    early = cycle.best(shape)
+    view.place(uid, source.name, replace(shape, is_terminating=True))
+    early = cycle.best_nodes(shape)
     view.release(uid)
-    late = cycle.best(shape)
-    refusals = cycle.refusals(shape, source)
-    broken = [bar.reason for bar in cycle.bars(shape) if bar.nodes & source.bit and bar.yields_to_eviction]
+    late = cycle.best_nodes(shape)
+    rejections = cycle.rejection_reasons(shape, source)
+    broken = [
+        exclusion.reason
+        for exclusion in cycle.exclusions(shape)
+        if exclusion.nodes & source.bit and exclusion.is_resolvable
+    ]
     targets = sorted({*early, *late}, key=lambda node: node.name)
-    old, *new = _standings(view, shape, [source, *targets])
+    old, *new = _crowding_on(view, shape, [source, *targets])
     view.place(uid, source.name, shape)
     # Pods stay on a node that is cordoned or would refuse them for another reason.
-    if not early or not late or source in targets or set(refusals) - set(broken):
+    if not early or not late or source in targets or set(rejections) - set(broken):
         return None
     if broken:
         reason = f"on {source.name} it breaks a rule of {'spread' if SKEWED in broken else 'anti-affinity'}"
@@ -222,7 +237,7 @@ def _move_from(cycle: Cycle, owner: "ScalableObject", pod: core.Pod, shape: PodS
         return None
     elif all(each.siblings < old.siblings for each in new):
         reason = f"{source.name} has {old.siblings + 1} of {owner.spec.replicas} replicas"
-    elif all(each.crowding != old.crowding for each in new):
+    elif all(each.rule_counts != old.rule_counts for each in new):
         reason = f"it is spread better away from {source.name}"
     else:
         reason = f"{source.name} is fuller"

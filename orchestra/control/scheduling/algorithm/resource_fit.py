@@ -9,7 +9,7 @@ from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.node_sets import NodeSet
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape
-from orchestra.control.scheduling.plugins.registry import FILTERS_OF_ROOM
+from orchestra.control.scheduling.plugins.registry import CAPACITY_FILTERS
 
 # Full nodes are remembered for this many sizes of pods. The size that was used least recently is dropped.
 SIZES_KEPT: Final = 1024
@@ -17,8 +17,8 @@ SIZES_KEPT: Final = 1024
 
 def shortages(shape: PodShape, node: NodeView) -> list[str]:
     """Returns the reasons of the first filter of room that refuses a node. Without any, the pod has room."""
-    for plugin in FILTERS_OF_ROOM:
-        if reasons := plugin.refusals(shape, node):
+    for plugin in CAPACITY_FILTERS:
+        if reasons := plugin.rejection_reasons(shape, node):
             return reasons
     return []
 
@@ -26,46 +26,46 @@ def shortages(shape: PodShape, node: NodeView) -> list[str]:
 class NodeReasons:
     """The nodes by reasons that depend on their pods. Only those that have changed are judged again."""
 
-    __slots__ = ("_due", "_judge", "_nodes", "_position", "_units", "_view")
+    __slots__ = ("_evaluate", "_nodes", "_position", "_unevaluated", "_units", "_view")
 
-    def __init__(self, view: ClusterView, judge: Callable[[NodeView], Iterable[str]], units: int) -> None:
-        """`judge` returns the reasons of a node, and takes so many `units` of effort."""
+    def __init__(self, view: ClusterView, evaluate: Callable[[NodeView], Iterable[str]], units: int) -> None:
+        """`evaluate` returns the reasons of a node, and takes so many `units` of effort."""
         self._view = view
-        self._judge = judge
+        self._evaluate = evaluate
         self._units = units
         self._nodes: dict[str, NodeSet] = {}
         self._position: int | None = None
-        self._due: set[int] = set()
+        self._unevaluated: set[int] = set()
 
     def current(self) -> dict[str, NodeSet]:
         """Returns the nodes of each reason. They may include nodes that are gone. Raises: Paused."""
         view = self._view
-        numbered = self._view.numbered
-        changed = None if self._position is None else view.changes.since(self._position)
+        numbered = self._view.node_index
+        changed = None if self._position is None else view.changes.changed_since(self._position)
         self._position = view.changes.position
         if changed is None:
-            self._nodes, self._due = {}, set(range(len(numbered.by_number)))
+            self._nodes, self._unevaluated = {}, set(range(len(numbered.by_number)))
         elif changed:
             kept = ~sum(1 << number for number in changed)
             self._nodes = {why: nodes & kept for why, nodes in self._nodes.items()}
-            self._due |= changed
-        while self._due:
-            if (node := numbered.by_number[self._due.pop()]) is not None:
-                for why in self._judge(node):
+            self._unevaluated |= changed
+        while self._unevaluated:
+            if (node := numbered.by_number[self._unevaluated.pop()]) is not None:
+                for why in self._evaluate(node):
                     self._nodes[why] = self._nodes.get(why, 0) | node.bit
-                numbered.effort.spend(self._units)
+                numbered.work_budget.spend(self._units)
         # An emptied set keeps its memory.
-        self._due.clear()
+        self._unevaluated.clear()
         return self._nodes
 
 
-class Room:
+class CapacityCache:
     """What is known of the room for pods of one size, which means their requests and host ports.
 
     Room changes with every placed pod, so a node is checked only when it would be chosen.
     """
 
-    __slots__ = ("_lacking", "_position", "_shape", "_view", "full")
+    __slots__ = ("_position", "_shape", "_shortages", "_view", "full")
 
     def __init__(self, view: ClusterView, shape: PodShape) -> None:
         self._view = view
@@ -73,50 +73,50 @@ class Room:
         self._position = view.openings.position
         # The nodes that were found to have no room, and have had no opening since.
         self.full: NodeSet = 0
-        self._lacking = NodeReasons(view, partial(shortages, shape), 3)
+        self._shortages = NodeReasons(view, partial(shortages, shape), 3)
 
     def catch_up(self) -> None:
         """Forgets that nodes were full which may have room now."""
         openings = self._view.openings
         if self.full and self._position != openings.position:
-            opened = openings.since(self._position)
+            opened = openings.changed_since(self._position)
             self.full &= 0 if opened is None else ~sum(1 << number for number in opened)
         self._position = openings.position
 
-    def find(self, among: NodeSet, start: int = 0) -> NodeView | None:
+    def find_node(self, among: NodeSet, start: int = 0) -> NodeView | None:
         """Returns one of these nodes that has room: the next below the number `start`, going round."""
         if self.full:
             among &= ~self.full
         while among:
-            node = self._view.numbered[(among & ((1 << start) - 1) or among).bit_length() - 1]
+            node = self._view.node_index[(among & ((1 << start) - 1) or among).bit_length() - 1]
             if not shortages(self._shape, node):
                 return node
             self.full |= node.bit
             among ^= node.bit
-            self._view.numbered.effort.spend(4)
+            self._view.node_index.work_budget.spend(4)
         return None
 
-    def lacking(self) -> dict[str, NodeSet]:
+    def nodes_by_shortage(self) -> dict[str, NodeSet]:
         """Returns all nodes without room, by the reason. A node can have several."""
-        return self._lacking.current()
+        return self._shortages.current()
 
 
-class Rooms:
+class CapacityCaches:
     """The Room of each size of pods that was asked for lately."""
 
     def __init__(self, view: ClusterView) -> None:
         self._view = view
-        self._rooms: OrderedDict[Hashable, Room] = OrderedDict()
+        self._capacities: OrderedDict[Hashable, CapacityCache] = OrderedDict()
 
-    def of(self, shape: PodShape) -> Room:
+    def for_pod(self, shape: PodShape) -> CapacityCache:
         """Returns the current Room for a pod."""
         size = shape.requests, shape.host_ports
-        room = self._rooms.get(size)
-        if room is None:
-            room = self._rooms[size] = Room(self._view, shape)
-            if len(self._rooms) > SIZES_KEPT:
-                self._rooms.popitem(last=False)
+        cache = self._capacities.get(size)
+        if cache is None:
+            cache = self._capacities[size] = CapacityCache(self._view, shape)
+            if len(self._capacities) > SIZES_KEPT:
+                self._capacities.popitem(last=False)
         else:
-            self._rooms.move_to_end(size)
-            room.catch_up()
-        return room
+            self._capacities.move_to_end(size)
+            cache.catch_up()
+        return cache

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from heapq import heappop, heappush
 
-from orchestra.control.scheduling.model.node_sets import ChangeLog, Levels, toggle
-from orchestra.control.scheduling.model.nodes import Nodes, NodeView
+from orchestra.control.scheduling.model.node_sets import ChangeLog, NodesByValue, toggle_nodes
+from orchestra.control.scheduling.model.nodes import NodeView, NumberedNodes
 from orchestra.control.scheduling.model.pod_shape import PodShape
-from orchestra.control.scheduling.model.topology_counts import Census
+from orchestra.control.scheduling.model.topology_counts import TopologyIndex
 from orchestra.pb import core
 
 
@@ -21,11 +21,11 @@ class ClusterView:
     """
 
     def __init__(self) -> None:
-        self.numbered = Nodes()
-        self.nodes: Mapping[str, NodeView] = self.numbered.by_name
-        self.census = Census(self.numbered)
+        self.node_index = NumberedNodes()
+        self.nodes: Mapping[str, NodeView] = self.node_index.by_name
+        self.topology = TopologyIndex(self.node_index)
         # The nodes by their `free_percent`.
-        self.free: Levels = {}
+        self.nodes_by_free_percent: NodesByValue = {}
         # All changes of nodes and of their pods.
         self.changes = ChangeLog()
         # The changes after which a node may take a pod that it has refused.
@@ -34,8 +34,8 @@ class ClusterView:
         self.version = 0
         # By owner and node: until when the failure of a pod counts.
         self.failures: dict[str, dict[str, int]] = {}
-        self._failure_ends: list[tuple[int, str, str]] = []
-        self._free_of: dict[str, int] = {}
+        self._failure_expiries: list[tuple[int, str, str]] = []
+        self._free_percent_of: dict[str, int] = {}
         self._node_of: dict[str, str] = {}
         # By node and uid. It also has the pods of nodes that do not exist (yet).
         self._pods: dict[str, dict[str, PodShape]] = {}
@@ -44,21 +44,21 @@ class ClusterView:
         """Adds or updates a node. Returns whether other pods may fit it now."""
         name = node.metadata.name
         is_new = name not in self.nodes
-        view = self.numbered.add(name) if is_new else self.nodes[name]
+        view = self.node_index.add(name) if is_new else self.nodes[name]
         taints = view.taints
         changes_domains = is_new or view.labels != dict(node.metadata.labels)
         moving = self.pods_on(name).values() if changes_domains else ()
         for shape in () if is_new else moving:
             self.count(view, shape, -1)
-        has_changed = self.numbered.update(view, node) or is_new
+        has_changed = self.node_index.update(view, node) or is_new
         if changes_domains:
-            self.census.domains_changed()
+            self.topology.domains_changed()
         elif view.taints != taints:
-            self.census.drop_partial_tallies()
+            self.topology.drop_partial_counters()
         for shape in moving:
             self.count(view, shape, 1)
         if has_changed:
-            self._changed(view, is_opening=True)
+            self._record_change(view, is_opening=True)
         return has_changed
 
     def remove_node(self, name: str) -> bool:
@@ -66,17 +66,17 @@ class ClusterView:
         view = self.nodes.get(name)
         if view is None:
             return False
-        self.census.domains_changed()
+        self.topology.domains_changed()
         for shape in self.pods_on(name).values():
             self.count(view, shape, -1)
-        toggle(self.free, self._free_of.pop(name), view.bit)
-        self.numbered.remove(view)
+        toggle_nodes(self.nodes_by_free_percent, self._free_percent_of.pop(name), view.bit)
+        self.node_index.remove(view)
         self.version += 1
         return True
 
     def set_namespace(self, name: str, labels: Mapping[str, str]) -> None:
         """Notes the labels of a namespace, which a term's namespaceSelector reads."""
-        self.version += self.census.set_namespace(name, labels)
+        self.version += self.topology.set_namespace(name, labels)
 
     def place(self, uid: str, node: str, shape: PodShape) -> bool:
         """Places a pod on a node, or moves it there. Safe to repeat.
@@ -90,7 +90,7 @@ class ClusterView:
         self._pods.setdefault(node, {})[uid] = shape
         if (view := self.nodes.get(node)) is not None:
             self.count(view, shape, 1)
-            self._changed(view, is_opening=False)
+            self._record_change(view, is_opening=False)
         return released
 
     def release(self, uid: str) -> bool:
@@ -103,7 +103,7 @@ class ClusterView:
             del self._pods[node]
         if (view := self.nodes.get(node)) is not None:
             self.count(view, shape, -1)
-            self._changed(view, is_opening=True)
+            self._record_change(view, is_opening=True)
         return view is not None
 
     def count(self, node: NodeView, shape: PodShape, sign: int) -> None:
@@ -112,7 +112,7 @@ class ClusterView:
         During a trial `Cycle.refusal` is right, and `Cycle.choose` is not.
         """
         node.count_pod(shape, sign)
-        self.census.count(node, shape, sign)
+        self.topology.count(node, shape, sign)
 
     @contextmanager
     def without(self, pods: Iterable[tuple[NodeView, PodShape]]) -> Iterator[None]:
@@ -126,16 +126,16 @@ class ClusterView:
             for node, shape in pods:
                 self.count(node, shape, 1)
 
-    def failed(self, node: str, owner: str, until_ns: int) -> None:
+    def record_failure(self, node: str, owner: str, until_ns: int) -> None:
         """A pod of the owner has failed on the node. The score RecentFailures counts that until until_ns."""
         if self.failures.get(owner, {}).get(node, 0) < until_ns:
             self.failures.setdefault(owner, {})[node] = until_ns
-            heappush(self._failure_ends, (until_ns, node, owner))
+            heappush(self._failure_expiries, (until_ns, node, owner))
 
     def expire_failures(self, now_ns: int) -> None:
         """Drops the failures whose time is over."""
-        while self._failure_ends and self._failure_ends[0][0] <= now_ns:
-            until_ns, node, owner = heappop(self._failure_ends)
+        while self._failure_expiries and self._failure_expiries[0][0] <= now_ns:
+            until_ns, node, owner = heappop(self._failure_expiries)
             if self.failures[owner][node] == until_ns:
                 del self.failures[owner][node]
                 if not self.failures[owner]:
@@ -155,15 +155,15 @@ class ClusterView:
         node = self._node_of.get(uid)
         return node if node in self.nodes else None
 
-    def _changed(self, node: NodeView, *, is_opening: bool) -> None:
+    def _record_change(self, node: NodeView, *, is_opening: bool) -> None:
         self.version += 1
         self.changes.record(node.number)
         if is_opening:
             self.openings.record(node.number)
-        before = self._free_of.get(node.name)
+        before = self._free_percent_of.get(node.name)
         after = node.free_percent
         if before != after:
             if before is not None:
-                toggle(self.free, before, node.bit)
-            toggle(self.free, after, node.bit)
-            self._free_of[node.name] = after
+                toggle_nodes(self.nodes_by_free_percent, before, node.bit)
+            toggle_nodes(self.nodes_by_free_percent, after, node.bit)
+            self._free_percent_of[node.name] = after

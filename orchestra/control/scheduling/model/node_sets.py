@@ -9,7 +9,7 @@ from typing import Final, TypeAlias, TypeVar
 
 NodeSet: TypeAlias = int
 # Sets that share no node, by a number that their nodes have in common, such as a score or a count of pods.
-Levels: TypeAlias = dict[int, NodeSet]
+NodesByValue: TypeAlias = dict[int, NodeSet]
 
 K = TypeVar("K", bound=Hashable)
 
@@ -17,7 +17,7 @@ K = TypeVar("K", bound=Hashable)
 CHANGES_KEPT: Final = 20_000
 
 
-def members(nodes: NodeSet) -> Iterator[int]:
+def node_numbers(nodes: NodeSet) -> Iterator[int]:
     """Yields the numbers of a set's nodes, in rising order."""
     digits = bin(nodes)[:1:-1]
     number = digits.find("1")
@@ -34,7 +34,7 @@ def union(sets: Iterable[NodeSet]) -> NodeSet:
     return nodes
 
 
-def toggle(classes: dict[K, NodeSet], key: K, nodes: NodeSet) -> None:
+def toggle_nodes(classes: dict[K, NodeSet], key: K, nodes: NodeSet) -> None:
     """Adds nodes to a class that has none of them, or removes them from one that has them all."""
     if rest := classes.get(key, 0) ^ nodes:
         classes[key] = rest
@@ -42,9 +42,9 @@ def toggle(classes: dict[K, NodeSet], key: K, nodes: NodeSet) -> None:
         classes.pop(key, None)
 
 
-def add(totals: Levels, addends: Iterable[tuple[int, NodeSet]]) -> Levels:
+def add_to_values(totals: NodesByValue, addends: Iterable[tuple[int, NodeSet]]) -> NodesByValue:
     """Returns `totals` with a number added for each of some sets that share no node."""
-    sums: Levels = {}
+    sums: NodesByValue = {}
     addends = list(addends)
     for total, rest in totals.items():
         for addend, nodes in addends:
@@ -56,9 +56,9 @@ def add(totals: Levels, addends: Iterable[tuple[int, NodeSet]]) -> Levels:
     return sums
 
 
-def rescaled(levels: Levels, scale: Callable[[int], int]) -> Levels:
+def map_values(levels: NodesByValue, scale: Callable[[int], int]) -> NodesByValue:
     """Returns the same nodes under other numbers. Levels that get the same number become one."""
-    scaled: Levels = {}
+    scaled: NodesByValue = {}
     for number, nodes in levels.items():
         new = scale(number)
         scaled[new] = scaled[new] | nodes if new in scaled else nodes
@@ -80,7 +80,7 @@ class ChangeLog:
         if len(self._numbers) > 2 * CHANGES_KEPT:
             del self._numbers[:CHANGES_KEPT]
 
-    def since(self, position: int) -> set[int] | None:
+    def changed_since(self, position: int) -> set[int] | None:
         """Returns the nodes that have changed since a position, or None if that is too far back."""
         start = len(self._numbers) - (self.position - position)
         return None if start < 0 else set(self._numbers[start:])

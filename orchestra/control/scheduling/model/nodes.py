@@ -6,18 +6,18 @@ from copy import copy
 from typing import Any, Final, TypeVar
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.model.node_sets import ChangeLog, Levels, NodeSet, toggle
+from orchestra.control.scheduling.model.node_sets import ChangeLog, NodesByValue, NodeSet, toggle_nodes
 from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
-from orchestra.control.scheduling.model.work_budget import Effort
+from orchestra.control.scheduling.model.work_budget import WorkBudget
 from orchestra.objects.pods.network import gives_pods_addresses, why_no_policies
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
 
 K = TypeVar("K", bound=Hashable)
 
-PODS_ALLOWED: Final = 110
+DEFAULT_PODS_ALLOWED: Final = 110
 # This many divisions are kept. The one that was used least recently is dropped.
-DIVISIONS_KEPT: Final = 1024
+PARTITIONS_KEPT: Final = 1024
 
 
 class NodeView:
@@ -57,7 +57,7 @@ class NodeView:
         # Sizes in bytes, by each name of an image.
         self.images: dict[str, int] = {}
         self.allocatable: dict[str, int] = {}
-        self.pods_allowed = PODS_ALLOWED
+        self.pods_allowed = DEFAULT_PODS_ALLOWED
         self.requested: Counter[str] = Counter()
         self.scored_cpu_millis = 0
         self.scored_memory_bytes = 0
@@ -66,18 +66,18 @@ class NodeView:
 
     def update(self, node: core.Node) -> bool:
         """Updates the view from a Node object. Returns whether anything has changed that filters read."""
-        before = self._described()
+        before = self._filtered_fields()
         self.allocatable = amounts_of(node.status.allocatable)
-        self.pods_allowed = self.allocatable.pop("pods", PODS_ALLOWED)
+        self.pods_allowed = self.allocatable.pop("pods", DEFAULT_PODS_ALLOWED)
         self.labels = dict(node.metadata.labels)
         self.taints = tuple(Taint(t.key, t.value, t.effect) for t in node.spec.taints)
         self.unschedulable = node.spec.unschedulable
         self.ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
         self.has_pod_network, self.why_no_policies = gives_pods_addresses(node), why_no_policies(node)
         self.images = {name: each.sizeBytes for each in node.status.images for name in each.names}
-        return self._described() != before
+        return self._filtered_fields() != before
 
-    def _described(self) -> tuple[object, ...]:
+    def _filtered_fields(self) -> tuple[object, ...]:
         network = self.has_pod_network, self.why_no_policies
         return (
             self.labels,
@@ -118,20 +118,20 @@ class NodeView:
 
 
 @dataclass(slots=True)
-class _Division:
+class _Partition:
     classes: dict[Any, NodeSet]
     # The class of each node, by the node's number.
     values: list[Any]
     position: int
     # The numbers of the nodes whose classes have yet to be found.
-    due: list[int]
+    unclassified: list[int]
 
 
-# Stands in `_Division.values` for a number that no node has.
+# Stands in `_Partition.values` for a number that no node has.
 _ABSENT: Final = object()
 
 
-class Nodes:
+class NumberedNodes:
     """Gives each node a number, and divides the nodes into classes by what their Node objects say."""
 
     def __init__(self) -> None:
@@ -140,10 +140,10 @@ class Nodes:
         self.by_number: list[NodeView | None] = []
         self.all: NodeSet = 0
         # For each name of an image, the nodes that have it, by its size there.
-        self.images: dict[str, Levels] = {}
-        self.effort = Effort()
+        self.images: dict[str, NodesByValue] = {}
+        self.work_budget = WorkBudget()
         self._changes = ChangeLog()
-        self._divisions: OrderedDict[Hashable, _Division] = OrderedDict()
+        self._partitions: OrderedDict[Hashable, _Partition] = OrderedDict()
 
     def add(self, name: str) -> NodeView:
         """Adds a node under the lowest free number."""
@@ -154,10 +154,10 @@ class Nodes:
         self._changes.record(number)
         return node
 
-    def update(self, node: NodeView, described: core.Node) -> bool:
+    def update(self, node: NodeView, node_object: core.Node) -> bool:
         """Updates a node from its Node object. Returns whether anything has changed that filters read."""
         images = node.images
-        has_changed = node.update(described)
+        has_changed = node.update(node_object)
         self._toggle_images(node, images.items() ^ node.images.items())
         if has_changed:
             self._changes.record(node.number)
@@ -173,7 +173,7 @@ class Nodes:
 
     def _toggle_images(self, node: NodeView, images: Iterable[tuple[str, int]]) -> None:
         for name, size in images:
-            toggle(self.images.setdefault(name, {}), size, node.bit)
+            toggle_nodes(self.images.setdefault(name, {}), size, node.bit)
             if not self.images[name]:
                 del self.images[name]
 
@@ -182,44 +182,44 @@ class Nodes:
         assert node is not None
         return node
 
-    def divide(self, key: Hashable, class_of: Callable[[NodeView], K]) -> dict[K, NodeSet]:
+    def partition(self, key: Hashable, class_of: Callable[[NodeView], K]) -> dict[K, NodeSet]:
         """Returns the nodes by class. The caller must not change the result.
 
         `class_of` must not depend on a node's pods or images, and `key` must stand for all else that it
         depends on. It is called once for each node, and later only for nodes that have changed.
         Raises: Paused.
         """
-        division = self._divisions.get(key)
+        cached = self._partitions.get(key)
         position = self._changes.position
-        if division is not None:
-            self._divisions.move_to_end(key)
-            if division.position == position and not division.due:
-                return division.classes
-        changed = None if division is None else self._changes.since(division.position)
-        if division is None or changed is None:
-            division = self._divisions[key] = _Division({}, [], position, [])
-            if len(self._divisions) > DIVISIONS_KEPT:
-                self._divisions.popitem(last=False)
-        division.position = position
-        classes = division.classes
-        values = division.values
+        if cached is not None:
+            self._partitions.move_to_end(key)
+            if cached.position == position and not cached.unclassified:
+                return cached.classes
+        changed = None if cached is None else self._changes.changed_since(cached.position)
+        if cached is None or changed is None:
+            cached = self._partitions[key] = _Partition({}, [], position, [])
+            if len(self._partitions) > PARTITIONS_KEPT:
+                self._partitions.popitem(last=False)
+        cached.position = position
+        classes = cached.classes
+        values = cached.values
         values += [_ABSENT] * (len(self.by_number) - len(values))
-        division.due += reversed(range(len(values))) if changed is None else changed
-        while division.due:
-            number = division.due.pop()
+        cached.unclassified += reversed(range(len(values))) if changed is None else changed
+        while cached.unclassified:
+            number = cached.unclassified.pop()
             if values[number] is not _ABSENT:
-                toggle(classes, values[number], 1 << number)
+                toggle_nodes(classes, values[number], 1 << number)
                 values[number] = _ABSENT
             if (node := self.by_number[number]) is not None:
                 value = values[number] = class_of(node)
                 classes[value] = classes.get(value, 0) | node.bit
-                self.effort.spend(5)
+                self.work_budget.spend(5)
         return classes
 
     def domains(self, label: str) -> dict[str | None, NodeSet]:
         """Returns the nodes by their value of a label. None stands for nodes without it."""
-        return self.divide(("label", label), lambda node: node.labels.get(label))
+        return self.partition(("label", label), lambda node: node.labels.get(label))
 
-    def having(self, label: str) -> NodeSet:
+    def with_label(self, label: str) -> NodeSet:
         """Returns the nodes that have a label."""
         return self.all ^ self.domains(label).get(None, 0)

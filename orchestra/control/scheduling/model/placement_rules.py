@@ -17,7 +17,7 @@ _LABEL_TAGS_MAX: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
-class Scope:
+class PodScope:
     """The pods that a rule is about. Scopes are compared by `text`, which is quick to hash."""
 
     text: str
@@ -26,10 +26,12 @@ class Scope:
     # Adds the namespaces with these labels.
     namespace_selector: Selector = field(compare=False)
 
-    def has(self, namespace: str, labels: Mapping[str, str], namespace_labels: Mapping[str, str]) -> bool:
+    def contains(
+        self, namespace: str, labels: Mapping[str, str], namespace_labels: Mapping[str, str]
+    ) -> bool:
         """Whether a pod is in the scope."""
-        is_near = namespace in self.namespaces or self.namespace_selector.matches(namespace_labels)
-        return is_near and self.selector.matches(labels)
+        namespace_matches = namespace in self.namespaces or self.namespace_selector.matches(namespace_labels)
+        return namespace_matches and self.selector.matches(labels)
 
     def tags(self) -> list[Hashable]:
         """Returns keys for an index. Each pod in the scope has one of them among its `tags_of`."""
@@ -39,8 +41,12 @@ class Scope:
             return [ANY_POD]
         for each in self.selector.requirements:
             if each.operator == IN and len(self.namespaces) * len(each.values) <= _LABEL_TAGS_MAX:
-                return [(space, each.key, value) for space in self.namespaces for value in each.values]
-        return [(space,) for space in self.namespaces]
+                return [
+                    (namespace_name, each.key, value)
+                    for namespace_name in self.namespaces
+                    for value in each.values
+                ]
+        return [(namespace_name,) for namespace_name in self.namespaces]
 
 
 def tags_of(namespace: str, labels: tuple[tuple[str, str], ...]) -> list[Hashable]:
@@ -48,16 +54,18 @@ def tags_of(namespace: str, labels: tuple[tuple[str, str], ...]) -> list[Hashabl
     return [ANY_POD, (namespace,), *[(namespace, key, value) for key, value in labels]]
 
 
-def _scope(selector: Selector, namespaces: frozenset[str], namespace_selector: Selector = NOTHING) -> Scope:
-    return Scope(
+def _make_scope(
+    selector: Selector, namespaces: frozenset[str], namespace_selector: Selector = NOTHING
+) -> PodScope:
+    return PodScope(
         repr((selector, sorted(namespaces), namespace_selector)), selector, namespaces, namespace_selector
     )
 
 
-class Term(NamedTuple):
+class AffinityTerm(NamedTuple):
     """One term of pod affinity or anti-affinity."""
 
-    scope: Scope
+    scope: PodScope
     # The label whose values divide the nodes into domains.
     key: str
     is_required: bool
@@ -65,10 +73,10 @@ class Term(NamedTuple):
     weight: int
 
 
-class Spread(NamedTuple):
+class SpreadConstraint(NamedTuple):
     """One topology spread constraint."""
 
-    scope: Scope
+    scope: PodScope
     key: str
     is_required: bool
     max_skew: int
@@ -81,55 +89,59 @@ class Spread(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Rules:
+class PlacementRules:
     """All rules of one pod. They are compared by `source`, which is quick to hash."""
 
     source: Hashable = None
-    terms: tuple[Term, ...] = field(default=(), compare=False)
-    spreads: tuple[Spread, ...] = field(default=(), compare=False)
+    terms: tuple[AffinityTerm, ...] = field(default=(), compare=False)
+    spreads: tuple[SpreadConstraint, ...] = field(default=(), compare=False)
     # What is wrong with a selector, or "". Validation lets some faults pass, as Kubernetes' does.
-    fault: str = field(default="", compare=False)
+    selector_error: str = field(default="", compare=False)
 
 
-NO_RULES: Final = Rules()
+NO_RULES: Final = PlacementRules()
 
 
-def rules_of(pod: core.Pod) -> Rules:
+def rules_of(pod: core.Pod) -> PlacementRules:
     """Returns the rules of a pod. The API server has merged its terms' label keys into their selectors."""
     spec = pod.spec
     if not spec.HasField("affinity") and not spec.topologySpreadConstraints:
         return NO_RULES
     affinity = spec.affinity
-    rules = _parsed(
+    rules = _parse_rules(
         pod.metadata.namespace,
         affinity.podAffinity.SerializeToString(deterministic=True),
         affinity.podAntiAffinity.SerializeToString(deterministic=True),
         *[each.SerializeToString(deterministic=True) for each in spec.topologySpreadConstraints[:]],
     )
     labels = pod.metadata.labels
-    own = [(key, labels[key]) for each in rules.spreads for key in each.label_keys if key in labels]
-    return _with_labels(rules, tuple(dict.fromkeys(own))) if own else rules
+    from_labels = [(key, labels[key]) for each in rules.spreads for key in each.label_keys if key in labels]
+    return _apply_match_label_keys(rules, tuple(dict.fromkeys(from_labels))) if from_labels else rules
 
 
 @lru_cache(1024)
-def _parsed(namespace: str, affinity: bytes, anti_affinity: bytes, *constraints: bytes) -> Rules:
-    faults: list[str] = []
+def _parse_rules(
+    namespace: str, affinity: bytes, anti_affinity: bytes, *constraints: bytes
+) -> PlacementRules:
+    errors: list[str] = []
 
     def selector(holder: core.PodAffinityTerm | core.TopologySpreadConstraint, name: str) -> Selector:
-        given: meta.LabelSelector = getattr(holder, name)
+        message: meta.LabelSelector = getattr(holder, name)
         try:
-            return selector_from(given if holder.HasField(name) else None)  # type: ignore[arg-type]
+            return selector_from(message if holder.HasField(name) else None)  # type: ignore[arg-type]
         except BadRequest as error:
-            faults.append(error.message)
+            errors.append(error.message)
             return NOTHING
 
-    def term(given: core.PodAffinityTerm, weight: int, *, is_required: bool) -> Term:
-        is_own = not given.namespaces and not given.HasField("namespaceSelector")
-        namespaces = frozenset([namespace] if is_own else given.namespaces)
-        scope = _scope(selector(given, "labelSelector"), namespaces, selector(given, "namespaceSelector"))
-        return Term(scope, given.topologyKey, is_required, weight)
+    def term(message: core.PodAffinityTerm, weight: int, *, is_required: bool) -> AffinityTerm:
+        uses_own_namespace = not message.namespaces and not message.HasField("namespaceSelector")
+        namespaces = frozenset([namespace] if uses_own_namespace else message.namespaces)
+        scope = _make_scope(
+            selector(message, "labelSelector"), namespaces, selector(message, "namespaceSelector")
+        )
+        return AffinityTerm(scope, message.topologyKey, is_required, weight)
 
-    terms: list[Term] = []
+    terms: list[AffinityTerm] = []
     sides: tuple[tuple[core.PodAffinity | core.PodAntiAffinity, int], ...] = (
         (core.PodAffinity.FromString(affinity), 1),
         (core.PodAntiAffinity.FromString(anti_affinity), -1),
@@ -140,8 +152,8 @@ def _parsed(namespace: str, affinity: bytes, anti_affinity: bytes, *constraints:
         for preferred in side.preferredDuringSchedulingIgnoredDuringExecution:
             terms.append(term(preferred.podAffinityTerm, sign * preferred.weight, is_required=False))
     spreads = [
-        Spread(
-            _scope(selector(each, "labelSelector"), frozenset([namespace])),
+        SpreadConstraint(
+            _make_scope(selector(each, "labelSelector"), frozenset([namespace])),
             each.topologyKey,
             is_required=each.whenUnsatisfiable != "ScheduleAnyway",
             max_skew=each.maxSkew,
@@ -155,17 +167,19 @@ def _parsed(namespace: str, affinity: bytes, anti_affinity: bytes, *constraints:
     if not terms and not spreads:
         return NO_RULES
     source = (namespace, affinity, anti_affinity, constraints)
-    return Rules(source, tuple(terms), tuple(spreads), faults[0] if faults else "")
+    return PlacementRules(source, tuple(terms), tuple(spreads), errors[0] if errors else "")
 
 
 @lru_cache(1024)
-def _with_labels(rules: Rules, labels: tuple[tuple[str, str], ...]) -> Rules:
+def _apply_match_label_keys(rules: PlacementRules, labels: tuple[tuple[str, str], ...]) -> PlacementRules:
     """Narrows each spread by the pod's present values of its label keys, as kube-scheduler does."""
     spreads = []
     for each in rules.spreads:
         selector = each.scope.selector
         keys = set(each.label_keys)
-        own = [Requirement(key, IN, (value,)) for key, value in labels if key in keys]
-        selector = replace(selector, requirements=tuple(dict.fromkeys([*selector.requirements, *own])))
-        spreads.append(each._replace(scope=_scope(selector, each.scope.namespaces)))
+        from_labels = [Requirement(key, IN, (value,)) for key, value in labels if key in keys]
+        selector = replace(
+            selector, requirements=tuple(dict.fromkeys([*selector.requirements, *from_labels]))
+        )
+        spreads.append(each._replace(scope=_make_scope(selector, each.scope.namespaces)))
     return replace(rules, source=(rules.source, labels), spreads=tuple(spreads))

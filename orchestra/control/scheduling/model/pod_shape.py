@@ -5,7 +5,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.control.scheduling.model.placement_rules import NO_RULES, Rules, rules_of
+from orchestra.control.scheduling.model.placement_rules import NO_RULES, PlacementRules, rules_of
 from orchestra.control.scheduling.model.shape_keys import excerpt_of
 from orchestra.objects.pods.images import images_of
 from orchestra.objects.pods.isolation import runtime_requirements, why_own_network
@@ -26,9 +26,9 @@ _EXCERPT_BYTES_MAX = 8192
 # The pods of thousands of templates may come in any order, as after the loss of many nodes.
 _SHAPES_KEPT = 8192
 # The namespace of a shape that is in the scope of no rule.
-NOWHERE = " "
+NO_NAMESPACE = " "
 
-_decoded = lru_cache(256)(core.NodeAffinity.FromString)
+_decode_affinity = lru_cache(256)(core.NodeAffinity.FromString)
 
 
 class Taint(NamedTuple):
@@ -84,15 +84,15 @@ class PodShape:
     affinity_bytes: bytes = b""
     namespace: str = ""
     labels: tuple[tuple[str, str], ...] = ()
-    rules: Rules = NO_RULES
+    rules: PlacementRules = NO_RULES
     # The pod is being deleted. It keeps its room, but no longer counts for a spread.
-    is_ending: bool = False
+    is_terminating: bool = False
     priority: int = 0
 
     @property
     def affinity(self) -> core.NodeAffinity | None:
         """The node affinity, or None if it says nothing. The caller must not change it."""
-        return _decoded(self.affinity_bytes) if self.affinity_bytes else None
+        return _decode_affinity(self.affinity_bytes) if self.affinity_bytes else None
 
     def tolerates(self, taint: Taint) -> bool:
         """Whether the pod tolerates the taint."""
@@ -111,21 +111,25 @@ def requests_of(pod: core.Pod) -> dict[str, int]:
     status = pod.status
     if not status.containerStatuses:
         return pod_amounts(pod.spec)
-    refused = any(c.type == "PodResizePending" and c.reason == "Infeasible" for c in status.conditions[:])
+    is_infeasible = any(
+        c.type == "PodResizePending" and c.reason == "Infeasible" for c in status.conditions[:]
+    )
     statuses = {each.name: each for each in status.containerStatuses[:] + status.initContainerStatuses[:]}
     spec = core.PodSpec()
     spec.CopyFrom(pod.spec)
     for container in long_running_containers(spec):
-        own = statuses.get(container.name)
-        if own is None or not (own.allocatedResources or own.HasField("resources")):
+        container_status = statuses.get(container.name)
+        if container_status is None or not (
+            container_status.allocatedResources or container_status.HasField("resources")
+        ):
             continue
         requests = container.resources.requests
-        if refused:
+        if is_infeasible:
             requests.clear()
-        for held in (own.allocatedResources, own.resources.requests):
-            for name in held:
-                if amount_of(name, held[name].string) >= amount_of(name, requests[name].string or "0"):
-                    requests[name].string = held[name].string
+        for granted in (container_status.allocatedResources, container_status.resources.requests):
+            for name in granted:
+                if amount_of(name, granted[name].string) >= amount_of(name, requests[name].string or "0"):
+                    requests[name].string = granted[name].string
     return pod_amounts(spec)
 
 
@@ -136,12 +140,12 @@ _toleration = lru_cache(256)(Toleration)
 def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
     """The shape of a pod that `policy` selects."""
     excerpt = excerpt_of(pod)
-    return _remembered(excerpt, policy) if len(excerpt) <= _EXCERPT_BYTES_MAX else read_shape(pod, policy)
+    return _cached_shape(excerpt, policy) if len(excerpt) <= _EXCERPT_BYTES_MAX else read_shape(pod, policy)
 
 
 @lru_cache(_SHAPES_KEPT)
-def _remembered(excerpt: bytes, policy: str) -> PodShape:
-    return _shared(read_shape(core.Pod.FromString(excerpt), policy))
+def _cached_shape(excerpt: bytes, policy: str) -> PodShape:
+    return _interned(read_shape(core.Pod.FromString(excerpt), policy))
 
 
 def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
@@ -176,27 +180,27 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
         labels=labels_of(pod),
         rules=rules_of(pod),
         priority=spec.priority,
-        is_ending=metadata.HasField("deletionTimestamp"),
+        is_terminating=metadata.HasField("deletionTimestamp"),
     )
 
 
 def as_placed(shape: PodShape) -> PodShape:
     """Returns the shape of a pod that has its node. Those of a DaemonSet's pods differ only before that."""
-    return _shared_placed(replace(shape, affinity_bytes=b"")) if shape.affinity_bytes else shape
+    return _interned_placed(replace(shape, affinity_bytes=b"")) if shape.affinity_bytes else shape
 
 
 @lru_cache(_SHAPES_KEPT)
-def _shared(shape: PodShape) -> PodShape:
+def _interned(shape: PodShape) -> PodShape:
     """Lets equal shapes share their memory. A large one would outlast its pod here."""
     return shape
 
 
-_shared_placed = lru_cache(1024)(_shared.__wrapped__)
+_interned_placed = lru_cache(1024)(_interned.__wrapped__)
 
 
-def without_neighbours(shape: PodShape) -> PodShape:
+def without_inter_pod_rules(shape: PodShape) -> PodShape:
     """Returns the shape of a pod with the same needs, which no rule of affinity or spread concerns."""
-    return replace(shape, namespace=NOWHERE, labels=(), rules=NO_RULES, owner="", images=(), priority=0)
+    return replace(shape, namespace=NO_NAMESPACE, labels=(), rules=NO_RULES, owner="", images=(), priority=0)
 
 
 def is_for_this_scheduler(spec: core.PodSpec) -> bool:

@@ -10,26 +10,29 @@ from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core
 
 # A failed pod counts against its node until it would be this old.
-FAILURE_COUNTS_NS: Final = 300 * NS_PER_SECOND
+FAILURE_PENALTY_NS: Final = 300 * NS_PER_SECOND
 
 
-def has_new_needs(old: core.Pod, new: core.Pod) -> bool:
+def has_new_spec_or_labels(old: core.Pod, new: core.Pod) -> bool:
     """Whether a change may let a pod fit other nodes."""
     return old.spec != new.spec or labels_of(old) != labels_of(new)
 
 
-def matters(old: core.Pod, new: core.Pod, *, is_only_status: bool = False) -> bool:
+def affects_scheduling(old: core.Pod, new: core.Pod, *, is_only_status: bool = False) -> bool:
     """Whether a change concerns the scheduler. Most changes of a running pod do not."""
     return (
         not old.spec.nodeName
         or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
         # The status says how far a resize has come.
         or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
-        or (not is_only_status and (_has_new_standing(old, new) or has_new_needs(old, new)))
+        or (
+            not is_only_status
+            and (_has_new_uid_owner_or_deletion(old, new) or has_new_spec_or_labels(old, new))
+        )
     )
 
 
-def _has_new_standing(old: core.Pod, new: core.Pod) -> bool:
+def _has_new_uid_owner_or_deletion(old: core.Pod, new: core.Pod) -> bool:
     before = old.metadata
     after = new.metadata
     return (
@@ -39,11 +42,11 @@ def _has_new_standing(old: core.Pod, new: core.Pod) -> bool:
     )
 
 
-def failure_counts_ns(pod: core.Pod, wall_ns: int) -> int:
+def failure_penalty_ns(pod: core.Pod, wall_ns: int) -> int:
     """Returns for how much longer the end of a pod keeps its owner's pods off its node; 0 if it does not."""
     if not pod.spec.nodeName or pod.status.phase != "Failed":
         return 0
-    return max(0, FAILURE_COUNTS_NS - max(0, wall_ns - ns_of(pod.metadata.creationTimestamp)))
+    return max(0, FAILURE_PENALTY_NS - max(0, wall_ns - ns_of(pod.metadata.creationTimestamp)))
 
 
 def mark_unschedulable(message: str, nominated: str, wall_ns: int, pod: core.Pod) -> bool:

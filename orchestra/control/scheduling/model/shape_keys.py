@@ -12,7 +12,7 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorP
 from orchestra.pb import core
 
 # For each of these messages, the fields that stay.
-_ONLY: Final = {
+_KEPT_FIELDS: Final = {
     "ObjectMeta": ("namespace", "labels", "annotations", "ownerReferences", "deletionTimestamp"),
     "OwnerReference": ("uid", "controller"),
     "Time": (),
@@ -23,38 +23,38 @@ _ONLY: Final = {
     "ContainerStatus": ("name", "allocatedResources", "resources"),
 }
 # For each of these, the fields that go. Other messages stay whole.
-_WITHOUT: Final = {
+_DROPPED_FIELDS: Final = {
     "Pod": (),
     "PodSpec": ("nodeName", "hostname"),
     "Container": ("command", "args", "env", "volumeMounts"),
 }
 
 
-def _describe(message: Any, file: FileDescriptorProto) -> None:
+def _add_excerpt_type(message: Any, file: FileDescriptorProto) -> None:
     """Adds the excerpt of a message type to a file, and those of its parts."""
     if any(each.name == message.name for each in file.message_type):
         return
-    described = file.message_type.add(name=message.name)
+    excerpt_type = file.message_type.add(name=message.name)
     for field in message.fields:
-        is_kept = field.name in _ONLY[message.name] if message.name in _ONLY else True
-        if not is_kept or field.name in _WITHOUT.get(message.name, ()):
+        is_kept = field.name in _KEPT_FIELDS[message.name] if message.name in _KEPT_FIELDS else True
+        if not is_kept or field.name in _DROPPED_FIELDS.get(message.name, ()):
             continue
-        own = described.field.add(name=field.name, number=field.number, type=field.type)
+        copied = excerpt_type.field.add(name=field.name, number=field.number, type=field.type)
         # A repeated field keeps whatever it is given, also the one value of a singular field.
-        own.label = FieldDescriptorProto.LABEL_REPEATED
+        copied.label = FieldDescriptorProto.LABEL_REPEATED
         if field.message_type is None:
             continue
-        if field.message_type.name in (*_ONLY, *_WITHOUT):
-            own.type_name = field.message_type.name
-            _describe(field.message_type, file)
+        if field.message_type.name in (*_KEPT_FIELDS, *_DROPPED_FIELDS):
+            copied.type_name = field.message_type.name
+            _add_excerpt_type(field.message_type, file)
         else:
-            own.type = FieldDescriptorProto.TYPE_BYTES
+            copied.type = FieldDescriptorProto.TYPE_BYTES
 
 
 def _excerpt_type() -> Any:
     file = FileDescriptorProto(name="excerpts")
     pool = descriptor_pool.DescriptorPool()
-    _describe(core.Pod.DESCRIPTOR, file)
+    _add_excerpt_type(core.Pod.DESCRIPTOR, file)
     pool.Add(file)
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("Pod"))
 

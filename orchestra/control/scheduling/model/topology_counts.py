@@ -11,54 +11,59 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from orchestra.control.scheduling.model.node_sets import Levels, NodeSet, toggle, union
-from orchestra.control.scheduling.model.nodes import Nodes, NodeView
-from orchestra.control.scheduling.model.placement_rules import Scope, Spread, Term, tags_of
-from orchestra.control.scheduling.model.pod_shape import NOWHERE, PodShape
+from orchestra.control.scheduling.model.node_sets import NodesByValue, NodeSet, toggle_nodes, union
+from orchestra.control.scheduling.model.nodes import NodeView, NumberedNodes
+from orchestra.control.scheduling.model.placement_rules import (
+    AffinityTerm,
+    PodScope,
+    SpreadConstraint,
+    tags_of,
+)
+from orchestra.control.scheduling.model.pod_shape import NO_NAMESPACE, PodShape
 
 T = TypeVar("T", bound=Hashable)
 
 # This many tallies are kept. The one that was used least recently is dropped.
-TALLIES_KEPT: Final = 2048
+COUNTERS_KEPT: Final = 2048
 # The topology key by which each node is a domain of its own, whatever its labels are. No label has a space.
 EACH_NODE: Final = " node"
 ZONE: Final = "topology.kubernetes.io/zone"
 # The topology key by which each zone is a domain, and the nodes without a zone are one more.
 EACH_ZONE: Final = " zone"
 # As the nodes that count for a tally: all of them.
-EVERYWHERE: Final = -1
+ALL_NODES: Final = -1
 
 
-class Query(NamedTuple):
+class PodQuery(NamedTuple):
     """Which pods to count. One of the first three fields is set, or it counts none."""
 
     # The pods that are in all of these scopes.
-    scopes: tuple[Scope, ...] = ()
+    scopes: tuple[PodScope, ...] = ()
     # The pods of the controller with this uid.
     owner: str = ""
     # The pods that have this term among their own rules.
-    term: Term | None = None
+    term: AffinityTerm | None = None
     # Whether pods count that are being deleted.
-    counts_ending: bool = True
+    counts_terminating: bool = True
 
     def tags(self) -> list[Hashable]:
         """Returns tags of which each pod that answers the query has one."""
         return self.scopes[0].tags() if self.scopes else [each for each in (self.owner, self.term) if each]
 
 
-class _Index(Generic[T]):
+class _TagIndex(Generic[T]):
     """Finds things by any of their tags, in the order in which they were added."""
 
     def __init__(self) -> None:
         self.by_tag: dict[Hashable, dict[T, None]] = {}
 
-    def add(self, thing: T, tags: Iterable[Hashable]) -> None:
+    def add(self, item: T, tags: Iterable[Hashable]) -> None:
         for tag in tags:
-            self.by_tag.setdefault(tag, {})[thing] = None
+            self.by_tag.setdefault(tag, {})[item] = None
 
-    def remove(self, thing: T, tags: Iterable[Hashable]) -> None:
+    def remove(self, item: T, tags: Iterable[Hashable]) -> None:
         for tag in set(tags):
-            del self.by_tag[tag][thing]
+            del self.by_tag[tag][item]
             if not self.by_tag[tag]:
                 del self.by_tag[tag]
 
@@ -70,31 +75,31 @@ class _Index(Generic[T]):
         return found
 
 
-class _Crowd:
+class _PodGroup:
     """The placed pods that have the same namespace, labels, owner and rules."""
 
-    __slots__ = ("counts", "shape", "tallies")
+    __slots__ = ("counters", "counts", "shape")
 
     def __init__(self, shape: PodShape) -> None:
         self.shape = shape
         self.counts: dict[NodeView, int] = {}
-        self.tallies: dict[Tally, None] = {}
+        self.counters: dict[DomainCounter, None] = {}
 
     def tags(self) -> list[Hashable]:
         return [*tags_of(self.shape.namespace, self.shape.labels), self.shape.owner, *self.shape.rules.terms]
 
 
-class Tally:
+class DomainCounter:
     """How many of the pods of one query each domain has."""
 
-    def __init__(self, nodes: Nodes, query: Query, key: str, within: NodeSet) -> None:
+    def __init__(self, nodes: NumberedNodes, query: PodQuery, key: str, within: NodeSet) -> None:
         self.query = query
         self.key = key
         self._nodes = nodes
         self._within = within
-        self.crowds: dict[_Crowd, None] = {}
+        self.groups: dict[_PodGroup, None] = {}
         # The crowds that may answer the query, and are not counted yet.
-        self.unread: list[_Crowd] = []
+        self.uncounted: list[_PodGroup] = []
         # By the value of the topology key, for the domains that have any pod.
         self.counts: dict[str, int] = {}
         # While this is set, only the counts are right: the tally is new, or nodes have changed their domains.
@@ -104,17 +109,17 @@ class Tally:
         """Makes the sets of nodes from the counts. Raises: Paused."""
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
-            self._domains = self._nodes.divide(self.key, self.domain_of)
+            self._domains = self._nodes.partition(self.key, self.domain_of)
         elif self.key != EACH_NODE:
             self._domains = self._nodes.domains(self.key)
         self.is_stale = False
         vars(self).pop("domain_count", None)
         # The nodes of the domains that have any pod, by the count.
-        self.levels: Levels = {}
+        self.nodes_by_count: NodesByValue = {}
         for domain, count in self.counts.items():
             nodes = self._nodes.by_name[domain].bit if self.key == EACH_NODE else self._domains[domain]
-            toggle(self.levels, count, nodes)
-        self.occupied: NodeSet = union(self.levels.values())
+            toggle_nodes(self.nodes_by_count, count, nodes)
+        self.occupied: NodeSet = union(self.nodes_by_count.values())
 
     def domain_of(self, node: NodeView) -> str | None:
         """Returns the name of a node's domain, or None if it is in none."""
@@ -127,7 +132,7 @@ class Tally:
         domain = self.domain_of(node)
         return 0 if domain is None else self.counts.get(domain, 0)
 
-    def nodes_in(self, node: NodeView) -> Iterator[NodeView]:
+    def nodes_with_pods_near(self, node: NodeView) -> Iterator[NodeView]:
         """Yields the nodes of a node's domain that have counted pods."""
         domain = self._domains.get(self.domain_of(node), 0) & self._within
         if domain == node.bit:
@@ -135,19 +140,19 @@ class Tally:
             return
         # Callers want only the first few, so it must not go through all nodes before it yields.
         seen: set[NodeView] = set()
-        for each in (each for crowd in self.crowds for each in crowd.counts if each.bit & domain):
+        for each in (each for group in self.groups for each in group.counts if each.bit & domain):
             if each not in seen:
                 seen.add(each)
                 yield each
 
-    def hosts(self) -> NodeSet:
+    def nodes_with_pods(self) -> NodeSet:
         """Returns the nodes that have any pod of the query."""
-        return union(node.bit for node in {node for crowd in self.crowds for node in crowd.counts})
+        return union(node.bit for node in {node for group in self.groups for node in group.counts})
 
     def add(self, node: NodeView, pods: int) -> None:
         """Counts further pods on a node, or fewer."""
         domain = self.domain_of(node)
-        if domain is None or not (self._within == EVERYWHERE or self._within & node.bit):
+        if domain is None or not (self._within == ALL_NODES or self._within & node.bit):
             return
         before = self.counts.pop(domain, 0)
         if after := before + pods:
@@ -156,9 +161,9 @@ class Tally:
             return
         nodes = node.bit if self.key == EACH_NODE else self._domains[domain]
         if before:
-            toggle(self.levels, before, nodes)
+            toggle_nodes(self.nodes_by_count, before, nodes)
         if after:
-            toggle(self.levels, after, nodes)
+            toggle_nodes(self.nodes_by_count, after, nodes)
         if not before or not after:
             self.occupied ^= nodes
 
@@ -168,25 +173,25 @@ class Tally:
         return sum(1 for value, nodes in self._domains.items() if value is not None and nodes & self._within)
 
 
-def _excluding_keys(term: Term) -> list[str]:
+def _anti_affinity_keys(term: AffinityTerm) -> list[str]:
     excludes = term.is_required and term.weight < 0
     return [each.key for each in term.scope.selector.requirements] if excludes else []
 
 
-class Census:
+class TopologyIndex:
     """The crowds of one ClusterView, and the tallies that have been asked for."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: NumberedNodes) -> None:
         self._nodes = nodes
         self._namespaces: dict[str, Mapping[str, str]] = {}
-        self._crowds: dict[Hashable, _Crowd] = {}
-        self._tallies: OrderedDict[tuple[Query, str, NodeSet], Tally] = OrderedDict()
-        self._crowd_index: _Index[_Crowd] = _Index()
-        self._tally_index: _Index[Tally] = _Index()
+        self._groups: dict[Hashable, _PodGroup] = {}
+        self._counters: OrderedDict[tuple[PodQuery, str, NodeSet], DomainCounter] = OrderedDict()
+        self._group_index: _TagIndex[_PodGroup] = _TagIndex()
+        self._counter_index: _TagIndex[DomainCounter] = _TagIndex()
         # The terms that placed pods have, by the tags of their scopes.
-        self._term_index: _Index[Term] = _Index()
+        self._term_index: _TagIndex[AffinityTerm] = _TagIndex()
         # The label keys by which placed pods exclude others, each with the number of terms that read it.
-        self.excluding_keys: Counter[str] = Counter()
+        self.anti_affinity_keys: Counter[str] = Counter()
 
     def set_namespace(self, name: str, labels: Mapping[str, str]) -> bool:
         """Notes the labels of a namespace, which has none when it is gone. Returns whether they are new."""
@@ -195,122 +200,122 @@ class Census:
         self._namespaces[name] = dict(labels)
         if not labels:
             del self._namespaces[name]
-        if (name,) in self._crowd_index.by_tag:
-            for each in list(self._tallies):
+        if (name,) in self._group_index.by_tag:
+            for each in list(self._counters):
                 self._drop(each)
         return True
 
     def domains_changed(self) -> None:
         """Notes that a node has come, gone or got other labels. Its pods must be counted out meanwhile."""
-        self.drop_partial_tallies()
-        for tally in self._tallies.values():
-            tally.is_stale = True
+        self.drop_partial_counters()
+        for counter in self._counters.values():
+            counter.is_stale = True
 
-    def drop_partial_tallies(self) -> None:
+    def drop_partial_counters(self) -> None:
         """Drops the counts that leave nodes out. After a change of taints, pods ask for other ones."""
-        for name in [name for name in self._tallies if name[2] != EVERYWHERE]:
+        for name in [name for name in self._counters if name[2] != ALL_NODES]:
             self._drop(name)
 
-    def _drop(self, name: tuple[Query, str, NodeSet]) -> None:
-        tally = self._tallies.pop(name)
-        self._tally_index.remove(tally, tally.query.tags())
-        for crowd in tally.crowds:
-            del crowd.tallies[tally]
+    def _drop(self, name: tuple[PodQuery, str, NodeSet]) -> None:
+        counter = self._counters.pop(name)
+        self._counter_index.remove(counter, counter.query.tags())
+        for group in counter.groups:
+            del group.counters[counter]
 
     def count(self, node: NodeView, shape: PodShape, sign: int) -> None:
         """Adds (sign 1) or removes (sign -1) a pod."""
-        key = shape.namespace, shape.labels, shape.owner, shape.rules, shape.is_ending
-        crowd = self._crowds.get(key)
-        if crowd is None:
-            crowd = self._crowds[key] = self._new_crowd(shape)
-        for tally in crowd.tallies:
-            tally.add(node, sign)
-        if count := crowd.counts.pop(node, 0) + sign:
-            crowd.counts[node] = count
-        elif not crowd.counts:
-            self._end_crowd(self._crowds.pop(key))
+        key = shape.namespace, shape.labels, shape.owner, shape.rules, shape.is_terminating
+        group = self._groups.get(key)
+        if group is None:
+            group = self._groups[key] = self._add_group(shape)
+        for counter in group.counters:
+            counter.add(node, sign)
+        if count := group.counts.pop(node, 0) + sign:
+            group.counts[node] = count
+        elif not group.counts:
+            self._remove_group(self._groups.pop(key))
 
-    def _new_crowd(self, shape: PodShape) -> _Crowd:
-        crowd = _Crowd(shape)
-        tags = crowd.tags()
+    def _add_group(self, shape: PodShape) -> _PodGroup:
+        group = _PodGroup(shape)
+        tags = group.tags()
         for term in dict.fromkeys(shape.rules.terms):
-            if term not in self._crowd_index.by_tag:
+            if term not in self._group_index.by_tag:
                 self._term_index.add(term, term.scope.tags())
-                self.excluding_keys.update(_excluding_keys(term))
-        self._crowd_index.add(crowd, tags)
-        for tally in self._tally_index.find(tags):
-            if self.answers(shape, tally.query):
-                crowd.tallies[tally] = tally.crowds[crowd] = None
-        return crowd
+                self.anti_affinity_keys.update(_anti_affinity_keys(term))
+        self._group_index.add(group, tags)
+        for counter in self._counter_index.find(tags):
+            if self.matches(shape, counter.query):
+                group.counters[counter] = counter.groups[group] = None
+        return group
 
-    def _end_crowd(self, crowd: _Crowd) -> None:
-        self._crowd_index.remove(crowd, crowd.tags())
-        for term in set(crowd.shape.rules.terms):
-            if term not in self._crowd_index.by_tag:
+    def _remove_group(self, group: _PodGroup) -> None:
+        self._group_index.remove(group, group.tags())
+        for term in set(group.shape.rules.terms):
+            if term not in self._group_index.by_tag:
                 self._term_index.remove(term, term.scope.tags())
-                for key in _excluding_keys(term):
-                    self.excluding_keys[key] -= 1
-                    if not self.excluding_keys[key]:
-                        del self.excluding_keys[key]
-        for tally in crowd.tallies:
-            del tally.crowds[crowd]
+                for key in _anti_affinity_keys(term):
+                    self.anti_affinity_keys[key] -= 1
+                    if not self.anti_affinity_keys[key]:
+                        del self.anti_affinity_keys[key]
+        for counter in group.counters:
+            del counter.groups[group]
 
-    def as_filtered(self, shape: PodShape) -> PodShape:
+    def without_unread_labels(self, shape: PodShape) -> PodShape:
         """Returns the shape without the labels that no filter reads now.
 
         The pods of a StatefulSet or an indexed Job differ in such labels, and still fit the same nodes.
         """
-        rules: list[Term | Spread] = [*shape.rules.terms, *shape.rules.spreads]
+        rules: list[AffinityTerm | SpreadConstraint] = [*shape.rules.terms, *shape.rules.spreads]
         own = {each.key for rule in rules if rule.is_required for each in rule.scope.selector.requirements}
-        labels = [each for each in shape.labels if each[0] in own or each[0] in self.excluding_keys]
+        labels = [each for each in shape.labels if each[0] in own or each[0] in self.anti_affinity_keys]
         return replace(shape, labels=tuple(labels))
 
-    def is_in(self, shape: PodShape, *scopes: Scope) -> bool:
+    def is_in_scopes(self, shape: PodShape, *scopes: PodScope) -> bool:
         """Whether a pod is in all of the scopes."""
         labels = dict(shape.labels)
         namespace_labels = self._namespaces.get(shape.namespace, {})
-        return all(scope.has(shape.namespace, labels, namespace_labels) for scope in scopes)
+        return all(scope.contains(shape.namespace, labels, namespace_labels) for scope in scopes)
 
-    def answers(self, shape: PodShape, query: Query) -> bool:
+    def matches(self, shape: PodShape, query: PodQuery) -> bool:
         """Whether a query counts a pod."""
-        if shape.is_ending and not query.counts_ending:
+        if shape.is_terminating and not query.counts_terminating:
             return False
         if query.scopes:
-            return self.is_in(shape, *query.scopes)
+            return self.is_in_scopes(shape, *query.scopes)
         return shape.owner == query.owner if query.owner else query.term in shape.rules.terms
 
-    def tally(self, query: Query, key: str, within: NodeSet = EVERYWHERE) -> Tally:
+    def counter(self, query: PodQuery, key: str, within: NodeSet = ALL_NODES) -> DomainCounter:
         """Counts the pods of a query by a topology key, on the nodes `within`. Raises: Paused."""
-        within = EVERYWHERE if within == self._nodes.all else within
+        within = ALL_NODES if within == self._nodes.all else within
         name = query, key, within
-        tally = self._tallies.get(name)
-        if tally is not None:
-            self._tallies.move_to_end(name)
+        counter = self._counters.get(name)
+        if counter is not None:
+            self._counters.move_to_end(name)
         else:
-            if len(self._tallies) >= TALLIES_KEPT:
-                self._drop(next(iter(self._tallies)))
-            tally = self._tallies[name] = Tally(self._nodes, query, key, within)
-            self._tally_index.add(tally, query.tags())
-            tally.unread = list(self._crowd_index.find(query.tags()))[::-1]
-        while tally.unread:
-            crowd = tally.unread.pop()
-            if crowd.counts and self.answers(crowd.shape, query):
-                crowd.tallies[tally] = tally.crowds[crowd] = None
-                for node, count in crowd.counts.items():
-                    tally.add(node, count)
-            self._nodes.effort.spend(8 + len(crowd.counts) // 2)
-        if tally.is_stale:
-            tally.refresh()
-        return tally
+            if len(self._counters) >= COUNTERS_KEPT:
+                self._drop(next(iter(self._counters)))
+            counter = self._counters[name] = DomainCounter(self._nodes, query, key, within)
+            self._counter_index.add(counter, query.tags())
+            counter.uncounted = list(self._group_index.find(query.tags()))[::-1]
+        while counter.uncounted:
+            group = counter.uncounted.pop()
+            if group.counts and self.matches(group.shape, query):
+                group.counters[counter] = counter.groups[group] = None
+                for node, count in group.counts.items():
+                    counter.add(node, count)
+            self._nodes.work_budget.spend(8 + len(group.counts) // 2)
+        if counter.is_stale:
+            counter.refresh()
+        return counter
 
     @property
     def has_terms(self) -> bool:
         """Whether any placed pod has a term that may be about another pod."""
         return bool(self._term_index.by_tag)
 
-    def terms_about(self, shape: PodShape, *, is_required: bool | None = None) -> Iterator[Term]:
+    def terms_matching(self, shape: PodShape, *, is_required: bool | None = None) -> Iterator[AffinityTerm]:
         """Yields the terms of placed pods in whose scope a pod is. `is_required` picks one kind."""
-        if self.has_terms and shape.namespace != NOWHERE:
+        if self.has_terms and shape.namespace != NO_NAMESPACE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
-                if is_required in (None, term.is_required) and self.is_in(shape, term.scope):
+                if is_required in (None, term.is_required) and self.is_in_scopes(shape, term.scope):
                     yield term

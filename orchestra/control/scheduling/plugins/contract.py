@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, Protocol
 
 from orchestra.control.scheduling.model.cluster_view import ClusterView
-from orchestra.control.scheduling.model.node_sets import Levels, NodeSet
+from orchestra.control.scheduling.model.node_sets import NodesByValue, NodeSet
 from orchestra.control.scheduling.model.nodes import NodeView
-from orchestra.control.scheduling.model.placement_rules import Spread, Term
+from orchestra.control.scheduling.model.placement_rules import AffinityTerm, SpreadConstraint
 from orchestra.control.scheduling.model.pod_shape import PodShape
-from orchestra.control.scheduling.model.topology_counts import Tally
+from orchestra.control.scheduling.model.topology_counts import DomainCounter
 
 MAX_SCORE: Final = 100
 
@@ -19,32 +19,32 @@ class NodeFilter(Protocol):
     The Cycle keeps its answers. A filter that reads a further field of the shape adds it to the key there.
     """
 
-    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+    def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Why the node cannot run the pod, for people (`node(s) were not ready`). None if it can."""
         ...
 
 
-class RoomFilter(Protocol):
+class CapacityFilter(Protocol):
     """Excludes nodes whose own pods leave no room. It reads only the shape's requests and host ports."""
 
-    def refusals(self, shape: PodShape, node: NodeView) -> list[str]:
+    def rejection_reasons(self, shape: PodShape, node: NodeView) -> list[str]:
         """Returns all that the node lacks, such as `Insufficient cpu`."""
         ...
 
 
-class Bar(NamedTuple):
+class Exclusion(NamedTuple):
     """A rule of affinity or spread, and the nodes that it keeps a pod from."""
 
     nodes: NodeSet
     reason: str
     # Whether the end of pods on such a node may lift the bar.
-    yields_to_eviction: bool = False
+    is_resolvable: bool = False
     # The rule, which is another pod's for the reason "existing pods anti-affinity", and its counts. A pod
     # with an invalid selector has neither.
-    rule: Term | Spread | None = None
-    tally: Tally | None = None
+    rule: AffinityTerm | SpreadConstraint | None = None
+    counter: DomainCounter | None = None
     # For a spread: the count of the emptiest domain.
-    fewest: int = 0
+    min_count: int = 0
 
     @property
     def key(self) -> str:
@@ -52,10 +52,10 @@ class Bar(NamedTuple):
         return "" if self.rule is None else self.rule.key
 
 
-class NeighbourFilter(Protocol):
+class InterPodFilter(Protocol):
     """Excludes nodes because of the pods in their domain."""
 
-    def bars(self, view: ClusterView, shape: PodShape) -> Iterable[Bar]:
+    def exclusions(self, view: ClusterView, shape: PodShape) -> Iterable[Exclusion]:
         """Yields a bar for each required rule that concerns the pod."""
         ...
 
@@ -67,16 +67,16 @@ class Candidates(NamedTuple):
     shape: PodShape
     nodes: NodeSet
     # Returns a node of a set that has room. The number tells where to begin.
-    find: Callable[[NodeSet, int], NodeView | None]
+    find_node: Callable[[NodeSet, int], NodeView | None]
 
-    def span(self, levels: Levels) -> tuple[int, int]:
+    def value_range(self, levels: NodesByValue) -> tuple[int, int]:
         """Returns the lowest and the highest level that has a node with room; zeros if none has."""
         rising = sorted(levels)
-        low = next((each for each in rising if self.find(levels[each], 0)), 0)
-        return low, next((each for each in reversed(rising) if self.find(levels[each], 0)), 0)
+        low = next((each for each in rising if self.find_node(levels[each], 0)), 0)
+        return low, next((each for each in reversed(rising) if self.find_node(levels[each], 0)), 0)
 
 
-class Score(Protocol):
+class ScorePlugin(Protocol):
     """Compares nodes for a pod."""
 
     @property
@@ -84,6 +84,6 @@ class Score(Protocol):
         """The name under which people see the score."""
         ...
 
-    def levels(self, candidates: Candidates) -> Levels:
+    def score(self, candidates: Candidates) -> NodesByValue:
         """Returns nodes by their score, in a range of MAX_SCORE. More is better, and other nodes have 0."""
         ...

@@ -1,6 +1,6 @@
 """Keeps pods away from nodes where pods of the same owner have failed."""
 
-from orchestra.control.scheduling.model.node_sets import Levels, union
+from orchestra.control.scheduling.model.node_sets import NodesByValue, union
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
 
 
@@ -12,7 +12,7 @@ class RecentFailures:
 
     name = "RecentFailures"
 
-    def levels(self, candidates: Candidates) -> Levels:
+    def score(self, candidates: Candidates) -> NodesByValue:
         """Scores -100 after a failure."""
         view = candidates.view
         failed = view.failures.get(candidates.shape.owner)

@@ -2,9 +2,9 @@
 
 from functools import lru_cache
 
-from orchestra.control.scheduling.model.node_sets import Levels, add, rescaled, union
+from orchestra.control.scheduling.model.node_sets import NodesByValue, add_to_values, map_values, union
 from orchestra.control.scheduling.plugins.contract import Candidates
-from orchestra.control.scheduling.plugins.spreading import siblings
+from orchestra.control.scheduling.plugins.spreading import sibling_counter
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
 
@@ -23,29 +23,31 @@ class ImageLocality:
 
     name = "ImageLocality"
 
-    def levels(self, candidates: Candidates) -> Levels:
+    def score(self, candidates: Candidates) -> NodesByValue:
         """Returns scores that grow with the bytes that a node need not pull."""
         view, shape, nodes, _ = candidates
-        holders = view.numbered.images
+        holders = view.node_index.images
         present = {0: nodes}
         for image in shape.images if holders else ():
             rest = nodes
-            for name in _names(image):
+            for name in _names_on_nodes(image):
                 if sizes := holders.get(name):
-                    present = add(present, [(size, having & rest) for size, having in sizes.items()])
+                    present = add_to_values(
+                        present, [(size, having & rest) for size, having in sizes.items()]
+                    )
                     rest &= ~union(sizes.values())
         if len(present) == 1:
             return {}
-        taken = siblings(view, shape).occupied if shape.owner else 0
+        taken = sibling_counter(view, shape).occupied if shape.owner else 0
         most = _BYTES_MAX_PER_IMAGE * len(shape.images)
-        return rescaled(
+        return map_values(
             {size: having & ~taken for size, having in present.items() if size > _BYTES_MIN},
             lambda size: max(1, MAX_SCORE * (min(size, most) - _BYTES_MIN) // (most - _BYTES_MIN)),
         )
 
 
 @lru_cache(maxsize=1024)
-def _names(image: str) -> tuple[str, ...]:
+def _names_on_nodes(image: str) -> tuple[str, ...]:
     try:
         return parse_reference(image).names_on_nodes()
     except FormatError:

@@ -15,7 +15,7 @@ from orchestra.objects.pods.isolation import (
 class NodeIsolation:
     """Refuses a node whose agent cannot isolate the pod, since it has no namespaces or is not root."""
 
-    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+    def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """`node(s) couldn't provide readOnlyRootFilesystem`."""
         if not shape.isolation:
             return None

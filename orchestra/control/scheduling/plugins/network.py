@@ -7,7 +7,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 class NodePodNetwork:
     """Keeps a pod with net.* sysctls, or under Pod Security, off nodes without a pod network."""
 
-    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+    def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Returns a reason if the pod needs a pod network and the node has none."""
         if shape.needs_pod_network and not node.has_pod_network:
             return f"node(s) had no pod network for {shape.needs_pod_network}"
@@ -17,7 +17,7 @@ class NodePodNetwork:
 class NodePolicies:
     """Keeps a pod that a NetworkPolicy selects off nodes that cannot enforce policies."""
 
-    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+    def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Returns a reason, with the node's own words, if a policy would not hold there."""
         if shape.policy and node.why_no_policies:
             return f'node(s) could not enforce NetworkPolicy "{shape.policy}" ({node.why_no_policies[:200]})'

@@ -12,7 +12,7 @@ HostPort = tuple[str, str, int]
 class NodePorts:
     """Refuses a node where a hostPort of the pod is in use."""
 
-    def refusals(self, shape: PodShape, node: NodeView) -> list[str]:
+    def rejection_reasons(self, shape: PodShape, node: NodeView) -> list[str]:
         """`node(s) didn't have free ports for the requested pod ports`."""
         if shape.host_ports and any(conflicts(shape.host_ports, node.host_ports)):
             return ["node(s) didn't have free ports for the requested pod ports"]

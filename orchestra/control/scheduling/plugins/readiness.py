@@ -9,7 +9,7 @@ class NodeUnschedulable:
 
     _taint = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule")
 
-    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+    def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """`node(s) were unschedulable`."""
         if node.unschedulable and not shape.tolerates(self._taint):
             return "node(s) were unschedulable"
@@ -19,6 +19,6 @@ class NodeUnschedulable:
 class NodeReady:
     """Refuses a node whose Ready condition is not True."""
 
-    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+    def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """`node(s) were not ready`."""
         return None if node.ready else "node(s) were not ready"

@@ -5,7 +5,12 @@ filters with the clearest reasons come first.
 """
 
 from orchestra.control.scheduling.plugins.affinity import NodeAffinity
-from orchestra.control.scheduling.plugins.contract import NeighbourFilter, NodeFilter, RoomFilter, Score
+from orchestra.control.scheduling.plugins.contract import (
+    CapacityFilter,
+    InterPodFilter,
+    NodeFilter,
+    ScorePlugin,
+)
 from orchestra.control.scheduling.plugins.failures import RecentFailures
 from orchestra.control.scheduling.plugins.images import ImageLocality
 from orchestra.control.scheduling.plugins.isolation import NodeIsolation
@@ -17,7 +22,7 @@ from orchestra.control.scheduling.plugins.resources import FreeShare, NodeResour
 from orchestra.control.scheduling.plugins.spreading import OwnerSpread, PodTopologySpread, ZoneSpread
 from orchestra.control.scheduling.plugins.taints import TaintToleration
 
-FILTERS_OF_NODE: tuple[NodeFilter, ...] = (
+NODE_FILTERS: tuple[NodeFilter, ...] = (
     NodeUnschedulable(),
     TaintToleration(),
     NodeReady(),
@@ -26,12 +31,12 @@ FILTERS_OF_NODE: tuple[NodeFilter, ...] = (
     NodePodNetwork(),
     NodePolicies(),
 )
-FILTERS_OF_ROOM: tuple[RoomFilter, ...] = (NodePorts(), NodeResourcesFit())
-FILTERS_OF_NEIGHBOURS: tuple[NeighbourFilter, ...] = (PodTopologySpread(), InterPodAffinity())
+CAPACITY_FILTERS: tuple[CapacityFilter, ...] = (NodePorts(), NodeResourcesFit())
+INTER_POD_FILTERS: tuple[InterPodFilter, ...] = (PodTopologySpread(), InterPodAffinity())
 
 # (plugin, weight): Kubernetes' weights where it has the plugin. The search is quickest with the heaviest
 # first.
-SCORES: tuple[tuple[Score, int], ...] = (
+SCORES: tuple[tuple[ScorePlugin, int], ...] = (
     # More than the sum of the others.
     (RecentFailures(), 16),
     (TaintToleration(), 3),

@@ -1,6 +1,6 @@
 """Taints and tolerations."""
 
-from orchestra.control.scheduling.model.node_sets import Levels, rescaled
+from orchestra.control.scheduling.model.node_sets import NodesByValue, map_values
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
@@ -11,23 +11,23 @@ class TaintToleration:
 
     name = "TaintToleration"
 
-    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+    def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """`node(s) had untolerated taint {key: value}`."""
         for taint in node.taints:
             if taint.effect in ("NoSchedule", "NoExecute") and not shape.tolerates(taint):
                 return f"node(s) had untolerated taint {{{taint.key}: {taint.value}}}"
         return None
 
-    def levels(self, candidates: Candidates) -> Levels:
+    def score(self, candidates: Candidates) -> NodesByValue:
         """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
         view, shape, nodes, _ = candidates
-        counts = view.numbered.divide(
+        counts = view.node_index.partition(
             ("disliked", shape.tolerations),
             lambda node: sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints),
         )
         most = (
-            candidates.span({count: level & nodes for count, level in counts.items()})[1]
+            candidates.value_range({count: level & nodes for count, level in counts.items()})[1]
             if any(counts)
             else 0
         )
-        return rescaled(counts, lambda count: MAX_SCORE - MAX_SCORE * count // most) if most else {}
+        return map_values(counts, lambda count: MAX_SCORE - MAX_SCORE * count // most) if most else {}

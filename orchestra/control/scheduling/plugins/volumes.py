@@ -3,16 +3,18 @@
 from collections.abc import Iterator
 
 from orchestra.control.scheduling.model.node_sets import NodeSet, union
-from orchestra.control.scheduling.model.nodes import Nodes, NodeView
+from orchestra.control.scheduling.model.nodes import NodeView, NumberedNodes
 from orchestra.control.scheduling.model.pod_shape import PodShape
 
 
-def refusals(shape: PodShape, node: NodeView) -> Iterator[str]:
+def rejection_reasons(shape: PodShape, node: NodeView) -> Iterator[str]:
     """Yields the reason of each volume that excludes a node."""
     return (reason for names, reason in shape.volume_nodes if node.name not in names)
 
 
-def narrowed(classes: dict[str | None, NodeSet], shape: PodShape, nodes: Nodes) -> dict[str | None, NodeSet]:
+def apply_volume_constraints(
+    classes: dict[str | None, NodeSet], shape: PodShape, nodes: NumberedNodes
+) -> dict[str | None, NodeSet]:
     """Moves the nodes that a volume excludes from the class None, which has no refusal, to its reason."""
     for names, reason in shape.volume_nodes:
         suited = classes.get(None, 0)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
 from orchestra.objects.generic.defaults import set_defaults
@@ -50,7 +50,7 @@ class Ours:
     def __init__(self, fault: Callable[[core.Pod], object] = lambda pod: None) -> None:
         self._fault = fault
         self._view = ClusterView()
-        self._cycle = Cycle(self._view)
+        self._cycle = SchedulingCycle(self._view)
 
     def differences(self, history: Sequence[Seen]) -> Iterator[str]:
         for number, seen in enumerate(history):
@@ -92,4 +92,4 @@ class Ours:
             self._view.release(f"replica-{number}")
 
     def _refusals(self, shape: PodShape) -> dict[str, str | None]:
-        return {name: self._cycle.refusal(shape, node) for name, node in self._view.nodes.items()}
+        return {name: self._cycle.rejection_reason(shape, node) for name, node in self._view.nodes.items()}

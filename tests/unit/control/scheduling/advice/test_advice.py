@@ -11,9 +11,9 @@ from orchestra.cli.why.printing import answer_text, short_lines
 from orchestra.control.scheduling.advice import search
 from orchestra.control.scheduling.advice.changes import commands_of
 from orchestra.control.scheduling.advice.explanation import advise, examine
-from orchestra.control.scheduling.advice.model import Facts, Model
-from orchestra.control.scheduling.advice.simulation import rehearse
-from orchestra.control.scheduling.advice.subject import Subject
+from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
+from orchestra.control.scheduling.advice.simulation import simulate
+from orchestra.control.scheduling.advice.subject import SchedulingSubject
 from orchestra.control.why.query import Result
 from orchestra.objects.kinds import EVENT
 from orchestra.pb import apps, core
@@ -34,11 +34,11 @@ def deployment(*pods):
     source = apps.Deployment(metadata={"namespace": "default", "name": "web"})
     source.spec.template.spec.CopyFrom(pods[-1].spec)
     placed, waiting = ([each for each in pods if bool(each.spec.nodeName) is has] for has in (True, False))
-    return Subject(source, placed, waiting, unavailable=1, rolls=True)
+    return SchedulingSubject(source, placed, waiting, unavailable=1, rolls=True)
 
 
 def answered(subject, nodes, others=(), usages=None):
-    model = Model(Facts(nodes, [*others, *subject.placed, *subject.waiting]))
+    model = SimulatedCluster(ClusterSnapshot(nodes, [*others, *subject.placed, *subject.waiting]))
     answer = examine(model, subject)
     if answer.is_stuck:
         advise(model, answer, usages or {})
@@ -175,7 +175,7 @@ def test_trials_leave_no_trace_and_each_advice_holds_on_a_new_model(kinds, repli
             each.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution.add(
                 topologyKey="kubernetes.io/hostname", labelSelector={"matchLabels": {"app": "web"}}
             )
-    subject, model = deployment(*pods), Model(Facts(nodes, pods))
+    subject, model = deployment(*pods), SimulatedCluster(ClusterSnapshot(nodes, pods))
     answer = examine(model, subject)
     if answer.is_stuck:
         advise(model, answer, {})
@@ -184,15 +184,15 @@ def test_trials_leave_no_trace_and_each_advice_holds_on_a_new_model(kinds, repli
     again = examine(model, subject)
     assert (again.nodes, again.outcome.placed) == (answer.nodes, answer.outcome.placed)
     for advice in answer.advice:
-        fresh, changed = Model(Facts(nodes, pods)), subject
+        fresh, changed = SimulatedCluster(ClusterSnapshot(nodes, pods)), subject
         for change in advice.changes:
-            if change.cluster:
-                change.cluster(fresh)
-            if change.workload:
-                changed = change.workload(changed)
+            if change.edit_cluster:
+                change.edit_cluster(fresh)
+            if change.edit_subject:
+                changed = change.edit_subject(changed)
             if change.edit:
                 changed = changed.edited([change.edit])
-        assert rehearse(fresh, changed).placed == advice.outcome.placed
+        assert simulate(fresh, changed).placed == advice.outcome.placed
 
 
 async def test_a_waiting_pod_gets_one_event_and_a_passing_wait_gets_none():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.objects.generic.validation import validate_create
@@ -44,11 +44,11 @@ def pod(name: str = "p", owner: str = "", **requests: str) -> core.Pod:
     return made
 
 
-def cluster(*nodes: core.Node) -> tuple[ClusterView, Cycle]:
+def cluster(*nodes: core.Node) -> tuple[ClusterView, SchedulingCycle]:
     view = ClusterView()
     for each in nodes:
         view.set_node(each)
-    return view, Cycle(view)
+    return view, SchedulingCycle(view)
 
 
 def test_the_message_without_nodes() -> None:
@@ -270,7 +270,7 @@ def test_a_node_where_a_pod_of_the_owner_failed_is_avoided_for_a_while() -> None
     view, cycle = cluster(node("small", cpu="1"), node("large", cpu="64"))
     mine, others = shape_of(pod(owner="mine", cpu="100m")), shape_of(pod(owner="others", cpu="100m"))
     assert cycle.choose(mine).node == "large"
-    view.failed("large", "mine", until_ns=100)
+    view.record_failure("large", "mine", until_ns=100)
     view.expire_failures(99)
     assert cycle.choose(mine).node == "small"
     assert cycle.choose(others).node == "large"

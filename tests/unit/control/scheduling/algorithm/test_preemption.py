@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.scheduling.algorithm.preemption import Occupant, choose
+from orchestra.control.scheduling.algorithm.preemption import Occupant, choose_preemption
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta, policy
@@ -43,7 +43,7 @@ def test_victims_on_full_nodes(cpu, nodes, victims):
     for number, occupants in enumerate(nodes):
         for each in occupants:
             view.place(each.pod.metadata.uid, str(number), each.shape)
-    found = choose(cycle, PodShape(requests=(("cpu", cpu),)), lambda name: nodes[int(name)])
+    found = choose_preemption(cycle, PodShape(requests=(("cpu", cpu),)), lambda name: nodes[int(name)])
     assert (found and "".join(each.pod.metadata.uid for each in found.victims)) == victims
     assert all(each.requested["cpu"] == 4 for each in view.nodes.values())
 
@@ -70,7 +70,7 @@ def test_victims_under_the_rules_of_affinity_and_spread(wanting, present, victim
         view.place(uid, "a1", each)
     before = cycle.choose(wanting)
     occupants = [Occupant(core.Pod(metadata={"uid": uid}), each) for uid, each in present.items()]
-    found = choose(cycle, wanting, lambda name: occupants if name == "a1" else [])
+    found = choose_preemption(cycle, wanting, lambda name: occupants if name == "a1" else [])
     assert before.node is None
     assert (found and {each.pod.metadata.uid for each in found.victims}) == victims
     assert cycle.choose(wanting) == before
@@ -83,7 +83,7 @@ def test_the_search_leaves_out_nodes_where_no_eviction_can_help(wanting, asked):
     view, cycle = zoned("a1", "a2", "a3")
     view.place("db", "a2", shape("db"))
     seen = []
-    assert choose(cycle, wanting, lambda name: seen.append(name) or []) is None
+    assert choose_preemption(cycle, wanting, lambda name: seen.append(name) or []) is None
     assert seen == asked
 
 

@@ -1,7 +1,11 @@
 """The order in which pods are scheduled."""
 
 from orchestra.base.units import NS_PER_MS
-from orchestra.control.scheduling.algorithm.queue import BACKOFF_INITIAL_MS, PARKED_LIMIT_MS, SchedulingQueue
+from orchestra.control.scheduling.algorithm.queue import (
+    BACKOFF_INITIAL_MS,
+    UNSCHEDULABLE_LIMIT_MS,
+    SchedulingQueue,
+)
 
 MS = NS_PER_MS
 
@@ -18,14 +22,14 @@ def test_a_change_activates_a_parked_pod_after_its_back_off() -> None:
     queue = SchedulingQueue()
     queue.add("a")
     assert queue.pop(0) == "a"
-    queue.failed("a", 0, parked=True)
+    queue.failed("a", 0, unschedulable=True)
     assert queue.pop(10_000 * MS) is None
-    queue.retry_parked(1 * MS)
+    queue.retry_unschedulable(1 * MS)
     assert queue.pop(1 * MS) is None, "its back-off is not over"
     assert queue.next_ns() == BACKOFF_INITIAL_MS * MS
     assert queue.pop(BACKOFF_INITIAL_MS * MS) == "a"
-    queue.failed("a", 0, parked=True)
-    queue.retry_parked(10_000 * MS)
+    queue.failed("a", 0, unschedulable=True)
+    queue.retry_unschedulable(10_000 * MS)
     assert queue.pop(10_000 * MS) == "a", "its back-off was over: tried at once"
 
 
@@ -33,9 +37,9 @@ def test_a_parked_pod_is_tried_again_without_a_change() -> None:
     queue = SchedulingQueue()
     queue.add("a")
     queue.pop(0)
-    queue.failed("a", 0, parked=True)
-    assert queue.next_ns() == PARKED_LIMIT_MS * MS
-    assert queue.pop(PARKED_LIMIT_MS * MS) == "a"
+    queue.failed("a", 0, unschedulable=True)
+    assert queue.next_ns() == UNSCHEDULABLE_LIMIT_MS * MS
+    assert queue.pop(UNSCHEDULABLE_LIMIT_MS * MS) == "a"
 
 
 def test_the_back_off_grows_with_each_failure() -> None:
@@ -44,7 +48,7 @@ def test_the_back_off_grows_with_each_failure() -> None:
     waits = []
     for _ in range(12):
         assert queue.pop(0 if not waits else waits[-1] * MS) == "a"
-        queue.failed("a", 0, parked=False)
+        queue.failed("a", 0, unschedulable=False)
         due = queue.next_ns()
         assert due is not None
         waits.append(due // MS)
@@ -58,8 +62,8 @@ def test_removed_pods_are_not_scheduled() -> None:
     queue.add("b")
     queue.remove("a")
     assert queue.pop(0) == "b"
-    queue.failed("b", 0, parked=True)
+    queue.failed("b", 0, unschedulable=True)
     queue.remove("b")
-    queue.retry_parked(0)
+    queue.retry_unschedulable(0)
     assert queue.pop(1 << 62) is None
     assert len(queue) == 0

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.control.scheduling.algorithm.cycle import Cycle
-from orchestra.control.scheduling.algorithm.rebalancing import ANNOTATION, moves
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
+from orchestra.control.scheduling.algorithm.rebalancing import ANNOTATION, plan_moves
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.pb import meta, policy
@@ -28,7 +28,9 @@ class Cluster:
     def plan(self):
         return filter(
             None,
-            moves(self.nodes, self.pods, self.owners, self.budgets, self.steady.__contains__, self.policies),
+            plan_moves(
+                self.nodes, self.pods, self.owners, self.budgets, self.steady.__contains__, self.policies
+            ),
         )
 
 
@@ -132,9 +134,9 @@ def test_the_scheduler_agrees_and_no_state_comes_twice(places, cpus, is_gone_fir
         for pod in cluster.pods:
             if pod is not moved or not is_gone_first:
                 view.place(
-                    pod.metadata.uid, pod.spec.nodeName, replace(shape_of(pod), is_ending=pod is moved)
+                    pod.metadata.uid, pod.spec.nodeName, replace(shape_of(pod), is_terminating=pod is moved)
                 )
-        moved.spec.nodeName = Cycle(view, seed=len(seen) << 30).choose(shape_of(moved)).node
+        moved.spec.nodeName = SchedulingCycle(view, seed=len(seen) << 30).choose(shape_of(moved)).node
         assert moved.spec.nodeName in move.targets
         state = tuple(pod.spec.nodeName for pod in cluster.pods)
         assert state not in seen

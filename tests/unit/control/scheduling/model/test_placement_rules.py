@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.control.scheduling.algorithm import resource_fit
-from orchestra.control.scheduling.algorithm.cycle import Cycle
+from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.control.scheduling.model import node_sets, nodes, topology_counts
 from orchestra.control.scheduling.model.cluster_view import ClusterView
@@ -56,14 +56,14 @@ def with_pods(placed):
         (shape("web", apart("db", ZONE)), [("a1", DB), ("x1", DB)], "b1 x1"),
         (shape("web", apart("db", labelSelector=None)), [("a1", DB)], "a1 a2 b1 x1"),
         (shape("web", apart("db", labelSelector={})), [("a1", DB)], "a2 b1 x1"),
-        (shape("web", apart("db")), [("a1", replace(DB, is_ending=True))], "a2 b1 x1"),
+        (shape("web", apart("db")), [("a1", replace(DB, is_terminating=True))], "a2 b1 x1"),
         (WEB, [("a1", shape("db", apart("web", ZONE)))], "b1 x1"),
         (WEB, [("a1", shape("db", apart("web"), namespace="other"))], "a1 a2 b1 x1"),
         (shape("web", spread("web")), [], "a1 a2 b1"),
         (shape("web", spread("web")), [("a1", WEB)], "b1"),
         (shape("web", spread("web", maxSkew=2)), [("a1", WEB)], "a1 a2 b1"),
         (shape("log", spread("web")), [("a1", WEB)], "a1 a2 b1"),
-        (shape("web", spread("web")), [("a1", replace(WEB, is_ending=True))], "a1 a2 b1"),
+        (shape("web", spread("web")), [("a1", replace(WEB, is_terminating=True))], "a1 a2 b1"),
         (shape("web", spread("web")), [("a1", WEB), ("b1", WEB)], "a1 a2 b1"),
         (shape("web", spread("web", minDomains=3)), [("a1", WEB), ("b1", WEB)], ""),
         (shape("web", spread("web"), IN_A), [("a1", WEB)], "a1 a2"),
@@ -77,7 +77,9 @@ def with_pods(placed):
 def test_the_nodes_that_fit(wanting, placed, fitting):
     cycle = with_pods(placed)
     assert sorted(cycle.scores(wanting)) == fitting.split()
-    assert [name for name in NODES if not cycle.refusal(wanting, cycle.view.nodes[name])] == fitting.split()
+    assert [
+        name for name in NODES if not cycle.rejection_reason(wanting, cycle.view.nodes[name])
+    ] == fitting.split()
 
 
 @pytest.mark.parametrize(
@@ -98,7 +100,7 @@ def test_the_nodes_that_fit(wanting, placed, fitting):
     ],
 )
 def test_the_best_nodes(wanting, placed, best):
-    assert [each.name for each in with_pods(placed).best(wanting)] == best.split()
+    assert [each.name for each in with_pods(placed).best_nodes(wanting)] == best.split()
 
 
 def test_a_tainted_zone_counts_unless_taints_are_honored():
@@ -120,8 +122,8 @@ def test_an_invalid_selector_is_named():
 
 def test_an_obstacle_names_the_pods_in_the_way():
     cycle = with_pods([("a1", DB), ("b1", DB), ("a2", WEB)])
-    (obstacle,) = cycle.obstacles(shape("web", apart("db", ZONE)), cycle.view.nodes["a2"])
-    assert (obstacle.bar.key, obstacle.domain, obstacle.count, obstacle.pods) == (ZONE, "a", 1, ("0",))
+    (obstacle,) = cycle.violations(shape("web", apart("db", ZONE)), cycle.view.nodes["a2"])
+    assert (obstacle.exclusion.key, obstacle.domain, obstacle.count, obstacle.pods) == (ZONE, "a", 1, ("0",))
 
 
 def test_equal_nodes_are_chosen_evenly():
@@ -158,8 +160,8 @@ def changed_node(what, name):
 @pytest.mark.parametrize("kept", [3, 1000])
 def test_what_the_cycle_keeps_gives_the_answers_of_a_new_one(kept, monkeypatch):
     limits = (
-        (topology_counts, "TALLIES_KEPT"),
-        (nodes, "DIVISIONS_KEPT"),
+        (topology_counts, "COUNTERS_KEPT"),
+        (nodes, "PARTITIONS_KEPT"),
         (resource_fit, "SIZES_KEPT"),
         (node_sets, "CHANGES_KEPT"),
     )
@@ -178,12 +180,12 @@ def test_what_the_cycle_keeps_gives_the_answers_of_a_new_one(kept, monkeypatch):
                     fresh.set_node(each)
                 for uid, where in placed.items():
                     fresh.place(uid, *where)
-                scores, decision = Cycle(fresh).scores(value), cycle.choose(value)
+                scores, decision = SchedulingCycle(fresh).scores(value), cycle.choose(value)
                 assert cycle.scores(value) == scores
                 sums = {name: sum(each.values()) for name, each in scores.items()}
                 best = {name for name, total in sums.items() if total == max(sums.values())}
-                assert {each.name for each in cycle.best(value)} == best
-                assert decision.node in best if best else decision == Cycle(fresh).choose(value)
+                assert {each.name for each in cycle.best_nodes(value)} == best
+                assert decision.node in best if best else decision == SchedulingCycle(fresh).choose(value)
                 if decision.node:
                     placed[str(number)] = decision.node, value
                     view.place(str(number), decision.node, value)
@@ -201,7 +203,7 @@ def test_what_the_cycle_keeps_gives_the_answers_of_a_new_one(kept, monkeypatch):
                 name, each = placed.pop(uid)
                 view.release(uid)
                 if what == "end":
-                    placed[uid] = name, replace(each, is_ending=True)
+                    placed[uid] = name, replace(each, is_terminating=True)
                     view.place(uid, *placed[uid])
 
     check()

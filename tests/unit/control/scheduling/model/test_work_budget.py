@@ -6,11 +6,11 @@ import pytest
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling import scheduler
-from orchestra.control.scheduling.algorithm.preemption import why_hopeless
+from orchestra.control.scheduling.algorithm.preemption import why_preemption_cannot_help
 from orchestra.control.scheduling.algorithm.queue import RETRIES_PER_SECOND, SchedulingQueue
 from orchestra.control.scheduling.algorithm.resource_fit import NodeReasons
 from orchestra.control.scheduling.model.pod_shape import as_placed, shape_of
-from orchestra.control.scheduling.model.work_budget import Paused
+from orchestra.control.scheduling.model.work_budget import DecisionPaused
 from orchestra.objects.pods.placement import pin_to_node
 from tests.unit.control.scheduling.algorithm.test_preemption import add
 from tests.unit.control.scheduling.making import ZONE, apart, in_zone, labelled, shape, spread, zoned
@@ -39,17 +39,19 @@ def test_a_decision_that_pauses_while_the_cluster_changes_ends_like_one_that_doe
     (view, cycle), (plain_view, plain) = filled(), filled()
     for pauses in range(200):
         try:
-            with view.numbered.effort.limited(20):
+            with view.node_index.work_budget.limited(20):
                 decision = cycle.choose(wanting)
             break
-        except Paused:
+        except DecisionPaused:
             for each in (view, plain_view) if pauses < 12 else ():
                 each.release(NAMES[pauses])
                 each.place(f"new-{pauses}", NAMES[-1 - pauses], shape("db"))
                 each.set_node(in_zone(f"a{100 + pauses}"))
     assert 5 < pauses < 199
     assert decision.reasons == plain.choose(wanting).reasons
-    assert [each.name for each in cycle.best(wanting)] == [each.name for each in plain.best(wanting)]
+    assert [each.name for each in cycle.best_nodes(wanting)] == [
+        each.name for each in plain.best_nodes(wanting)
+    ]
 
 
 def test_only_changed_nodes_are_judged_again_for_a_preemption():
@@ -59,17 +61,17 @@ def test_only_changed_nodes_are_judged_again_for_a_preemption():
         view.place(f"high-{name}", name, replace(shape("db", cpu="2"), priority=9))
         view.place(f"low-{name}", name, shape("log", cpu="2"))
     hopeless = NodeReasons(
-        view, lambda node: judged.append(node.name) or why_hopeless(view, wanting, node), 1
+        view, lambda node: judged.append(node.name) or why_preemption_cannot_help(view, wanting, node), 1
     )
-    assert hopeless.current() == {"Insufficient cpu": view.numbered.all}
+    assert hopeless.current() == {"Insufficient cpu": view.node_index.all}
     judged.clear()
     view.release("high-a3")
-    assert hopeless.current() == {"Insufficient cpu": view.numbered.all ^ view.nodes["a3"].bit}
+    assert hopeless.current() == {"Insufficient cpu": view.node_index.all ^ view.nodes["a3"].bit}
     assert judged == ["a3"]
 
 
 async def test_a_scheduler_that_pauses_at_every_step_still_preempts(monkeypatch):
-    monkeypatch.setattr(scheduler, "EFFORT", 1)
+    monkeypatch.setattr(scheduler, "WORK_BUDGET_UNITS", 1)
     async with scheduling() as (objects, _):
         for name in "abc":
             await add_node(objects, name)
@@ -87,8 +89,8 @@ def test_many_parked_pods_are_retried_at_a_pace_and_the_highest_priority_first()
     for number in range(3000):
         queue.add(str(number), int(number == 2999))
     for key in sorted(iter(lambda: queue.pop(0), None), key=int):
-        queue.failed(key, 0, parked=True)
-    queue.retry_parked(now_ns := NS_PER_SECOND)
+        queue.failed(key, 0, unschedulable=True)
+    queue.retry_unschedulable(now_ns := NS_PER_SECOND)
     tried = list(iter(lambda: queue.pop(now_ns), None))
     assert len(tried) == 5 * RETRIES_PER_SECOND + 1
     assert queue.pop(queue.next_ns()) == "2999"

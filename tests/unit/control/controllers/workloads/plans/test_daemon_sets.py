@@ -152,11 +152,11 @@ def test_the_scheduler_checks_only_the_pods_own_node(monkeypatch):
     asked = []
 
     class Asked:
-        def refusal(self, shape, node):
+        def rejection_reason(self, shape, node):
             asked.append(node.name)
 
     _, cycle = cluster(node("a"), node("b", pods="0"), node("c"))
-    monkeypatch.setattr(cycle_module, "FILTERS_OF_NODE", (Asked(), *cycle_module.FILTERS_OF_NODE))
+    monkeypatch.setattr(cycle_module, "NODE_FILTERS", (Asked(), *cycle_module.NODE_FILTERS))
     assert cycle.choose(shape_of(pod("new", "c"))).node == "c"
     assert asked == ["c"]
     assert "1 Too many pods, 2 node(s) didn't match" in cycle.choose(shape_of(pod("new", "b"))).message
