@@ -4,7 +4,7 @@
 result. `preemptor` evicts pods of a lower priority, and `rebalancer` evicts pods that would be placed better.
 These modules use informers and the store.
 
-The subpackages are pure, so the command line and the node autoscaler run them on a copy of the cluster:
+The subpackages do no I/O, so the command line and the node autoscaler run them on a copy of the cluster:
 
     advice/      explains why a pod is not scheduled, and what would help
     algorithm/   the scheduling cycle, preemption, rebalancing and the queue

@@ -1,4 +1,9 @@
-"""The scheduler's writes: it binds pods, and prepares or reports on those that cannot be bound yet."""
+"""Writes the scheduler's decisions to the store, like kube-scheduler's binding cycle.
+
+The Scheduler calls `bind` for a pod that has a node. For any other pod it calls `prepare`, which evicts the
+victims of a preemption, selects the node for unbound PersistentVolumeClaims, or reports that the pod is
+unschedulable. A pod's "key" is its namespace/name.
+"""
 
 import asyncio
 from functools import partial
@@ -9,16 +14,11 @@ from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger
 from orchestra.control.scheduling.algorithm.preemption import Preemption
 from orchestra.control.scheduling.cache import SchedulerCache
-from orchestra.control.scheduling.model.pod_states import (
-    mark_unschedulable,
-)
+from orchestra.control.scheduling.model.pod_states import mark_unschedulable
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.volume_constraints import VolumeNeeds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import (
-    POD,
-    name_of,
-)
+from orchestra.objects.kinds import POD, name_of
 from orchestra.objects.volumes import SELECTED_NODE
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, storage
@@ -30,7 +30,7 @@ log = get_logger("scheduler")
 
 
 class Binder:
-    """Carries out the scheduler's decisions, and enters their failures in the ledger."""
+    """Carries out the scheduler's decisions, and requeues a pod if a write fails."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class Binder:
         try:
             await self._objects.bind(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node)
         except (NotFound, Conflict) as error:
-            # The pod is gone, or another scheduler has bound it. The cache will show it.
+            # The pod is gone, or another scheduler has bound it. The informer will report that.
             log.debug("pod has changed, not bound", pod=key, node=node, error=error)
             self._unassume(pod, key, error)
         except ApiError as error:
@@ -64,7 +64,7 @@ class Binder:
             if error.is_from_review:
                 self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
         else:
-            # Only now: if the binding crashes, the pod is still in the queue.
+            # The pod leaves the queue only now, so that a crash during the write does not lose it.
             if self._cache.uids.get(key) == pod.metadata.uid:
                 self._cache.queue.remove(key)
             message = f"Successfully assigned {key} to {node}"
@@ -72,7 +72,8 @@ class Binder:
 
     def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
         self._cache.assumed.discard(pod.metadata.uid)
-        # After any other error this try or an earlier one may have bound the pod, so it keeps its room.
+        # A denial by an admission webhook or policy ("review") is definite. After any other error, this
+        # attempt or an earlier one may have bound the pod, so its resources stay reserved.
         if error.is_from_review:
             self._cache.release(pod.metadata.uid)
         self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
@@ -81,7 +82,10 @@ class Binder:
     async def prepare(
         self, pod: core.Pod, node: str | None, needs: VolumeNeeds, preemption: Preemption | None
     ) -> None:
-        """Makes the writes for a pod that cannot be bound yet."""
+        """Makes the writes for a pod that cannot be bound yet.
+
+        If `node` is None or there is a preemption, `needs.obstacle` has the message for why no node fits.
+        """
         try:
             await yield_if_due()
             if preemption is not None:
@@ -96,6 +100,7 @@ class Binder:
             self._cache.preparing.discard(pod.metadata.uid)
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
+        # A victim that was never bound is not evicted. It only loses its reservation.
         for victim in preemption.victims:
             if victim.is_harmless and not victim.pod.spec.nodeName:
                 self._cache.release(victim.pod.metadata.uid)
@@ -107,7 +112,7 @@ class Binder:
         await self._report_unschedulable(pod, obstacle, preemption.node)
 
     async def _select_node(self, key: str, claim: storage.PersistentVolumeClaim, node: str) -> None:
-        """Tells the binder where a claim's volume has to be. key: of its pod."""
+        """Annotates a claim with the node for its volume, for the volume controller. `key` is the pod's."""
         if claim.metadata.annotations.get(SELECTED_NODE) == node:
             return
         changed = copy_of(claim)
@@ -120,7 +125,7 @@ class Binder:
             self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
 
     async def _report_unschedulable(self, pod: core.Pod, message: str, nominated: str = "") -> None:
-        """Sets the condition PodScheduled to False, and the nominated node, unless they are so already."""
+        """Records a FailedScheduling event, and updates the condition PodScheduled and the nominated node."""
         metadata = pod.metadata
         change = partial(mark_unschedulable, message, nominated, self._clock.wall_ns())
         self._recorder.record(pod, "Warning", "FailedScheduling", message)

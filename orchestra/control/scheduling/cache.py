@@ -1,4 +1,9 @@
-"""The scheduler's ledger: the view of the cluster and the queue of pods, which follow the caches."""
+"""The scheduler's mutable state: its view of nodes and pods, and its queue, kept current from informers.
+
+The Scheduler and its Binder share one SchedulerCache. Informer handlers only mark objects as dirty, and the
+scheduler applies the changes at the start of a round. A pod's "key" is its namespace/name, and its "shape"
+has the fields that affect scheduling.
+"""
 
 import sys
 from collections import OrderedDict
@@ -20,10 +25,9 @@ from orchestra.store.objects.verbs.evicting import BY_API
 
 
 class SchedulerCache:
-    """Where each pod is or is about to be, and which pods wait. A `key` is a pod's namespace/name.
+    """Tracks which node each pod is on or is about to be on, and which pods are pending.
 
-    Changes of the caches are noted by `mark_dirty`, which calls `wake`, and are entered by
-    `apply_next_change`.
+    `wake` is called whenever an object is marked as dirty.
     """
 
     def __init__(self, informers: Informers, clock: Clock, wake: Callable[[], None]) -> None:
@@ -32,7 +36,7 @@ class SchedulerCache:
         self._namespaces = informers.of(NAMESPACE)
         self._clock = clock
         self._wake = wake
-        # The objects whose changes are not entered yet, by the number of their kind, namespace and name.
+        # The objects with changes to apply, oldest first, as (number of the kind, namespace, name).
         self.dirty: OrderedDict[tuple[int, str, str], None] = OrderedDict()
         self.view = ClusterView()
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
@@ -40,24 +44,25 @@ class SchedulerCache:
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
         self.uids: dict[str, str] = {}
-        # The keys of the pods that have room on a node, while the cache shows them without one. By uid.
+        # By uid, the keys of the pods that the view has on a node but that the informer shows as unbound.
+        # Such a pod is assumed, waits for its volumes, or waits for the victims of its preemption to leave.
         self.reserved: dict[str, str] = {}
-        # The uids of pods whose binding is being written, or is not in the cache yet.
+        # The uids of the pods whose binding is being written, or has not reached the informer yet.
         self.assumed: set[str] = set()
-        # The uids of pods that cannot be bound yet, while the writes for that are under way.
+        # The uids of the pods for which `Binder.prepare` is running.
         self.preparing: set[str] = set()
-        # For each pod whose decision was paused, the node on which it had room before. By uid.
+        # By uid, the node on which a pod was reserved before an attempt that DecisionPaused has interrupted.
         self.previous_nodes: dict[str, str] = {}
         self._has_node_changed = False
 
     def mark_dirty(self, kind: Kind, obj: ApiObject) -> None:
-        """Notes that a pod, a node or a namespace has changed."""
+        """Records that a pod, a node or a namespace has changed."""
         metadata = obj.metadata
         self.dirty[kind.number, metadata.namespace, metadata.name] = None
         self._wake()
 
     def apply_next_change(self) -> None:
-        """Enters the oldest change."""
+        """Updates the view and the queue from the current state of the oldest dirty object."""
         number, namespace, name = self.dirty.popitem(last=False)[0]
         if number == NODE.number:
             self._update_node(name)
@@ -68,7 +73,7 @@ class SchedulerCache:
             self._update_pod(namespace, name)
 
     def retry_after_changes(self) -> None:
-        """Activates the parked pods that the changes since the last call may have helped."""
+        """Retries the unschedulable pods that the changes since the last call may have helped."""
         now_ns = self._clock.monotonic_ns()
         if self._has_node_changed:
             self._has_node_changed = False
@@ -80,31 +85,32 @@ class SchedulerCache:
                 self.queue.retry_soon(key, now_ns)
 
     def dequeue(self, key: str) -> None:
-        """Removes a pod that needs no node any more from the queue."""
+        """Removes a pod that no longer needs a node from the queue."""
         self.queue.remove(key)
         self.unschedulable.remove(key)
 
     def release(self, uid: str) -> None:
-        """Frees the room of a pod."""
+        """Frees the resources of a pod, and retries the unschedulable pods that may need them."""
         self.reserved.pop(uid, None)
         if self.view.release(uid):
             self.queue.retry_unschedulable(self._clock.monotonic_ns())
 
     def _update_node(self, name: str) -> None:
         node = self._nodes.get("", name)
-        if self.view.remove_node(name) if node is None else self.view.set_node(node):
+        has_changed = self.view.remove_node(name) if node is None else self.view.set_node(node)
+        if has_changed:
             self._has_node_changed = True
             self.queue.retry_unschedulable(self._clock.monotonic_ns())
 
     def _update_pod(self, namespace: str, name: str) -> None:
         key = f"{namespace}/{name}"
         pod: core.Pod | None = self._pods.get(namespace, name)
-        known = self.uids.get(key)
-        if known is not None and (pod is None or pod.metadata.uid != known):
-            self._forget(key, known)
+        known_uid = self.uids.get(key)
+        if known_uid is not None and (pod is None or pod.metadata.uid != known_uid):
+            self._forget(key, known_uid)
         if pod is None:
             return
-        # The view shares this string, and those of the nodes' names.
+        # To save memory, the view gets this same string object for the uid, and an interned node name.
         uid = self.uids.setdefault(key, pod.metadata.uid)
         if pod.status.phase in FINISHED:
             self.dequeue(key)
@@ -112,10 +118,10 @@ class SchedulerCache:
             self._record_failure(pod)
         elif node := pod.spec.nodeName:
             self.dequeue(key)
-            if not self._is_as_assumed(pod) and self.view.place(
-                uid, sys.intern(node), as_placed(shape_of(pod))
-            ):
-                self.queue.retry_unschedulable(self._clock.monotonic_ns())
+            if not self._is_as_assumed(pod):
+                has_freed_resources = self.view.place(uid, sys.intern(node), as_placed(shape_of(pod)))
+                if has_freed_resources:
+                    self.queue.retry_unschedulable(self._clock.monotonic_ns())
             self.assumed.discard(uid)
             self.reserved.pop(uid, None)
         elif pod.metadata.HasField("deletionTimestamp") or not is_for_this_scheduler(pod.spec):
@@ -125,7 +131,7 @@ class SchedulerCache:
             self.queue.add(key, pod.spec.priority)
 
     def _is_as_assumed(self, pod: core.Pod) -> bool:
-        """Whether the view has a pod already that has just been bound. That saves making its shape again."""
+        """Whether a newly bound pod is unchanged since it was assumed, so that its shape can be kept."""
         uid = pod.metadata.uid
         if uid not in self.assumed or self.view.node_of(uid) != pod.spec.nodeName:
             return False
@@ -134,12 +140,14 @@ class SchedulerCache:
         return placed is not None and placed.labels == labels_of(pod) and not is_terminating
 
     def _record_failure(self, pod: core.Pod) -> None:
+        """Lowers the score of a failed pod's node for the other pods of its controller."""
         if any(each.reason == BY_API.reason for each in pod.status.conditions):
-            # A drain has ended it. That must not keep pods off the node when it is back.
+            # It was evicted through the API, as in a drain. That must not keep pods off the node afterwards.
             return
         controller = next((o.uid for o in pod.metadata.ownerReferences if o.controller), None)
-        if controller and (for_ns := failure_penalty_ns(pod, self._clock.wall_ns())):
-            self.view.record_failure(pod.spec.nodeName, controller, self._clock.monotonic_ns() + for_ns)
+        penalty_ns = failure_penalty_ns(pod, self._clock.wall_ns()) if controller else 0
+        if controller and penalty_ns:
+            self.view.record_failure(pod.spec.nodeName, controller, self._clock.monotonic_ns() + penalty_ns)
 
     def _forget(self, key: str, uid: str) -> None:
         del self.uids[key]

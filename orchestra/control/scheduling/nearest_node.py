@@ -1,4 +1,8 @@
-"""Records an event that names the node which is nearest to fitting a pod, so that kubectl's users see it."""
+"""Records an Event on an unschedulable pod that names the node which comes closest to fitting it.
+
+The Event gives users of `kubectl describe` a part of the answer of `orchestra why`. The Scheduler starts the
+reporter and passes it pods, each with its "shape": the fields that affect scheduling.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -15,16 +19,20 @@ from orchestra.store.informer import Informer
 
 # A pod that gets a node within this time, as many do during a rollout, gets no event.
 DELAY_SECONDS: Final = 2.0
-# At most so many pods wait for their event, and so many get it after each delay.
+# At most this many pods wait for their event. Further pods get none.
 BACKLOG_MAX: Final = 1000
+# At most this many pods get their event after each delay.
 BATCH: Final = 50
-# It pauses after each slice of nodes, and so takes about a tenth of the leader's time while it works.
+# The reporter sleeps after each slice of nodes, and so uses about a tenth of the leader's CPU while it works.
 _NODES_PER_SLICE: Final = 50
 _PAUSE_SECONDS: Final = 0.02
 
 
 class NearestNodeReporter:
-    """An actor beside the scheduler. A pod gets one event each time that the scheduler's message changes."""
+    """A background task. A pod gets one event each time that its unschedulable message changes.
+
+    `cycle` returns the scheduler's current SchedulingCycle, which is replaced after a crash.
+    """
 
     def __init__(
         self, pods: Informer[core.Pod], recorder: Recorder, cycle: Callable[[], SchedulingCycle]
@@ -37,7 +45,7 @@ class NearestNodeReporter:
         self._wake = asyncio.Event()
 
     def enqueue(self, pod: core.Pod, shape: PodShape, message: str) -> None:
-        """Takes a pod that no node fits, before the scheduler writes its message into the pod."""
+        """Queues an unschedulable pod if `message` is new. Call it before the pod is updated."""
         if message != unscheduled_message(pod) and len(self._waiting) < BACKLOG_MAX:
             self._waiting[pod.metadata.namespace, pod.metadata.name, pod.metadata.uid] = shape
             self._wake.set()
@@ -63,17 +71,22 @@ class NearestNodeReporter:
                 self._wake.clear()
 
     async def _describe_nearest(self, shape: PodShape) -> str:
-        """Returns the reasons of the nearest node, or "" if there is no node or one fits by now."""
+        """Describes why the nearest node rejects the pod. Returns "" if there is no node, or one fits now."""
         cycle = self._cycle()
-        # The event's readers may have no right to see nodes or other pods.
-        examiner = NodeExaminer(cycle, shape, None, {})
+        # The event's readers may not be allowed to see nodes or other pods, so no names of pods are passed.
+        examiner = NodeExaminer(cycle, shape, name_of=None, space={})
+        # (distance from fitting, node name, rejection reasons)
         best: tuple[float, str, list[RejectionReason]] | None = None
         for number, node in enumerate(examiner.candidates()):
             if number % _NODES_PER_SLICE == _NODES_PER_SLICE - 1:
                 await asyncio.sleep(_PAUSE_SECONDS)
+            # The node may have been removed during a sleep.
             if cycle.view.nodes.get(node.name) is node:
                 reasons = examiner.reasons(node)
                 if best is None or (distance(reasons), node.name) < best[:2]:
                     best = distance(reasons), node.name, reasons
         await asyncio.sleep(_PAUSE_SECONDS)
-        return nearest_text(*best[1:]) if best and best[2] else ""
+        if best is None:
+            return ""
+        _, name, reasons = best
+        return nearest_text(name, reasons) if reasons else ""

@@ -1,4 +1,11 @@
-"""Plans preemptions on the scheduler's view and caches, and evicts their victims."""
+"""The scheduler's preemption step: plans a preemption for a pod that fits nowhere, and evicts the victims.
+
+`algorithm/preemption.py` chooses the victims. This module supplies it with pods and PodDisruptionBudgets from
+the informers, caches failed searches, and pauses a long search so that the event loop is not blocked.
+
+A "shape" has the fields of a pod that affect scheduling. The "view" is the scheduler's model of nodes and
+pods, and its `version` increases with every change. An "occupant" is a potential victim.
+"""
 
 import math
 from collections import Counter, OrderedDict
@@ -30,9 +37,10 @@ from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.verbs.evicting import EvictionCause
 
-# The nodes where no preemption can help are remembered for this many priorities and sizes of pods.
+# The nodes where preemption cannot help are cached for this many combinations of priority, requests and
+# ports.
 _SIZES_KEPT: Final = 64
-# The effort of judging a node by the shapes of its pods, and that of trying its pods.
+# The cost for the work budget, in about microseconds, of prechecking a node, and of a dry run on a node.
 _PRECHECK_UNITS: Final = 40
 _DRY_RUN_UNITS: Final = 1000
 
@@ -45,13 +53,17 @@ class Preemptor:
         self._objects = objects
         self._recorder = recorder
         self._pods = informers.of(POD)
+        # The number of pods with each priority.
         self._priorities: Counter[int] = Counter()
-        # The searches that found nothing in one version of a view. Pods of the same template skip them.
-        self._failed_searches: set[tuple[int, PodShape]] = set()
+        # The (view, version) for which `_failed_searches` and `_paused` are valid.
         self._searched_view: tuple[ClusterView, int] | None = None
-        # The search that was paused in that version, with the uid and the resource version of its pod.
+        # The (priority, shape) of each search that found nothing. Pods of the same template skip the search.
+        self._failed_searches: set[tuple[int, PodShape]] = set()
+        # The unfinished search, as ((pod's uid, pod's resourceVersion), generator).
         self._paused: tuple[tuple[str, str], Steps[Preemption | None]] | None = None
+        # By (priority, requests, host ports), the nodes where preemption cannot help. An LRU cache.
         self._unhelpful: OrderedDict[Hashable, NodeReasons] = OrderedDict()
+        # With NO_PART, the handler is called only for creations and deletions.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -66,7 +78,11 @@ class Preemptor:
         return pod.spec.preemptionPolicy != "Never" and pod.spec.priority > min(self._priorities)
 
     def plan(self, cache: SchedulerCache, pod: core.Pod, shape: PodShape) -> Preemption | None:
-        """Returns a preemption that makes room for a pod that fits nowhere, or None. Raises: Paused."""
+        """Returns a preemption that makes room for a pod that fits nowhere, or None.
+
+        Raises: DecisionPaused if the work budget runs out. The next call for the same pod resumes the search,
+        unless the pod or the view has changed.
+        """
         view = cache.view
         priority = pod.spec.priority
         if not self.may_preempt(pod):
@@ -77,7 +93,8 @@ class Preemptor:
             self._searched_view = (view, view.version)
             self._failed_searches = set()
             self._paused = None
-        if (search := (priority, view.topology.without_unread_labels(shape))) in self._failed_searches:
+        search = priority, view.topology.without_unread_labels(shape)
+        if search in self._failed_searches:
             return None
         pod_version = pod.metadata.uid, pod.metadata.resourceVersion
         if self._paused is None or self._paused[0] != pod_version:
@@ -95,7 +112,7 @@ class Preemptor:
             )
         while True:
             try:
-                # A pause within a step would end the search, and leave its trial in the view.
+                # An exception within a step would end the generator, and leave its dry run in the view.
                 with view.node_index.work_budget.limited(math.inf):
                     next(self._paused[1])
             except StopIteration as end:
@@ -124,29 +141,37 @@ class Preemptor:
         budgets_by_labels: dict[Hashable, list[policy.PodDisruptionBudget]],
         node: str,
     ) -> list[Occupant]:
-        """Returns a node's pods of a lower priority."""
+        """Returns a node's lower-priority pods, including those that are reserved there but not yet bound.
+
+        `budgets_by_labels` caches the budgets that select a (namespace, labels), for one search.
+        """
         placed = cache.view.pods_on(node)
         found = []
         keys = [cache.reserved[uid].split("/", 1) for uid in placed if uid in cache.reserved]
-        unbound = [pod for key in keys if (pod := self._pods.get(*key)) is not None and not pod.spec.nodeName]
+        reserved = [self._pods.get(*key) for key in keys]
+        unbound = [pod for pod in reserved if pod is not None and not pod.spec.nodeName]
         for pod in (*self._pods.by_index(BY_NODE, node), *unbound):
             uid = pod.metadata.uid
-            if pod.spec.priority < priority and not mirrored_hash(pod) and (shape := placed.get(uid)):
-                if (labels := (shape.namespace, shape.labels)) not in budgets_by_labels:
-                    budgets_by_labels[labels] = [
-                        each for each in self.budgets.list(shape.namespace) if selected(each, [pod])
-                    ]
-                is_bound = bool(pod.spec.nodeName) or uid in cache.assumed
-                found.append(make_occupant(pod, shape, budgets_by_labels[labels], is_bound=is_bound))
+            shape = placed.get(uid)
+            # Mirror pods are skipped, because evicting one does not stop its static pod.
+            if shape is None or pod.spec.priority >= priority or mirrored_hash(pod):
+                continue
+            labels = shape.namespace, shape.labels
+            if labels not in budgets_by_labels:
+                budgets_by_labels[labels] = [
+                    each for each in self.budgets.list(shape.namespace) if selected(each, [pod])
+                ]
+            is_bound = bool(pod.spec.nodeName) or uid in cache.assumed
+            found.append(make_occupant(pod, shape, budgets_by_labels[labels], is_bound=is_bound))
         return found
 
     async def evict(self, preemption: Preemption, for_pod: core.Pod) -> None:
-        """Evicts the victims, and returns once the caches show that.
+        """Evicts the victims, and returns once the informers show the evictions.
 
-        Raises: TooManyRequests if a budget has less room than the plan assumed; ApiError.
+        Raises: TooManyRequests if a budget allows fewer disruptions than the plan assumed; ApiError.
         """
-        # The message names the pod by uid, because those who may read the victim may have no right to see the
-        # other namespace.
+        # The message names the preempting pod by uid, because users who may read the victim may not be
+        # allowed to see the other pod's namespace.
         message = f"Preempted by pod {for_pod.metadata.uid} on node {preemption.node}"
         victims = [each.pod for each in preemption.victims if not each.is_harmless]
         for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.budget_violations):

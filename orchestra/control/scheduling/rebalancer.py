@@ -1,4 +1,8 @@
-"""The rebalancer: evicts one pod in each interval, as long as the scheduler would place one better."""
+"""The rebalancer: a task of the leading master that moves pods to better nodes, like Kubernetes' descheduler.
+
+A "move" is the eviction of one pod whose replacement the scheduler is expected to place better. The
+rebalancer makes at most one move in each interval. `algorithm/rebalancing.py` plans the moves.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -30,11 +34,12 @@ from orchestra.store.objects.verbs.evicting import BY_API
 log = get_logger("rebalancer")
 
 _CAUSE: Final = replace(BY_API, message="another node suits the pod better")
-# Planning leaves the event loop to others after this time.
+# Planning yields to the event loop after this time.
 _SLICE_NS: Final = 2_000_000
 # A replacement that is not ready holds up all moves for at most this long. A workload is also left alone for
 # this long after a move that did not help.
 _COOLDOWN_NS: Final = 3600 * NS_PER_SECOND
+# While rebalancing is turned off, the setting is read again at this interval.
 _DISABLED_POLL_SECONDS: Final = 10.0
 
 
@@ -58,9 +63,11 @@ class Rebalancer:
         self._interval_seconds = interval_seconds
         self._nodes = informers.of(NODE)
         self._pods = informers.of(POD)
+        # The move whose outcome has not been checked yet, and the monotonic time in ns when it began.
         self._last_move: tuple[Move, int] | None = None
+        # By the uid of a workload whose move did not help: until when the workload is left alone.
         self._cooldown_until_ns: dict[str, int] = {}
-        # The nodes that have been ready without a break since the last round.
+        # The nodes that have been ready throughout the current interval. Only they can be targets.
         self._steady: set[str] = set()
         self._nodes.subscribe(self._node_changed)
 
@@ -69,7 +76,7 @@ class Rebalancer:
             self._steady.discard(old.metadata.name)
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Makes moves until it is cancelled."""
         await self._informers.wait_synced()
         while True:
             self._steady = set()
@@ -77,7 +84,9 @@ class Rebalancer:
                 if is_ready(node):
                     self._steady.add(name_of(node))
             await asyncio.sleep(self._interval_seconds() or _DISABLED_POLL_SECONDS)
-            if self._interval_seconds() and self._finish_last_move() and (move := await self._plan()):
+            if not self._interval_seconds() or not self._finish_last_move():
+                continue
+            if move := await self._plan():
                 with writing_as(controller_author("rebalancer")):
                     await self._evict(move)
 
@@ -87,9 +96,9 @@ class Rebalancer:
         return None if owner is None else Workload(owner, self._pods.by_index(BY_CONTROLLER, metadata.uid))
 
     def _finish_last_move(self) -> bool:
-        """Judges whether the last move has helped, and returns whether the next one may begin.
+        """Checks whether the last move has helped, and returns whether the next one may begin.
 
-        No move begins while the replacement is still starting, because its node might break every pod.
+        No move begins while the replacement is still starting, because pods might all fail on its node.
         """
         now_ns = self._now_ns()
         self._cooldown_until_ns = {uid: ns for uid, ns in self._cooldown_until_ns.items() if ns > now_ns}
@@ -104,14 +113,16 @@ class Rebalancer:
         return True
 
     async def _plan(self) -> Move | None:
-        of = self._informers.of
-        resting = self._cooldown_until_ns
+        informer_of = self._informers.of
         owners = [
-            each for kind in OWNER_KINDS for each in of(kind).list() if each.metadata.uid not in resting
+            each
+            for kind in OWNER_KINDS
+            for each in informer_of(kind).list()
+            if each.metadata.uid not in self._cooldown_until_ns
         ]
-        budgets = of(POD_DISRUPTION_BUDGET).list()
-        policies = of(NETWORK_POLICY).list()
-        paused_ns = self._now_ns()
+        budgets = informer_of(POD_DISRUPTION_BUDGET).list()
+        policies = informer_of(NETWORK_POLICY).list()
+        slice_began_ns = self._now_ns()
         for move in plan_moves(
             self._nodes.list(),
             self._pods.iterate_sync(),
@@ -119,17 +130,17 @@ class Rebalancer:
             budgets,
             lambda node: node in self._steady,
             policies,
-            of(NAMESPACE).list(),
+            informer_of(NAMESPACE).list(),
         ):
             if move is not None:
                 return move
-            if self._now_ns() - paused_ns > _SLICE_NS:
+            if self._now_ns() - slice_began_ns > _SLICE_NS:
                 await asyncio.sleep(0)
-                paused_ns = self._now_ns()
+                slice_began_ns = self._now_ns()
         return None
 
     async def _evict(self, move: Move) -> None:
-        # The cluster has gone on while the plan was made.
+        # The cluster may have changed while the plan was made, so the workload is checked again.
         workload = self._workload(move)
         metadata = move.pod.metadata
         if workload is None or not workload.can_spare_one or rebooting_node(self._nodes.list()):

@@ -1,10 +1,18 @@
-"""The scheduler: binds pods to nodes, and reports why others cannot be scheduled."""
+"""The scheduler's main loop: binds pending pods to nodes, and reports why others cannot be scheduled.
+
+Every master has a Scheduler. `follow` keeps its cache current, and `start` begins scheduling once the master
+is the leader. The scheduler works in "rounds". A round applies the informers' changes to the cache, chooses
+nodes for a batch of pods one after the other, and then makes all their writes concurrently.
+
+The "view" is the cache's model of nodes and pods. A "shape" has the fields of a pod that affect scheduling. A
+pod's "key" is its namespace/name, and a "claim" is a PersistentVolumeClaim.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
@@ -50,20 +58,35 @@ from orchestra.store.volume_caches import VolumeCaches
 if TYPE_CHECKING:
     from orchestra.pb import networking
 
-# At most this many pods are scheduled in one round. Their bindings share commits.
+# At most this many pods are scheduled in one round. The store commits their bindings together.
 BATCH = 256
-# A round ends once its decisions have taken this time, so that the next ones know of the latest changes.
+# A round ends once its decisions have taken this long, so that later decisions see the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
-# A decision gives way after about this many microseconds of filling caches.
+# A decision pauses after about this many microseconds of filling caches. See `model/work_budget.py`.
 WORK_BUDGET_UNITS = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
-# The scheduler is one task, and would starve in line with the hundreds that create pods for it.
+# Uses the informers' share of each event loop iteration. The scheduler is a single task, and would starve if
+# it had to queue with the hundreds of tasks that create pods.
 _yield_if_due = partial(yield_if_due, for_cache=True)
 
 
+class _Attempt(NamedTuple):
+    """The result of trying to place one pod."""
+
+    # The node on which the pod is now reserved, or None.
+    node: str | None
+    # The constraints of the pod's claims. If no node fits as it is, their `obstacle` has the message for
+    # that.
+    needs: VolumeNeeds
+    # The victims that have to leave `node` first, or None.
+    preemption: Preemption | None
+    # If all nodes were filtered out and preemption does not help: the shape, with its volume constraints.
+    rejected_shape: PodShape | None
+
+
 class Scheduler:
-    """One actor. Its view follows the caches before it starts, and is made again after a crash."""
+    """The scheduler of one master. After a crash of `run`, it rebuilds its cache from the informers."""
 
     def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder, clock: Clock) -> None:
         self._objects = objects
@@ -77,7 +100,9 @@ class Scheduler:
         self._volumes = VolumeCaches(informers)
         self._preemptor = Preemptor(objects, informers, recorder)
         self._policies = informers.of(NETWORK_POLICY)
+        # Finds the NetworkPolicies that select a pod.
         self.selections = PolicySelections()
+        # Tracks the disk space for new volumes.
         self.space = CapacityTracker(on_room=partial(self._retry_pods_of_claim, UNBOUND))
         self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         self._nearest = NearestNodeReporter(self._pods, recorder, lambda: self._cache.cycle)
@@ -110,11 +135,11 @@ class Scheduler:
         supervisor.start("nearest-nodes", self._nearest.run)
 
     def release(self) -> None:
-        """Drops the view of a scheduler that has stopped."""
+        """Frees the memory of the cache, after the scheduler has stopped."""
         self._reset()
 
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
-        """Says why pods could not move to a node that has the pods `present`; "" if they could."""
+        """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could."""
         return why_unplaced(pods, node, present, self.selections, self._cache.cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -139,8 +164,9 @@ class Scheduler:
         self._retry_pods_of_claim(key_of(latest(old, new)))
 
     def _retry_pods_of_claim(self, key: str) -> None:
-        """Tries the pods of a claim again; for UNBOUND, those of all claims without a volume."""
-        for claim in map(claim_key, self._volumes.claims_for(key)) if key == UNBOUND else [key]:
+        """Retries the pods that use a claim. The key UNBOUND stands for all claims without a volume."""
+        claim_keys = map(claim_key, self._volumes.claims_for(key)) if key == UNBOUND else [key]
+        for claim in claim_keys:
             for pod in self._volumes.pods_using(claim):
                 self._queue.retry(f"{pod.metadata.namespace}/{pod.metadata.name}")
                 self._wake.set()
@@ -162,6 +188,7 @@ class Scheduler:
             await self._wake.wait()
 
     async def _wait_synced(self) -> None:
+        """Waits until all informers have synced, except that of the pods."""
         others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._csi_informers
         informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others)
         for informer in informers:
@@ -169,7 +196,7 @@ class Scheduler:
                 await informer.synced.wait()
 
     def _start_over(self) -> None:
-        """Empties the view after a crash. The next update fills it."""
+        """Replaces the cache after a crash, and marks all objects as dirty so that it is filled again."""
         self._reset()
         for informer in (self._namespaces, self._nodes, self._pods):
             self._cache.dirty.update(((informer.kind.number, *key), None) for key in informer.all_keys())
@@ -185,8 +212,8 @@ class Scheduler:
         await run_workers(self._run_round, 1, SCHEDULER)
 
     async def _run_round(self) -> None:
-        """The next round begins early if a write of this one waits for a webhook."""
-        # A policy or a namespace that was stored before a pod counts for it.
+        """Runs one round. If one of its writes waits for a webhook, the next round starts concurrently."""
+        # A NetworkPolicy or a namespace that was stored before a pod must be known when the pod is scheduled.
         revision = self._pods.revision
         await self._policies.catch_up(revision)
         await self._namespaces.catch_up(revision)
@@ -199,6 +226,7 @@ class Scheduler:
             await self._idle()
 
     async def _idle(self) -> None:
+        """Waits for a change, or until the next retry is due."""
         due = min(
             (ns for ns in (self._queue.next_ns(), self._cache.unschedulable.next_ns()) if ns is not None),
             default=None,
@@ -211,7 +239,7 @@ class Scheduler:
             return
 
     async def _apply_changes(self) -> None:
-        """Returns when the view has every change that the caches have now."""
+        """Applies the changes that are pending now. Later ones are left for the next round."""
         for _ in range(len(self._cache.dirty)):
             await _yield_if_due()
             if not self._cache.dirty:
@@ -226,11 +254,14 @@ class Scheduler:
         writes: list[_Write] = []
         is_due = False
         spent_ns = 0
-        while len(writes) < BATCH and (key := self._queue.pop(began_ns)) is not None:
+        while len(writes) < BATCH:
+            key = self._queue.pop(began_ns)
+            if key is None:
+                break
             is_due = True
-            (namespace, name) = key.split("/", 1)
+            namespace, name = key.split("/", 1)
             if (POD.number, namespace, name) in cache.dirty:
-                # The ledger has to learn first what has become of the pod.
+                # The pod has changed, and the next round has to apply that change first.
                 self._queue.put_back(key)
                 break
             step_ns = self._clock.monotonic_ns()
@@ -249,24 +280,33 @@ class Scheduler:
         return is_due
 
     def _decide(self, key: str, pod: core.Pod, writes: list[_Write]) -> bool:
-        """Decides on a pod, and adds its writes. Returns whether the round may go on. Raises: Paused."""
+        """Decides on a pod, and appends the resulting write to `writes`.
+
+        Returns whether the round may continue. Raises: DecisionPaused.
+        """
         cache = self._cache
         uid = self._cache.uids[key]
-        node, needs, preemption, refused = self._place(key, uid, pod)
+        node, needs, preemption, rejected_shape = self._place(key, uid, pod)
         if (following := cache.unschedulable.attempt_finished(key)) is not None:
             self._queue.retry(following)
-        if refused is None:
+        if rejected_shape is None:
             cache.unschedulable.remove(key)
         else:
-            cache.unschedulable.add(key, self._queue.rank(key), refused)
-            self._nearest.enqueue(pod, refused, needs.obstacle)
+            cache.unschedulable.add(key, self._queue.rank(key), rejected_shape)
+            self._nearest.enqueue(pod, rejected_shape, needs.obstacle)
         if node is not None and preemption is None and not needs.unbound:
             cache.assumed.add(uid)
             writes.append(partial(self._binder.bind, pod, node))
             return True
-        # With unbound claims it keeps its room on the node while the binder works.
-        is_plain = refused is not None and not refused.volume_nodes and not refused.policy
-        is_watched = is_plain and not self._preemptor.may_preempt(pod)
+        # The pod has to wait. If it waits for its volumes or its victims, it stays reserved on the node.
+        # `cache.unschedulable` can tell when a change helps a pod ("watch" it), unless volumes, a
+        # NetworkPolicy or preemption are involved. Other pods are retried after every change that may help.
+        is_watched = (
+            rejected_shape is not None
+            and not rejected_shape.volume_nodes
+            and not rejected_shape.policy
+            and not self._preemptor.may_preempt(pod)
+        )
         self._queue.failed(key, self._clock.monotonic_ns(), unschedulable=True, is_watched=is_watched)
         if uid in cache.preparing:
             return True
@@ -275,53 +315,55 @@ class Scheduler:
             for claim in needs.unbound:
                 self.space.assume_claim(claim, node)
         writes.append(partial(self._binder.prepare, pod, node, needs, preemption))
-        # The next plan has to know of these victims.
+        # A preemption ends the round, because the next decisions have to see its victims as terminating.
         return preemption is None
 
-    def _place(
-        self, key: str, uid: str, pod: core.Pod
-    ) -> tuple[str | None, VolumeNeeds, Preemption | None, PodShape | None]:
-        """Puts a pod on a node of the view. Without a node, the needs' obstacle says why. Raises: Paused.
+    def _place(self, key: str, uid: str, pod: core.Pod) -> _Attempt:
+        """Chooses a node for a pod, and reserves the pod there in the view. Raises: DecisionPaused.
 
-        The last result is the shape that no node takes, if that is why.
-
-        With a preemption the pod does not fit yet, but keeps others from taking the room of its victims.
+        After a preemption the pod does not fit yet, but its reservation keeps other pods from taking the
+        resources that its victims free.
         """
         cache = self._cache
         view = self._cache.view
         cycle = self._cache.cycle
         shape = shape_of(pod)
         policy = self.selections.first_of(pod)
-        if before := view.node_of(uid) or cache.previous_nodes.get(uid):
-            cache.previous_nodes[uid] = before
+        previous_name = view.node_of(uid) or cache.previous_nodes.get(uid)
+        if previous_name:
+            cache.previous_nodes[uid] = previous_name
         view.release(uid)
         cache.reserved.pop(uid, None)
         needs = self._claims.needs(pod)
         node = None
         preemption = None
-        refused = None
+        rejected_shape = None
         if not needs.obstacle:
-            limited = shape
+            constrained = shape
             if needs.nodes or policy:
-                limited = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
-            # The binder may be making volumes on the node of an earlier try.
-            earlier = view.nodes.get(before or needs.selected_node)
+                constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
+            # The node of an earlier attempt is kept if it fits, because volumes may be provisioned there.
+            previous = view.nodes.get(previous_name or needs.selected_node)
             with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
-                if earlier is not None and cycle.rejection_reason(limited, earlier) is None:
-                    node = earlier.name
+                if previous is not None and cycle.rejection_reason(constrained, previous) is None:
+                    node = previous.name
                 else:
-                    decision = cycle.choose(limited)
+                    decision = cycle.choose(constrained)
                     node = decision.node
                     needs.obstacle = "" if decision.node else decision.message
                 if node is None:
-                    preemption = self._preemptor.plan(cache, pod, limited)
+                    preemption = self._preemptor.plan(cache, pod, constrained)
             if node is None:
                 self.space.notify_when_satisfiable(needs.refused)
-                node, refused = (preemption.node, None) if preemption else (None, limited)
+                if preemption:
+                    node = preemption.node
+                else:
+                    rejected_shape = constrained
         cache.previous_nodes.pop(uid, None)
         if node is not None:
             view.place(uid, node, as_placed(shape))
             cache.reserved[uid] = key
-        if before not in (None, node):
+        if previous_name not in (None, node):
+            # The pod has given up a reservation, which other pods may need.
             self._queue.retry_unschedulable(self._clock.monotonic_ns())
-        return node, needs, preemption, refused
+        return _Attempt(node, needs, preemption, rejected_shape)

@@ -1,4 +1,10 @@
-"""Works out on which nodes a pod's PersistentVolumeClaims allow it to run."""
+"""Computes on which nodes a pod's PersistentVolumeClaims ("claims") allow it to run.
+
+This is the counterpart of kube-scheduler's VolumeBinding plugin. The scheduler, the node autoscaler and
+`orchestra why` use it. A volume of Orchestra's built-in provisioner is a directory within a "folder" on one
+node, and CapacityTracker (`space`) knows the free space of each folder's disk. The "view" is the scheduler's
+model of nodes and pods.
+"""
 
 from collections.abc import Sequence
 from dataclasses import field
@@ -19,17 +25,17 @@ NO_SPACE: Final = "node(s) did not have enough free storage"
 
 @dataclass(slots=True)
 class VolumeNeeds:
-    """The limits that a pod's claims put on its scheduling."""
+    """The constraints that a pod's claims put on its scheduling."""
 
     # Why the pod can run on no node at all, or "".
     obstacle: str = ""
-    # For each need of the claims, the nodes that meet it and the reason why the others do not.
+    # Each constraint, as (names of the allowed nodes, rejection reason for all other nodes).
     nodes: list[tuple[frozenset[str], str]] = field(default_factory=list)
-    # The claims that the binder completes once they have a node. The pod waits for them.
+    # The claims that the volume controller binds once a node is selected. The pod waits for them.
     unbound: list[storage.PersistentVolumeClaim] = field(default_factory=list)
-    # What the claims want of each disk that has too little room.
+    # The space that the claims would need on each disk that has too little.
     refused: list[DiskDemand] = field(default_factory=list)
-    # For which program of others an unbound claim waits once it has a node, or "".
+    # The message for an Event if an unbound claim will have to wait for an external provisioner, or "".
     provisioner_message: str = ""
 
     @property
@@ -41,10 +47,10 @@ class VolumeNeeds:
 
 
 class PodClaims:
-    """Derives the VolumeNeeds of pods from the caches and the scheduler's view, and changes neither.
+    """Computes the VolumeNeeds of pods from the volume informers and the view, and changes neither.
 
-    Without `space` it makes one of what the caches hold now. That knows the nodes' sizes, but neither their
-    free space nor CSI's objects until it is told of them.
+    Without `space`, it builds a tracker from the objects in `caches`. Such a tracker knows the nodes' disk
+    sizes, but has no measurements of free space and no CSI objects until the caller adds them.
     """
 
     def __init__(self, caches: VolumeCaches, view: ClusterView, space: CapacityTracker | None = None) -> None:
@@ -55,7 +61,7 @@ class PodClaims:
         self._view = view
 
     def needs(self, pod: core.Pod) -> VolumeNeeds:
-        """Returns the needs of a pod that the view has not placed on any node."""
+        """Returns the constraints for a pod. The pod itself must not be on any node of the view."""
         needs = VolumeNeeds()
         for name in volumes.claim_names(pod):
             claim = self._caches.claims.get(pod.metadata.namespace, name)
@@ -67,12 +73,13 @@ class PodClaims:
         return needs
 
     def _reserved_volumes(self, claim: storage.PersistentVolumeClaim) -> list[storage.PersistentVolume]:
-        matching_volumes = self._caches.volumes_for(matching.claim_key(claim))
-        own = [volume for volume in matching_volumes if volume.spec.claimRef.uid == claim.metadata.uid]
-        return own or matching.suitable(claim, matching_volumes)
+        """Returns the volumes whose claimRef names this claim, and that the claim can be bound to."""
+        named = self._caches.volumes_for(matching.claim_key(claim))
+        with_uid = [volume for volume in named if volume.spec.claimRef.uid == claim.metadata.uid]
+        return with_uid or matching.suitable(claim, named)
 
     def _add_claim(self, needs: VolumeNeeds, pod: core.Pod, claim: storage.PersistentVolumeClaim) -> str:
-        """Adds the needs of one claim. Returns what is wrong with the claim, or ""."""
+        """Adds the constraints of one claim to `needs`. Returns why the claim is unusable, or ""."""
         if claim.metadata.HasField("deletionTimestamp"):
             return "is being deleted"
         if volumes.is_foreign(claim, pod):
@@ -92,6 +99,7 @@ class PodClaims:
         return self._add_sharing(needs, claim, is_bound=volume is not None)
 
     def _nodes_of(self, volume: storage.PersistentVolume, claim: str) -> tuple[frozenset[str], str]:
+        """Returns the nodes that can reach a volume, and the rejection reason for all other nodes."""
         if node := volumes.node_of(volume):
             return frozenset([node]), f'node(s) didn\'t have the data of claim "{claim}" (it is on {node})'
         nodes = (n.name for n in self._view.nodes.values() if matching.is_reachable(volume, n))
@@ -118,24 +126,28 @@ class PodClaims:
         return ""
 
     def _add_unreserved(self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]) -> None:
+        """Adds the constraints of the unbound claims for which no volume is reserved."""
         claim_options = [self._options_of(needs, claim) for claim in claims]
-        served = set()
-        roomy = set()
+        with_volumes = set()
+        with_space = set()
         for node in self._view.nodes.values():
             if (to_provision := _claims_to_provision(claim_options, node)) is not None:
-                served.add(node.name)
+                with_volumes.add(node.name)
                 if self._has_room(needs, to_provision, node):
-                    roomy.add(node.name)
-        needs.nodes.append((frozenset(served), NO_VOLUME))
-        if len(roomy) < len(served):
-            needs.nodes.append((frozenset(roomy), NO_SPACE))
+                    with_space.add(node.name)
+        needs.nodes.append((frozenset(with_volumes), NO_VOLUME))
+        if len(with_space) < len(with_volumes):
+            needs.nodes.append((frozenset(with_space), NO_SPACE))
 
     def _options_of(self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim) -> "_ClaimOptions":
+        """Returns how a claim can get a volume. It may set the obstacle or the message in `needs`."""
         name = claim.metadata.name
         storage_class = self._caches.class_of(claim)
         matching_volumes = matching.suitable(claim, self._caches.free_volumes(volumes.class_of(claim)))
-        if storage_class is None or (why := matching.why_not_provisioned(claim, storage_class)):
-            if storage_class is not None and not matching_volumes:
+        if storage_class is None:
+            return _ClaimOptions(matching_volumes)
+        if why := matching.why_not_provisioned(claim, storage_class):
+            if not matching_volumes:
                 needs.obstacle = f'no persistentvolume suits the claim "{name}", and {why}'
             return _ClaimOptions(matching_volumes)
         if volumes.is_external(storage_class) and not matching_volumes:
@@ -153,10 +165,12 @@ class PodClaims:
         )
 
     def _has_room(self, needs: VolumeNeeds, claim_options: Sequence["_ClaimOptions"], node: NodeView) -> bool:
-        """Whether a node has room for new volumes together. Notes in `needs` what its disks lack."""
+        """Whether a node has space for all these new volumes. A full disk is added to `needs.refused`."""
+        # By folder: (whether any of its claims reserves its size, the total size in bytes).
         wanted: dict[str, tuple[bool, int]] = {}
         for options in claim_options:
-            # The room of a claim that has its node is counted already, and a provisioner may be using it.
+            # A claim that is assumed on this node is counted already, and a provisioner may be using its
+            # space.
             if options.assumed_node == node.name:
                 continue
             if options.folder is not None:
@@ -175,30 +189,35 @@ class PodClaims:
 
 @dataclass(frozen=True, slots=True)
 class _ClaimOptions:
-    """What a claim without a volume can get: one of the free volumes, or a new one."""
+    """The ways in which an unbound claim can get a volume: an existing one, or a newly provisioned one."""
 
+    # The available volumes that satisfy the claim.
     matching_volumes: Sequence[storage.PersistentVolume]
-    # The class that can make a volume for the claim. The other fields describe that volume.
+    # The class that can provision a volume for the claim, or None. The other fields describe that volume.
     storage_class: storage.StorageClass | None = None
     size_bytes: int = 0
-    # The folder whose disk needs room, or None.
+    # The folder whose disk must have space, or None if Orchestra does not check the disk.
     folder: str | None = None
+    # Whether the class requires the declared sizes of all volumes to fit on the disk.
     reserves: bool = False
-    # The node against which the claim counts already, or "".
+    # The node against whose space the claim is counted already, or "".
     assumed_node: str = ""
-    # The name of the class if it has another provisioner, or "".
+    # The name of the class if it has an external provisioner, or "".
     external_class: str = ""
 
 
 def _claims_to_provision(
     claim_options: Sequence[_ClaimOptions], node: NodeView
 ) -> list[_ClaimOptions] | None:
-    """Returns the wishes that need new volumes on a node, or None if one of them can get no volume there."""
+    """Returns the claims that would need new volumes on a node, or None if any can get no volume there."""
     taken: set[str] = set()
     to_provision = []
     for options in claim_options:
-        near = (each.metadata.name for each in options.matching_volumes if matching.is_reachable(each, node))
-        if options.matching_volumes and (name := next((name for name in near if name not in taken), "")):
+        name = ""
+        if options.matching_volumes:
+            reachable = (v.metadata.name for v in options.matching_volumes if matching.is_reachable(v, node))
+            name = next((each for each in reachable if each not in taken), "")
+        if name:
             taken.add(name)
         elif options.storage_class is not None and matching.is_in_topology(
             options.storage_class, node.labels

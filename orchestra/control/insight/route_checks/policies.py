@@ -58,7 +58,8 @@ class ProxyPolicies:
         if not isolating:
             return None
         which = "NetworkPolicy" if len(isolating) == 1 else "NetworkPolicies"
-        text = f"No rule of the {which} {abbreviated_list(isolating)} lets the proxy reach port {port} of its pods."
+        names = abbreviated_list(isolating)
+        text = f"No rule of the {which} {names} lets the proxy reach port {port} of its pods."
         return Observation(pb.BAD, text, (listing(kinds.NETWORK_POLICY, namespace),), _ADVICE)
 
     async def _selections_of(self, namespace: str) -> PolicySelections:

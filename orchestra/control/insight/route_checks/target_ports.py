@@ -103,7 +103,8 @@ def not_listening(
     line = ""
     if bound:
         wildcard = "::" if ":" in first.address else "0.0.0.0"
-        text += f", but {who} listens there only on {abbreviated_list(bound)}, and not on its address {first.address}."
+        listed = abbreviated_list(bound)
+        text += f", but {who} listens there only on {listed}, and not on its address {first.address}."
         advice = f"Make the application listen on {wildcard}."
     elif first.measured.is_shared:
         # The other sockets belong to the node and to other pods, so they are not for this caller.

@@ -244,7 +244,8 @@ def _workload_text(obj: WorkloadOrCronJob, verdict: health.Verdict, ready: int) 
     updated = health.updated_pods(obj)
     who = f"Revision {revision_of(obj)}" if isinstance(obj, apps.ReplicaSet) and revision_of(obj) else "It"
     parts = [
-        f"{who} wants {count_text(wanted, 'pod')}, and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."
+        f"{who} wants {count_text(wanted, 'pod')}, "
+        f"and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."
     ]
     if updated is not None:
         parts.append(f"A rollout has updated {updated}.")

@@ -1,6 +1,7 @@
-"""The scheduler's decisions: which pod is next, which node it gets, and which pods make room for it. Pure.
+"""The scheduler's decisions: which pod is next, which node it gets, and which pods are evicted for it.
 
-`cycle` chooses a node with the plugins: `resource_fit` finds the nodes that have enough free resources, and
-`score_search` finds the best of them. `queue` orders the pending pods, and `unschedulable` decides when to
-retry those that fitted nowhere. `preemption` and `rebalancing` choose pods to evict.
+The package does no I/O. Start with `cycle`, which chooses a node by running the plugins. It uses
+`resource_fit` to find nodes with enough free resources, and `score_search` to find the best of them. `queue`
+orders the pending pods, and `unschedulable` decides when to retry pods that fit no node. `preemption` and
+`rebalancing` choose pods to evict. `fit_check` checks whether pods could follow their volumes to a node.
 """

@@ -1,6 +1,14 @@
-"""The scheduling cycle: chooses the best node for a pod by filters and scores.
+"""The scheduling cycle: chooses the best node for a pod by running the filter and score plugins.
 
-It visits almost no node, because filters and scores give sets of nodes (`node_sets.py`).
+The scheduler uses it, and so do the rebalancer, the node autoscaler and `orchestra why` on their own views of
+the cluster. Unlike kube-scheduler it does not iterate over nodes, because filters and scores return cached
+bitmasks of nodes (NodeSet).
+
+A "shape" (PodShape) has the fields of a pod that affect scheduling. There are three kinds of filters: node
+filters read only the Node object, capacity filters check resources and host ports, and inter-pod filters
+check affinity and topology spread. The latter return an Exclusion for each rule: the nodes that it rules out.
+
+While a work budget is in force (see `model/work_budget.py`), the methods may raise DecisionPaused.
 """
 
 from collections import Counter
@@ -27,7 +35,7 @@ from orchestra.control.scheduling.plugins.registry import (
 )
 from orchestra.objects.pods.placement import pinned_node
 
-# An Obstacle names at most this many pods.
+# A RuleViolation lists at most this many pods.
 VIOLATION_PODS_MAX: Final = 5
 
 
@@ -39,12 +47,12 @@ class ScheduleResult:
     node: str | None
     # Each reason why nodes do not fit, with the number of nodes that it applies to.
     reasons: tuple[tuple[str, int], ...] = ()
-    # How many nodes there are.
+    # The number of nodes in the cluster. It is only set if no node fits.
     nodes: int = 0
 
     @property
     def message(self) -> str:
-        """Says why no node fits, as in `0/3 nodes are available: 3 Insufficient cpu.`"""
+        """The message for why no node fits, such as `0/3 nodes are available: 3 Insufficient cpu.`"""
         if not self.nodes:
             return "no nodes available to schedule pods"
         reasons = ", ".join(sorted(f"{count} {reason}" for reason, count in self.reasons))
@@ -53,12 +61,12 @@ class ScheduleResult:
 
 @dataclass(frozen=True, slots=True)
 class RuleViolation:
-    """A rule of affinity or spread that keeps a pod off one node."""
+    """An affinity or spread rule that a pod would violate on one node."""
 
     exclusion: Exclusion
     # The node's value of the rule's topology key, or None if it lacks that label.
     domain: str | None
-    # How many pods of the rule's scope the domain has, and the uids of some of them.
+    # The number of pods in the domain that match the rule, and the uids of the first few.
     count: int
     pods: tuple[str, ...]
 
@@ -71,7 +79,7 @@ def _node_filter_reason(shape: PodShape, node: NodeView) -> str | None:
 
 
 class SchedulingCycle:
-    """Chooses nodes of one ClusterView. `seed` varies the order of equally good nodes."""
+    """Chooses nodes from one ClusterView, without changing it. `seed` varies how ties are broken."""
 
     def __init__(self, view: ClusterView, *, seed: int = 0) -> None:
         self.view = view
@@ -80,7 +88,7 @@ class SchedulingCycle:
 
     def choose(self, shape: PodShape) -> ScheduleResult:
         """Chooses the best node for a pod of this shape."""
-        # A Weyl sequence breaks ties evenly over the nodes, and is deterministic.
+        # Steps of 2**32 divided by the golden ratio spread ties evenly over the nodes, and are deterministic.
         self._tie_breaker = (self._tie_breaker + 0x9E3779B1) & 0xFFFFFFFF
         start = self._tie_breaker * len(self.view.node_index.by_number) >> 32
         if (node := BestNodeSearch(self._candidates(shape), start).node) is not None:
@@ -88,12 +96,12 @@ class SchedulingCycle:
         return ScheduleResult(None, self._count_reasons(shape), len(self.view.nodes))
 
     def fits(self, shape: PodShape) -> bool:
-        """Whether any node would take the pod."""
+        """Whether any node passes all filters."""
         candidates = self._candidates(shape)
         return candidates.find_node(candidates.nodes, 0) is not None
 
     def best_nodes(self, shape: PodShape) -> list[NodeView]:
-        """Returns all nodes that `choose` might choose."""
+        """Returns all feasible nodes that tie for the highest score."""
         tied = BestNodeSearch(self._candidates(shape), finds_ties=True).tied
         return [node for node in self.nodes_of(tied) if not shortages(shape, node)]
 
@@ -102,32 +110,36 @@ class SchedulingCycle:
         return map(self.view.node_index.__getitem__, node_numbers(nodes))
 
     def _nodes_by_reason(self, shape: PodShape) -> dict[str | None, NodeSet]:
-        """Returns the nodes by the reason that their own properties or the pod's volumes give against it.
+        """Groups the nodes by the rejection reason of the node filters, or else of the pod's volumes.
 
-        None stands for no reason.
+        The nodes that pass are under None.
         """
         nodes = self.view.node_index
-        if shape.affinity is not None and (name := pinned_node(shape.affinity)):
-            # Each pod of a DaemonSet has an affinity of its own, and must not cost a pass over all nodes.
-            classes: dict[str | None, NodeSet] = {affinity.REJECTION_REASON: nodes.all}
-            node = nodes.by_name.get(name)
-            if node is not None and (why := _node_filter_reason(shape, node)) not in classes:
-                classes = {affinity.REJECTION_REASON: nodes.all ^ node.bit, why: node.bit}
+        pinned_name = "" if shape.affinity is None else pinned_node(shape.affinity)
+        if pinned_name:
+            # Each pod of a DaemonSet has an affinity to one node, and must not cost a pass over all nodes.
+            by_reason: dict[str | None, NodeSet] = {affinity.REJECTION_REASON: nodes.all}
+            node = nodes.by_name.get(pinned_name)
+            if node is not None:
+                reason = _node_filter_reason(shape, node)
+                if reason != affinity.REJECTION_REASON:
+                    by_reason = {affinity.REJECTION_REASON: nodes.all ^ node.bit, reason: node.bit}
         else:
+            # The cache key must have every field of the shape that a node filter reads.
             needs = shape.isolation, shape.needs_pod_network, shape.policy
-            key = "suited", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
-            classes = nodes.partition(key, partial(_node_filter_reason, shape))
-        return volumes.apply_volume_constraints(classes, shape, nodes)
+            key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
+            by_reason = nodes.partition(key, partial(_node_filter_reason, shape))
+        return volumes.apply_volume_constraints(by_reason, shape, nodes)
 
     def potential_nodes(self, shape: PodShape) -> NodeSet:
-        """Returns the nodes that would take the pod if no other pod were in its way."""
+        """Returns the nodes where preemption might help: those that only other pods can keep the pod off."""
         nodes = self._nodes_by_reason(shape).get(None, 0)
         return nodes & ~union(
             exclusion.nodes for exclusion in self.exclusions(shape) if not exclusion.is_resolvable
         )
 
     def exclusions(self, shape: PodShape) -> list[Exclusion]:
-        """Returns the rules of affinity and spread that keep the pod off any node."""
+        """Returns the affinity and spread rules that exclude at least one node."""
         if shape.rules is NO_RULES and not self.view.topology.has_terms:
             return []
         return [
@@ -139,27 +151,33 @@ class SchedulingCycle:
 
     def _candidates(self, shape: PodShape) -> Candidates:
         nodes = self._nodes_by_reason(shape).get(None, 0)
-        room = self._capacities.for_pod(shape)
-        for exclusion in self.exclusions(shape) if nodes else ():
-            nodes &= ~exclusion.nodes
-        return Candidates(self.view, shape, nodes & ~room.full if room.full else nodes, room.find_node)
+        capacity = self._capacities.for_pod(shape)
+        if nodes:
+            for exclusion in self.exclusions(shape):
+                nodes &= ~exclusion.nodes
+        if capacity.full:
+            nodes &= ~capacity.full
+        return Candidates(self.view, shape, nodes, capacity.find_node)
 
     def _count_reasons(self, shape: PodShape) -> tuple[tuple[str, int], ...]:
-        classes = self._nodes_by_reason(shape)
-        reasons = Counter({reason: nodes.bit_count() for reason, nodes in classes.items() if reason})
-        rest = classes.get(None, 0)
-        # Kubernetes reports a lack of room before the rules of affinity and spread.
-        if rest:
+        """Counts each node under the first filter that rejects it. The most frequent reason comes first."""
+        by_reason = self._nodes_by_reason(shape)
+        reasons = Counter({reason: nodes.bit_count() for reason, nodes in by_reason.items() if reason})
+        remaining = by_reason.get(None, 0)
+        # Kubernetes reports a lack of resources before affinity and spread rules.
+        if remaining:
             lacking = self._capacities.for_pod(shape).nodes_by_shortage()
-            reasons.update({reason: (nodes & rest).bit_count() for reason, nodes in lacking.items()})
-            rest &= ~union(lacking.values())
-        for exclusion in self.exclusions(shape) if rest else ():
-            reasons[exclusion.reason] += (rest & exclusion.nodes).bit_count()
-            rest &= ~exclusion.nodes
-        return tuple(sorted((+reasons).items(), key=lambda each: (-each[1], each[0])))
+            reasons.update({reason: (nodes & remaining).bit_count() for reason, nodes in lacking.items()})
+            remaining &= ~union(lacking.values())
+        if remaining:
+            for exclusion in self.exclusions(shape):
+                reasons[exclusion.reason] += (remaining & exclusion.nodes).bit_count()
+                remaining &= ~exclusion.nodes
+        counts = [(reason, count) for reason, count in reasons.items() if count]
+        return tuple(sorted(counts, key=lambda each: (-each[1], each[0])))
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """The reason of the first filter that refuses the node, None if the node fits."""
+        """Returns the reason of the first filter that rejects the node, or None if the node fits."""
         return next(self._run_filters(shape, node), None)
 
     def rejection_reasons(self, shape: PodShape, node: NodeView) -> list[str]:
@@ -174,13 +192,13 @@ class SchedulingCycle:
         yield from (exclusion.reason for exclusion in self.exclusions(shape) if exclusion.nodes & node.bit)
 
     def fits_beside_pods(self, shape: PodShape, node: NodeView) -> bool:
-        """Whether no other pod keeps the pod off a node."""
+        """Whether a node passes the filters that depend on other pods: capacity, affinity and spread."""
         return not shortages(shape, node) and not any(
             exclusion.nodes & node.bit for exclusion in self.exclusions(shape)
         )
 
     def violations(self, shape: PodShape, node: NodeView) -> list[RuleViolation]:
-        """Returns the rules of affinity and spread that keep the pod off a node, with the pods in its way."""
+        """Returns the affinity and spread rules that exclude a node, each with the pods that cause it."""
         found = []
         for exclusion in self.exclusions(shape):
             if exclusion.nodes & node.bit:
@@ -203,11 +221,13 @@ class SchedulingCycle:
         return found
 
     def scores(self, shape: PodShape) -> dict[str, dict[str, int]]:
-        """Returns the weighted scores of each node that fits, by plugin. The highest sum wins."""
+        """Returns the weighted scores of the feasible nodes, by node name and then by plugin name."""
         candidates = self._candidates(shape)
         fitting = union(node.bit for node in self.nodes_of(candidates.nodes) if not shortages(shape, node))
+        if not fitting:
+            return {}
         found = {node.name: {plugin.name: 0 for plugin, _ in SCORES} for node in self.nodes_of(fitting)}
-        for plugin, weight in SCORES if fitting else ():
+        for plugin, weight in SCORES:
             for score, nodes in plugin.score(candidates).items():
                 for node in self.nodes_of(nodes & fitting):
                     found[node.name][plugin.name] += weight * score

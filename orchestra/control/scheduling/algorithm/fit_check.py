@@ -1,4 +1,10 @@
-"""Asks the scheduler's filters whether pods would fit a node to which their volumes might go."""
+"""Checks with the scheduler's filters whether a set of pods would fit on a given node together.
+
+Volumes are local to a node, so pods have to follow when their volume moves. The controller that copies and
+moves volumes calls this check, through `Scheduler.why_unplaced`, to choose a target node.
+
+A "shape" has the fields of a pod that affect scheduling, and a ClusterView has nodes and the pods on them.
+"""
 
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -19,11 +25,13 @@ def why_unplaced(
     policies: PolicySelections | None = None,
     cluster: SchedulingCycle | None = None,
 ) -> str:
-    """Names a pod that would not fit beside the others and the node's `present` ones, and why; else "".
+    """Returns the name of a pod that would not fit on `node` and the reason, or "" if all `pods` fit.
 
-    Pods that are being deleted count only until they have replacements. Pods that would be preempted do not.
-    The rules of affinity and spread are checked only with the cycle of the whole `cluster`.
+    present: the pods that are on the node now. Pods that all of `pods` could preempt are ignored.
+    policies: finds the NetworkPolicy that selects a pod.
+    cluster: the scheduling cycle of the whole cluster. Without it, affinity and spread rules are not checked.
     """
+    # Terminating pods stand in for their replacements only while no replacement exists.
     staying = [pod for pod in pods if not pod.metadata.HasField("deletionTimestamp")] or pods
     uids = {pod.metadata.uid for pod in pods}
     priority = min(map(_preempts_below, staying), default=0)
@@ -48,6 +56,7 @@ def why_unplaced(
 def _why_excluded(
     cycle: SchedulingCycle, pods: Sequence[core.Pod], staying: Sequence[core.Pod], name: str
 ) -> str:
+    """Checks affinity and spread in a dry run that removes `pods`, and adds `staying` to node `name`."""
     view = cycle.view
     target = cycle.view.nodes[name]
     placed = [(view.node_of(pod.metadata.uid), view.placed_shape(pod.metadata.uid)) for pod in pods]
@@ -55,19 +64,21 @@ def _why_excluded(
         view.without((view.nodes[node], shape) for node, shape in placed if node and shape),
         ExitStack() as undo,
     ):
-        rest = [(pod.metadata.name, replace(shape_of(pod), is_terminating=False)) for pod in staying]
-        while rest:
-            # A pod may need another one of these beside it, so any that fits goes next.
-            whys = [
-                next((b.reason for b in cycle.exclusions(s) if b.nodes & target.bit), "") for _, s in rest
+        remaining = [(pod.metadata.name, replace(shape_of(pod), is_terminating=False)) for pod in staying]
+        while remaining:
+            # A pod may have an affinity to another one of these, so any pod that fits is added next.
+            reasons = [
+                next((each.reason for each in cycle.exclusions(shape) if each.nodes & target.bit), "")
+                for _, shape in remaining
             ]
-            if all(whys):
-                return f'pod "{rest[0][0]}" ({whys[0]})'
-            _, shape = rest.pop(whys.index(""))
+            if all(reasons):
+                return f'pod "{remaining[0][0]}" ({reasons[0]})'
+            _, shape = remaining.pop(reasons.index(""))
             view.count(target, shape, 1)
             undo.callback(view.count, target, shape, -1)
     return ""
 
 
 def _preempts_below(pod: core.Pod) -> int:
+    """Returns the priority below which a pod may preempt: the lowest possible one if it never preempts."""
     return -(1 << 31) if pod.spec.preemptionPolicy == "Never" else pod.spec.priority

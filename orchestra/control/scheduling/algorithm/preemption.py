@@ -1,6 +1,11 @@
-"""Chooses the pods of a lower priority whose eviction makes room for a pod with the least harm.
+"""Chooses a node and the lower-priority pods to evict from it, so that a pending pod fits.
 
-Source: Kubernetes, "Pod Priority and Preemption".
+This follows kube-scheduler's DefaultPreemption; see Kubernetes, "Pod Priority and Preemption". The
+scheduler's Preemptor carries out the result, and `orchestra why` only reports it.
+
+A "shape" has the fields of a pod that affect scheduling, and sets of nodes are bitmasks. An "exclusion" is an
+affinity or spread rule with the nodes that it rules out, and its `counter` counts the pods that it selects.
+A "budget" is a PodDisruptionBudget.
 """
 
 from collections import Counter
@@ -24,11 +29,11 @@ CANDIDATES_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class Occupant:
-    """A pod that takes room on a node, and may have to give it up."""
+    """A potential victim: a lower-priority pod that uses resources on a node."""
 
     pod: core.Pod
     shape: PodShape
-    # Whether removing the pod does no harm, because it is ending anyway or has not been bound.
+    # Whether removing the pod does no harm, because it is terminating anyway or has not been bound.
     is_harmless: bool = False
     # The disruption budgets that its eviction would count against.
     budgets: Sequence[policy.PodDisruptionBudget] = ()
@@ -36,7 +41,7 @@ class Occupant:
 
 @dataclass(frozen=True, slots=True)
 class Preemption:
-    """The pods that have to leave a node to make room."""
+    """A node, and the pods that must leave it so that the pending pod fits."""
 
     node: str
     victims: Sequence[Occupant]
@@ -47,7 +52,8 @@ class Preemption:
 def make_occupant(
     pod: core.Pod, shape: PodShape, selecting: Iterable[policy.PodDisruptionBudget], *, is_bound: bool
 ) -> Occupant:
-    """Returns a pod as an occupant, with those of its budgets that its eviction counts against."""
+    """Builds an Occupant. `selecting` are the budgets whose selectors match the pod."""
+    # An unhealthy pod counts only against the budgets that would refuse its eviction.
     counting = [
         budget
         for budget in selecting
@@ -57,14 +63,17 @@ def make_occupant(
 
 
 def why_preemption_cannot_help(view: ClusterView, shape: PodShape, node: NodeView) -> list[str]:
-    """Says why a node would not take a pod even without its pods of a lower priority. It reads no Pod."""
+    """Returns what a node would still lack without its lower-priority pods. Empty if preemption may help.
+
+    It is a cheap precheck that reads only shapes, and no Pod objects.
+    """
     lower = [each for each in view.pods_on(node.name).values() if each.priority < shape.priority]
     if not lower:
         return ["no pod has a lower priority"]
-    trial = node.copy()
+    emptied = node.copy()
     for each in lower:
-        trial.count_pod(each, -1)
-    return shortages(shape, trial)
+        emptied.count_pod(each, -1)
+    return shortages(shape, emptied)
 
 
 def choose_preemption(
@@ -72,8 +81,8 @@ def choose_preemption(
 ) -> Preemption | None:
     """Returns the least harmful preemption, or None if none helps.
 
-    `occupants` returns the pods of a lower priority on a node. The search begins with the node `first`. As in
-    Kubernetes, all victims are on one node, even if a rule is about its whole zone.
+    `occupants` returns the lower-priority pods on a node. The search begins with the node named `first`. As
+    in Kubernetes, all victims are on one node, even if a rule applies to its whole zone.
     """
     return finish(choose_preemption_in_steps(cycle, shape, occupants, first, cycle.potential_nodes(shape)))
 
@@ -85,17 +94,20 @@ def choose_preemption_in_steps(
     first: str,
     nodes: NodeSet,
 ) -> Steps[Preemption | None]:
-    """Does the work of `choose_preemption`, one node in each step."""
+    """Does the work of `choose_preemption` among `nodes`, and yields after each node.
+
+    The cycle's view must not change until the generator has finished.
+    """
     for exclusion in cycle.exclusions(shape):
-        # Evictions lift a rule only on a node that has some of the pods which it counts.
+        # Evictions can satisfy a rule only on a node that has some of the pods that the rule counts.
         nodes &= ~exclusion.nodes | (exclusion.counter.nodes_with_pods() if exclusion.counter else 0)
-    suited = sorted(cycle.nodes_of(nodes), key=lambda node: node.name != first)
-    # A pod that is too large for every node must not cost a trial of all pods of the cluster.
-    large = (
-        n for n in suited if all(amount <= n.allocatable.get(name, 0) for name, amount in shape.requests)
+    ordered = sorted(cycle.nodes_of(nodes), key=lambda node: node.name != first)
+    # A pod that is too large for every node must not cost a dry run with all pods of the cluster.
+    large_enough = (
+        n for n in ordered if all(amount <= n.allocatable.get(name, 0) for name, amount in shape.requests)
     )
     candidates = []
-    for node in large:
+    for node in large_enough:
         if (found := _select_victims_on_node(cycle, shape, node, occupants(node.name))) is not None:
             candidates.append(found)
             if len(candidates) == CANDIDATES_MAX:
@@ -105,6 +117,7 @@ def choose_preemption_in_steps(
 
 
 def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:
+    """Returns a sort key: budget violations, highest victim priority, victim count, all priorities."""
     priorities = sorted((v.pod.spec.priority for v in preemption.victims if not v.is_harmless), reverse=True)
     return len(preemption.budget_violations), priorities[:1], len(priorities), priorities
 
@@ -112,12 +125,13 @@ def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:
 def _select_victims_on_node(
     cycle: SchedulingCycle, shape: PodShape, node: NodeView, occupants: Sequence[Occupant]
 ) -> Preemption | None:
-    """Takes all occupants off the node, then puts back those that fit, the most valuable first.
+    """Removes all occupants in a dry run, and then reprieves as many as fit, the most important first.
 
-    Occupants that the pod has a required affinity to are never taken off.
+    Occupants that the pod's required affinity depends on are never victims. The view is unchanged afterwards.
     """
     view = cycle.view
-    wanted = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
+    affinity_scopes = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
+    # Each rule that excludes this node must count at least one occupant, or no eviction can satisfy it.
     queries = [
         exclusion.counter.query
         for exclusion in cycle.exclusions(shape)
@@ -125,26 +139,28 @@ def _select_victims_on_node(
     ]
     if not all(any(view.topology.matches(each.shape, query) for each in occupants) for query in queries):
         return None
-    if wanted:
+    if affinity_scopes:
         with view.without((node, each.shape) for each in occupants):
-            needs_them = any(
+            needs_occupants = any(
                 exclusion.nodes & node.bit and not exclusion.is_resolvable
                 for exclusion in cycle.exclusions(shape)
             )
-        occupants = [
-            each for each in occupants if not (needs_them and view.topology.is_in_scopes(each.shape, *wanted))
-        ]
+        if needs_occupants:
+            occupants = [
+                each for each in occupants if not view.topology.is_in_scopes(each.shape, *affinity_scopes)
+            ]
     if not occupants:
         return None
     with view.without((node, each.shape) for each in occupants):
         if not cycle.fits_beside_pods(shape, node):
             return None
     ranked = sorted(occupants, key=_importance_order)
-    guarded = _budget_violations(reversed(ranked))
+    # The pods whose eviction would violate a budget are reprieved first.
+    protected = _budget_violations(reversed(ranked))
     victims = []
     for each in ranked:
         view.count(node, each.shape, -1)
-    for each in sorted(ranked, key=lambda each: each.pod.metadata.uid not in guarded):
+    for each in sorted(ranked, key=lambda each: each.pod.metadata.uid not in protected):
         view.count(node, each.shape, 1)
         if not cycle.fits_beside_pods(shape, node):
             view.count(node, each.shape, -1)
@@ -154,17 +170,20 @@ def _select_victims_on_node(
     return Preemption(node.name, victims, _budget_violations(victims))
 
 
-def _importance_order(make_occupant: Occupant) -> tuple[bool, int, int]:
-    pod = make_occupant.pod
-    return make_occupant.is_harmless, -pod.spec.priority, ns_of(pod.metadata.creationTimestamp)
+def _importance_order(occupant: Occupant) -> tuple[bool, int, int]:
+    """Returns a sort key that puts the most important pod first: by priority, and then the oldest."""
+    pod = occupant.pod
+    return occupant.is_harmless, -pod.spec.priority, ns_of(pod.metadata.creationTimestamp)
 
 
 def _budget_violations(leaving: Iterable[Occupant]) -> frozenset[str]:
-    """Returns the uids of the pods whose budget would be used up already, if they left in this order."""
-    spent: Counter[str] = Counter()
-    beyond = set()
+    """Returns the uids of the pods whose eviction would exceed a budget, if they left in this order."""
+    disruptions: Counter[str] = Counter()
+    violating = set()
     for each in leaving:
-        spent.update(budget.metadata.uid for budget in each.budgets)
-        if any(spent[budget.metadata.uid] > budget.status.disruptionsAllowed for budget in each.budgets):
-            beyond.add(each.pod.metadata.uid)
-    return frozenset(beyond)
+        disruptions.update(budget.metadata.uid for budget in each.budgets)
+        if any(
+            disruptions[budget.metadata.uid] > budget.status.disruptionsAllowed for budget in each.budgets
+        ):
+            violating.add(each.pod.metadata.uid)
+    return frozenset(violating)

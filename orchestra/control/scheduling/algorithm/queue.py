@@ -1,7 +1,14 @@
-"""The queue of pods without a node: by priority, then in order of arrival.
+"""The scheduler's queue of pending pods, ordered by priority and then by arrival.
 
-As in Kubernetes a pod is in one of three places: active (to schedule now), in back-off (after a failure), or
-parked (no node fits: it is tried again when a change may help it, and after five minutes in any case).
+As in kube-scheduler, a queued pod is in one of three states:
+
+- active: it is scheduled as soon as possible;
+- in back-off: an attempt has failed with an error, and the pod becomes active after a delay;
+- unschedulable: it could not be placed. It is retried when the scheduler reports a change that may help, and
+  after UNSCHEDULABLE_LIMIT_MS in any case.
+
+A pod's "key" is its namespace/name. Items are not removed from the middle of the heaps. Instead each item
+carries a "stamp", and is ignored unless that equals the current stamp of its pod's entry.
 """
 
 import heapq
@@ -13,7 +20,8 @@ from orchestra.base.units import NS_PER_MS
 BACKOFF_INITIAL_MS = 50
 BACKOFF_LIMIT_MS = 10_000
 UNSCHEDULABLE_LIMIT_MS = 300_000
-# Parked pods that a change only may have helped are tried at this rate, and so many seconds' worth at once.
+# The rate limit for retrying unschedulable pods after a change that may or may not have helped them. The
+# burst size is _BURST_SECONDS times the rate.
 RETRIES_PER_SECOND = 200
 _BURST_SECONDS = 5
 
@@ -22,33 +30,36 @@ _BURST_SECONDS = 5
 class _Entry:
     key: str
     priority: int
+    # A sequence number, which orders pods of the same priority.
     arrival: int
     failures: int = 0
-    # When its back-off ends, and when it is tried again without a change.
     backoff_end_ns: int = 0
+    # When the pod becomes active if nothing changes: the time of its item in `_timed`.
     due_ns: int = 0
     stamp: int = 0
     is_unschedulable: bool = False
-    # Whether it waits for its turn among the pods that a change may have helped.
+    # Whether the entry is in `_retry_requests`.
     is_retry_requested: bool = False
 
 
 class SchedulingQueue:
     """The keys of pods that need a node. Times are monotonic nanoseconds.
 
-    Bound: one entry for each pending pod.
+    It has one entry for each pending pod, which stays until `remove`, even while the pod is being scheduled.
     """
 
     def __init__(self) -> None:
         self._entries: dict[str, _Entry] = {}
+        # A heap of (-priority, arrival, key, stamp).
         self._active: list[tuple[int, int, str, int]] = []
+        # A heap of (due_ns, key, stamp), for the pods that are in back-off or unschedulable.
         self._timed: list[tuple[int, str, int]] = []
-        # The parked pods that any change of the cluster may help.
+        # The keys of the unschedulable pods that `retry_unschedulable` retries.
         self._unschedulable: dict[str, None] = {}
-        # A heap of the woken pods: by priority, then in the order in which they were woken.
+        # A heap of (-priority, sequence number, entry), for the pods whose retry waits for the rate limit.
         self._retry_requests: list[tuple[int, int, _Entry]] = []
         self._retry_limiter = TokenBucketLimiter(RETRIES_PER_SECOND, _BURST_SECONDS)
-        # When the pace lets the next of them go on.
+        # When the rate limit admits the next retry.
         self._next_retry_ns = 0
         self._arrivals = 0
         self._stamps = 0
@@ -68,7 +79,7 @@ class SchedulingQueue:
         if self._entries.pop(key, None) is None:
             return
         self._unschedulable.pop(key, None)
-        # On a master that follows, nothing pops the items of removed pods.
+        # A master that is not the leader never calls `pop`, so stale items have to be purged here.
         if len(self._active) > 2 * len(self._entries) + 64:
             self._active = [item for item in self._active if self._is_current(*item[2:])]
             heapq.heapify(self._active)
@@ -87,7 +98,7 @@ class SchedulingQueue:
         return -entry.priority, entry.arrival
 
     def pop(self, now_ns: int) -> str | None:
-        """The next pod to schedule, None if none is due. remove() or failed() must follow."""
+        """Returns the next pod to schedule, or None. `remove`, `failed` or `put_back` must follow."""
         self._admit_retries(now_ns)
         while self._timed and self._timed[0][0] <= now_ns:
             _, key, stamp = heapq.heappop(self._timed)
@@ -103,10 +114,10 @@ class SchedulingQueue:
         return None
 
     def failed(self, key: str, now_ns: int, *, unschedulable: bool, is_watched: bool = False) -> None:
-        """Notes that scheduling the pod has failed.
+        """Records a failed attempt, and doubles the pod's back-off.
 
-        `unschedulable` says that no node fits. `is_watched` says that the caller will know when a change
-        helps, so that `retry_unschedulable` leaves the pod alone.
+        unschedulable: the pod has to wait for a change. Otherwise it is retried when its back-off ends.
+        is_watched: the caller will call `retry` when a change helps, so `retry_unschedulable` skips the pod.
         """
         entry = self._entries.get(key)
         if entry is None:
@@ -124,13 +135,13 @@ class SchedulingQueue:
             self._activate_at(entry, entry.backoff_end_ns)
 
     def retry_unschedulable(self, now_ns: int) -> None:
-        """Activates parked pods, each at the end of its back-off, because the cluster may have more room."""
+        """Calls `retry_soon` for the unschedulable pods that are not watched, after a change."""
         unschedulable, self._unschedulable = self._unschedulable, {}
         for key in unschedulable:
             self.retry_soon(key, now_ns)
 
     def retry_soon(self, key: str, now_ns: int) -> None:
-        """Activates a parked pod at the end of its back-off, or later if the pace demands it."""
+        """Activates an unschedulable pod when its back-off ends, or later if the rate limit requires it."""
         entry = self._entries.get(key)
         if entry is not None and entry.is_unschedulable and not entry.is_retry_requested:
             entry.is_retry_requested = True
@@ -150,27 +161,29 @@ class SchedulingQueue:
                 self._restamp(entry)
                 self._activate_at(entry, entry.backoff_end_ns)
             else:
+                # Its retry is already set for the end of its back-off, and costs no token.
                 continue
             self._next_retry_ns = now_ns + self._retry_limiter.spend(now_ns)
 
     def retry(self, key: str) -> None:
-        """Activates a parked pod at once, because something that it waits for has changed."""
+        """Activates an unschedulable pod at once, because something that it waits for has changed."""
         entry = self._entries.get(key)
         if entry is not None and entry.is_unschedulable:
             self._activate(entry)
 
     def next_ns(self) -> int | None:
-        """When the next pod is due, None if no pod waits for a time."""
+        """Returns when the next inactive pod is due, or None if there is no such pod."""
         while self._timed and not self._is_current(*self._timed[0][1:]):
             heapq.heappop(self._timed)
-        times = [
-            *(item[0] for item in self._timed[:1]),
-            *([self._next_retry_ns] if self._retry_requests else ()),
-        ]
+        times = []
+        if self._timed:
+            times.append(self._timed[0][0])
+        if self._retry_requests:
+            times.append(self._next_retry_ns)
         return min(times, default=None)
 
     def _restamp(self, entry: _Entry) -> None:
-        """Invalidates the entry's items in the heaps, which have an older stamp."""
+        """Gives the entry a new stamp, which invalidates its items in `_active` and `_timed`."""
         self._stamps += 1
         entry.stamp = self._stamps
 

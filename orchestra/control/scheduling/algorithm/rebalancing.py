@@ -1,9 +1,16 @@
-"""Finds pods that the scheduler would place better if they were created again.
+"""Finds pods that the scheduler would place better if they were recreated, like Kubernetes' descheduler.
 
-A move mends a required rule of spread or anti-affinity that its pod breaks. Or it leaves the pod in no fuller
-domain for any of its rules, and in an emptier one for some. Or it leaves those as they are, and spreads its
-workload more evenly over the nodes, or else lowers the load of the fuller of its two nodes. None of that can
-go on indefinitely, so pods never move in circles.
+The Rebalancer and the command `orchestra rebalance` carry out the result. A "move" is the eviction of one pod
+whose replacement is expected on a better node. A move is planned for one of these reasons:
+
+1. The pod violates a required spread or anti-affinity rule where it is.
+2. The new node's domain has fewer matching pods for one of the pod's rules, and more for none.
+3. Those counts stay equal, and the new node has fewer "siblings" (pods of the same controller).
+4. The siblings are equal too, and the new node is clearly less loaded.
+
+None of these improvements can be repeated indefinitely, so pods never move in circles.
+
+A "shape" has the fields of a pod that affect scheduling, and a "counter" counts pods by topology domain.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -37,9 +44,10 @@ if TYPE_CHECKING:
 OWNER_KINDS: "Final[tuple[Kind[ReplicaSetLike], ...]]" = (REPLICA_SET, REPLICATION_CONTROLLER)
 # A pod on which this annotation is "false" stays where it is.
 ANNOTATION: Final = "orchestra.dev/rebalance"
-# A move that only balances load must lower the load to this share. A smaller gain is not worth a restart.
+# A move that only balances load needs a target whose load is below this fraction of the source's. A smaller
+# gain is not worth a restart.
 _LOAD_SHARE: Final = 0.9
-# The pods of a workload are considered on this many nodes, where they have the most company.
+# For each workload, moves are tried only from this many nodes, those where its pods are the most crowded.
 _SOURCES_TRIED: Final = 8
 
 
@@ -53,6 +61,7 @@ class Move:
     targets: Sequence[str]
     # How many pods of the workload are on the targets before the move.
     pods_on_targets: int
+    # Why the pod is moved, for the event and the command's output.
     reason: str
 
     def has_helped(self, workload: Workload) -> bool:
@@ -62,8 +71,15 @@ class Move:
 
 
 def rebooting_node(nodes: Iterable[core.Node]) -> str:
-    """Returns the node that is being rebooted, or "". Rebalancing pauses then: a reboot moves pods too."""
-    return next((name_of(n) for n in nodes if (reboot := reboot_of(n)) and reboot.stage in UNDER_WAY), "")
+    """Returns the name of a node that is being rebooted, or "".
+
+    Rebalancing pauses during a reboot, because the reboot moves pods too.
+    """
+    for node in nodes:
+        reboot = reboot_of(node)
+        if reboot and reboot.stage in UNDER_WAY:
+            return name_of(node)
+    return ""
 
 
 def plan_moves(
@@ -77,12 +93,12 @@ def plan_moves(
 ) -> Iterator[Move | None]:
     """Yields the moves that would improve the placement. Each assumes that the earlier ones were made.
 
-    It yields None between short pieces of work, so that the caller can pause. `is_steady` tells whether a
-    node has been ready for long enough to get pods.
+    It yields None between short pieces of work, so that the caller can yield to the event loop. `is_steady`
+    returns whether a node has been ready for long enough to be a target.
     """
     view = ClusterView()
     selections = PolicySelections(policies)
-    # Pods are kept encoded, which takes a fifth of the memory.
+    # Pods by their controller's uid. They are kept serialized, which takes a fifth of the memory.
     owned: dict[str, list[bytes]] = {}
     for namespace in namespaces:
         view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
@@ -121,6 +137,7 @@ def _movable_pods(
 
 
 def _must_stay(pod: core.Pod) -> bool:
+    """Whether a pod has local data or persistent volumes, or has opted out by annotation."""
     sources = (volume.volumeSource for volume in pod.spec.volumes)
     has_data = any(each.HasField("emptyDir") or each.HasField("hostPath") for each in sources)
     return has_data or bool(claim_names(pod)) or pod.metadata.annotations.get(ANNOTATION) == "false"
@@ -131,6 +148,7 @@ def _moves_until_stable(
     candidates: "Sequence[tuple[ScalableObject, list[bytes]]]",
     is_steady: Callable[[str], bool],
 ) -> Iterator[Move | None]:
+    """Yields one move for each workload in turn, until no workload has any. A pod moves at most once."""
     cycle = SchedulingCycle(view)
     has_moved = True
     while has_moved:
@@ -153,17 +171,23 @@ def _placed_shape(view: ClusterView, pod: core.Pod) -> PodShape:
 
 
 class _Crowding(NamedTuple):
-    """How much company a pod has on a node. The pod itself does not count, except in the load."""
+    """How crowded a node is for a pod. The pod itself counts only in the load."""
 
-    # For each of its rules of spread and anti-affinity, the other pods in the node's domain.
+    # For each of the pod's spread and anti-affinity rules, the other matching pods in the node's domain.
     rule_counts: tuple[int, ...]
+    # The other pods of the same controller on the node.
     siblings: int
+    # The mean of the requested fractions of the node's cpu and memory.
     load: float
 
 
 def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
-    """Returns the counts that the pod's rules want to be low."""
-    found = [each[2] for kind in (True, False) for each in spread_counters(view, shape, is_required=kind)]
+    """Returns the counters of the pod's spread and anti-affinity rules, including the default zone spread."""
+    found = [
+        counter
+        for is_required in (True, False)
+        for _, _, counter in spread_counters(view, shape, is_required=is_required)
+    ]
     found += [
         view.topology.counter(PodQuery((term.scope,)), term.key)
         for term in shape.rules.terms
@@ -173,17 +197,17 @@ def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
 
 
 def _crowding_on(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) -> list[_Crowding]:
-    """Returns the standing that one more pod of the shape would have on each node."""
-    tallies = _rule_counters(view, shape)
-    own = sibling_counter(view, shape)
+    """Returns how crowded each node would be for one more pod of this shape."""
+    counters = _rule_counters(view, shape)
+    siblings = sibling_counter(view, shape)
     found = []
     for node in nodes:
         cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
         memory = (node.scored_memory_bytes + shape.scored_memory_bytes) / (
             node.allocatable.get("memory") or 1
         )
-        crowding = tuple(each.count_at(node) for each in tallies)
-        found.append(_Crowding(crowding, own.count_at(node), (cpu + memory) / 2))
+        rule_counts = tuple(each.count_at(node) for each in counters)
+        found.append(_Crowding(rule_counts, siblings.count_at(node), (cpu + memory) / 2))
     return found
 
 
@@ -194,14 +218,16 @@ def _is_better(new: _Crowding, old: _Crowding) -> bool:
 
 
 def _best_move(cycle: SchedulingCycle, owner: "ScalableObject", pods: Sequence[core.Pod]) -> Move | None:
-    # A replacement is most like the youngest pod. A pod of another shape, as after a resize, stays.
+    # The youngest pod is the best guess for the replacement. Pods of another shape, as after a resize, stay.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
     view = cycle.view
     shape = _placed_shape(cycle.view, by_age[-1])
     sources = {view.nodes[p.spec.nodeName]: p for p in by_age if view.placed_shape(p.metadata.uid) == shape}
-    standings = dict(zip(sources, _crowding_on(view, shape, sources), strict=True))
-    company = {node: (sum(each.rule_counts), each.siblings, each.load) for node, each in standings.items()}
-    ranked = sorted(sorted(sources, key=lambda node: node.name), key=company.__getitem__, reverse=True)
+    sort_keys = {
+        node: (sum(each.rule_counts), each.siblings, each.load)
+        for node, each in zip(sources, _crowding_on(view, shape, sources), strict=True)
+    }
+    ranked = sorted(sorted(sources, key=lambda node: node.name), key=sort_keys.__getitem__, reverse=True)
     for node in ranked[:_SOURCES_TRIED]:
         if move := _move_from(cycle, owner, sources[node], shape):
             return move
@@ -211,25 +237,26 @@ def _best_move(cycle: SchedulingCycle, owner: "ScalableObject", pods: Sequence[c
 def _move_from(
     cycle: SchedulingCycle, owner: "ScalableObject", pod: core.Pod, shape: PodShape
 ) -> Move | None:
+    """Returns the move of a pod, if every node that its replacement might get is better than its own."""
     view = cycle.view
     uid = pod.metadata.uid
     source = cycle.view.nodes[pod.spec.nodeName]
-    # The replacement may be placed while the pod is ending, or after it is gone.
+    # The replacement may be scheduled while the pod is terminating, or after it is gone.
     view.place(uid, source.name, replace(shape, is_terminating=True))
-    early = cycle.best_nodes(shape)
+    while_terminating = cycle.best_nodes(shape)
     view.release(uid)
-    late = cycle.best_nodes(shape)
+    once_gone = cycle.best_nodes(shape)
     rejections = cycle.rejection_reasons(shape, source)
     broken = [
         exclusion.reason
         for exclusion in cycle.exclusions(shape)
         if exclusion.nodes & source.bit and exclusion.is_resolvable
     ]
-    targets = sorted({*early, *late}, key=lambda node: node.name)
+    targets = sorted({*while_terminating, *once_gone}, key=lambda node: node.name)
     old, *new = _crowding_on(view, shape, [source, *targets])
     view.place(uid, source.name, shape)
-    # Pods stay on a node that is cordoned or would refuse them for another reason.
-    if not early or not late or source in targets or set(rejections) - set(broken):
+    # A pod also stays if its node rejects it for any reason besides the violated rules, such as a cordon.
+    if not while_terminating or not once_gone or source in targets or set(rejections) - set(broken):
         return None
     if broken:
         reason = f"on {source.name} it breaks a rule of {'spread' if SKEWED in broken else 'anti-affinity'}"

@@ -1,4 +1,10 @@
-"""Finds nodes with room for a pod, and remembers the nodes that have none."""
+"""Runs the scheduler's capacity filters (resources and host ports) for SchedulingCycle, and caches results.
+
+A node has "room" for a pod if it passes these filters. A "shape" has the fields of a pod that affect
+scheduling, and a pod's "size" is its requests and host ports. A NodeSet is a bitmask of node numbers. The
+caches catch up from two logs of the ClusterView: `changes` has every node that changed or gained or lost a
+pod, and `openings` has only the changes that may have made room.
+"""
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
@@ -11,12 +17,12 @@ from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.control.scheduling.plugins.registry import CAPACITY_FILTERS
 
-# Full nodes are remembered for this many sizes of pods. The size that was used least recently is dropped.
+# Results are cached for this many sizes of pods. The least recently used size is dropped.
 SIZES_KEPT: Final = 1024
 
 
 def shortages(shape: PodShape, node: NodeView) -> list[str]:
-    """Returns the reasons of the first filter of room that refuses a node. Without any, the pod has room."""
+    """Returns the reasons of the first capacity filter that rejects a node. Empty if the pod has room."""
     for plugin in CAPACITY_FILTERS:
         if reasons := plugin.rejection_reasons(shape, node):
             return reasons
@@ -24,27 +30,33 @@ def shortages(shape: PodShape, node: NodeView) -> list[str]:
 
 
 class NodeReasons:
-    """The nodes by reasons that depend on their pods. Only those that have changed are judged again."""
+    """Caches a function that returns a node's rejection reasons, and reevaluates only changed nodes.
+
+    Unlike in `NumberedNodes.partition`, the reasons may depend on a node's pods, and a node may have several.
+    """
 
     __slots__ = ("_evaluate", "_nodes", "_position", "_unevaluated", "_units", "_view")
 
     def __init__(self, view: ClusterView, evaluate: Callable[[NodeView], Iterable[str]], units: int) -> None:
-        """`evaluate` returns the reasons of a node, and takes so many `units` of effort."""
+        """`evaluate` returns the reasons of a node. Each call costs `units` of the work budget."""
         self._view = view
         self._evaluate = evaluate
         self._units = units
         self._nodes: dict[str, NodeSet] = {}
+        # How far the view's `changes` have been read. None before the first use.
         self._position: int | None = None
+        # The numbers of the nodes that still have to be evaluated. It is empty unless the work was paused.
         self._unevaluated: set[int] = set()
 
     def current(self) -> dict[str, NodeSet]:
-        """Returns the nodes of each reason. They may include nodes that are gone. Raises: Paused."""
+        """Returns the nodes by reason. The sets may include deleted nodes. Raises: DecisionPaused."""
         view = self._view
         numbered = self._view.node_index
         changed = None if self._position is None else view.changes.changed_since(self._position)
         self._position = view.changes.position
         if changed is None:
-            self._nodes, self._unevaluated = {}, set(range(len(numbered.by_number)))
+            self._nodes = {}
+            self._unevaluated = set(range(len(numbered.by_number)))
         elif changed:
             kept = ~sum(1 << number for number in changed)
             self._nodes = {why: nodes & kept for why, nodes in self._nodes.items()}
@@ -54,15 +66,15 @@ class NodeReasons:
                 for why in self._evaluate(node):
                     self._nodes[why] = self._nodes.get(why, 0) | node.bit
                 numbered.work_budget.spend(self._units)
-        # An emptied set keeps its memory.
+        # The set is empty already, but `pop` does not free its memory.
         self._unevaluated.clear()
         return self._nodes
 
 
 class CapacityCache:
-    """What is known of the room for pods of one size, which means their requests and host ports.
+    """Remembers which nodes have no room for pods of one size.
 
-    Room changes with every placed pod, so a node is checked only when it would be chosen.
+    Room changes with every placed pod, so a node is checked only when it is about to be chosen.
     """
 
     __slots__ = ("_position", "_shape", "_shortages", "_view", "full")
@@ -76,7 +88,7 @@ class CapacityCache:
         self._shortages = NodeReasons(view, partial(shortages, shape), 3)
 
     def catch_up(self) -> None:
-        """Forgets that nodes were full which may have room now."""
+        """Removes the nodes from `full` that may have room again."""
         openings = self._view.openings
         if self.full and self._position != openings.position:
             opened = openings.changed_since(self._position)
@@ -84,11 +96,12 @@ class CapacityCache:
         self._position = openings.position
 
     def find_node(self, among: NodeSet, start: int = 0) -> NodeView | None:
-        """Returns one of these nodes that has room: the next below the number `start`, going round."""
+        """Returns a node with room from `among`, or None. It searches down from number `start`, and wraps."""
         if self.full:
             among &= ~self.full
         while among:
-            node = self._view.node_index[(among & ((1 << start) - 1) or among).bit_length() - 1]
+            below_start = among & ((1 << start) - 1)
+            node = self._view.node_index[(below_start or among).bit_length() - 1]
             if not shortages(self._shape, node):
                 return node
             self.full |= node.bit
@@ -102,14 +115,14 @@ class CapacityCache:
 
 
 class CapacityCaches:
-    """The Room of each size of pods that was asked for lately."""
+    """A CapacityCache for each recently used size of pods."""
 
     def __init__(self, view: ClusterView) -> None:
         self._view = view
         self._capacities: OrderedDict[Hashable, CapacityCache] = OrderedDict()
 
     def for_pod(self, shape: PodShape) -> CapacityCache:
-        """Returns the current Room for a pod."""
+        """Returns the up-to-date cache for a pod's size."""
         size = shape.requests, shape.host_ports
         cache = self._capacities.get(size)
         if cache is None:

@@ -1,7 +1,11 @@
-"""The search for the nodes with the highest sum of scores.
+"""Finds the node with the highest total score for SchedulingCycle, without adding up scores node by node.
 
-Each score divides the candidates into a few levels. The best node is in an intersection of one level of each
-score. The search tries these from the highest levels down, and leaves out all that cannot beat what it has.
+Each score plugin divides the candidate nodes into a few sets of equal score, as bitmasks (NodeSet). Sorted by
+descending score, these sets are the plugin's "ranking". All nodes in an intersection of one set from each
+ranking have the same total. A branch-and-bound search tries these intersections, the highest scores first,
+and prunes those that cannot beat the best total so far.
+
+Whether a node has "room" (free resources and host ports) is checked last, only for nodes that would win.
 """
 
 from itertools import accumulate
@@ -13,21 +17,24 @@ from orchestra.control.scheduling.plugins.registry import SCORES
 
 
 def _rankings(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:
-    """Returns the weighted levels, the highest first, of each score that tells any candidates apart."""
-    everything = candidates.nodes
+    """Returns the ranking of each plugin that tells any candidates apart, as (weighted score, nodes)."""
+    all_candidates = candidates.nodes
+    # Clears the lowest bit. With at most one candidate, nothing has to be scored.
+    if not all_candidates & (all_candidates - 1):
+        return []
     rankings = []
-    is_single = not everything & (everything - 1)
-    is_all = everything == candidates.view.node_index.all
-    for plugin, weight in () if is_single else SCORES:
-        if levels := plugin.score(candidates):
+    is_whole_cluster = all_candidates == candidates.view.node_index.all
+    for plugin, weight in SCORES:
+        if by_score := plugin.score(candidates):
             ranking = []
-            rest = everything
-            for score, nodes in levels.items():
-                if both := nodes if is_all else nodes & everything:
-                    ranking.append((score * weight, both))
-                    rest ^= both
-            if rest:
-                ranking.append((0, rest))
+            unscored = all_candidates
+            for score, nodes in by_score.items():
+                scored = nodes if is_whole_cluster else nodes & all_candidates
+                if scored:
+                    ranking.append((score * weight, scored))
+                    unscored ^= scored
+            if unscored:
+                ranking.append((0, unscored))
             if len(ranking) > 1:
                 ranking.sort(reverse=True)
                 rankings.append(ranking)
@@ -35,7 +42,11 @@ def _rankings(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:
 
 
 class BestNodeSearch:
-    """One finished search. `start` is the number of the node from which it looks for one with room."""
+    """Runs the search in its constructor, and leaves the result in `node` and `tied`.
+
+    start: the node number at which to start looking for a node with room. Varying it breaks ties evenly.
+    finds_ties: also collect all nodes with the best total.
+    """
 
     __slots__ = ("_best_total", "_candidates", "_rankings", "_start", "_upper_bounds", "node", "tied")
 
@@ -43,17 +54,19 @@ class BestNodeSearch:
         self._candidates = candidates
         self._start = start
         self._rankings = _rankings(candidates)
-        # For each depth, the most that the remaining scores can add. One more lets a tie pass as better.
+        # For each depth, the most that the rankings from there on can add. With `finds_ties` the bounds are
+        # one higher, so that a branch with an equal total is not pruned.
         highest = [each[0][0] for each in reversed(self._rankings)]
         self._upper_bounds = [*accumulate(highest, initial=int(finds_ties))][::-1]
         self._best_total = 0
         # One of the best nodes with room, or None if no candidate has room.
         self.node: NodeView | None = None
-        # With `finds_ties`, all candidates that have its score, with or without room.
+        # With `finds_ties`, all candidates with the same total as `node`, with or without room.
         self.tied: NodeSet = 0
         self._descend(0, candidates.nodes, 0)
 
     def _descend(self, depth: int, among: NodeSet, total: int) -> None:
+        """Searches `among`, whose nodes all score `total` in the first `depth` rankings."""
         if depth == len(self._rankings):
             if (node := self._candidates.find_node(among, self._start)) is not None:
                 self.tied = self.tied | among if total == self._best_total else among

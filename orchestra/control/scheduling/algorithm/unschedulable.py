@@ -1,4 +1,13 @@
-"""Pods that fit no node, in groups of equal needs, and the decision when one of them is worth another try."""
+"""Decides which unschedulable pods the scheduler should retry after the cluster has changed.
+
+This serves the purpose of kube-scheduler's queueing hints. The pods stay in the SchedulingQueue meanwhile.
+Here they are grouped by "shape" (the fields that affect scheduling), and after a change each group is checked
+once, instead of each pod. A group that fits "releases" one pod at a time to the queue, so that space for one
+pod costs one attempt, however many pods wait.
+
+A pod's "key" is its namespace/name. A "pass" checks all groups that some changes may have helped. It may take
+several calls of `pods_to_retry`, which the scheduler makes once in each round.
+"""
 
 from collections.abc import Callable, Iterator
 from dataclasses import field
@@ -10,70 +19,72 @@ from orchestra.base.units import NS_PER_MS
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.pod_shape import PodShape, without_inter_pod_rules
 
-# One round checks groups for at most this long.
+# One call of `pods_to_retry` checks groups for about this long at most.
 SLICE_NS: Final = 3 * NS_PER_MS
-# After a pass that took several rounds, changes of pods gather for so many times its duration, up to a limit.
-# So thousands of different pods that wait do not take all of the leader's time.
+# After a pass that took several calls, the next pass waits for REST_FACTOR times its duration, and at most
+# for REST_LIMIT_NS. This keeps thousands of different unschedulable pods from using all of the leader's CPU.
 REST_FACTOR: Final = 4
 REST_LIMIT_NS: Final = 5000 * NS_PER_MS
 
 
 @dataclass(slots=True, eq=False)
 class _ShapeGroup:
+    """Unschedulable pods that fit the same nodes."""
+
+    # The pods' shape, reduced to the fields that currently keep them from being scheduled.
     shape: PodShape
-    # Why no node took the shape when that was last reported.
+    # The last reported rejection reasons, each with its number of nodes.
     reasons: tuple[tuple[str, int], ...]
-    # Whether nodes have changed since then.
+    # Whether nodes have changed since `reasons` was computed.
     is_outdated: bool = False
-    # The keys of the labels that its pods have and the shape lacks.
+    # The keys of the labels that the pods have, but that were removed from `shape` since no rule read them.
     dropped_label_keys: set[str] = field(default_factory=set)
-    # The item of each pod in `order`, by the pod's key.
+    # Each pod's item in `order`, by the pod's key.
     pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)
-    # A heap of (-priority, arrival, key). Items that `pods` does not have are skipped.
+    # A heap of (-priority, arrival, key). Items that are not in `pods` are stale, and are skipped.
     order: list[tuple[int, int, str]] = field(default_factory=list)
 
 
 class UnschedulablePods:
-    """Asks the cycle once for each group whether a change has helped, instead of trying each pod again.
-
-    A group that fits gives up one pod at a time, so that room for one costs one try, however many wait.
-    """
+    """The pods that fit no node, in groups of the same shape."""
 
     def __init__(self, cycle: SchedulingCycle, now_ns: Callable[[], int]) -> None:
         self._cycle = cycle
         self._now_ns = now_ns
         self._groups: dict[PodShape, _ShapeGroup] = {}
         self._group_of: dict[str, _ShapeGroup] = {}
-        # The groups that the rules of affinity and spread hold back. Any placed pod may help them.
+        # The groups that only affinity or spread rules keep from fitting. Even a new pod may help them.
         self._excluded_by_rules: dict[_ShapeGroup, None] = {}
-        # The groups to check.
         self._to_check: dict[_ShapeGroup, None] = {}
-        # For each pod that has been given up and not tried yet, its group.
+        # The former group of each released pod whose attempt is still to come, by the pod's key.
         self._released: dict[str, _ShapeGroup] = {}
+        # The view's version when the last pass began, and its count of changes that may have freed capacity.
         self._version = cycle.view.version
         self._openings = cycle.view.openings.position
-        # How long the present pass over groups has taken, and when the next may begin.
-        self._spent_ns = self._rest_until_ns = 0
+        # The time that the current pass has taken in earlier calls. It is 0 if no pass is unfinished.
+        self._spent_ns = 0
+        # When the next pass may begin.
+        self._rest_until_ns = 0
 
     def next_ns(self) -> int | None:
-        """When `pods_to_retry` has more to do, or None if that takes another change."""
+        """Returns when `pods_to_retry` has more to do, or None if it has nothing until the next change."""
         if self._to_check:
             return 0
         return self._rest_until_ns if self._groups and self._version != self._cycle.view.version else None
 
     def add(self, key: str, rank: tuple[int, int], shape: PodShape) -> None:
-        """Adds a pod that the cycle has just refused. `rank` is its place in the queue."""
+        """Adds a pod that has just been found unschedulable. `rank` is its (-priority, arrival)."""
         self._remove_from_group(key)
-        plain = without_inter_pod_rules(shape)
-        is_barred = self._cycle.fits(plain)
-        labels, shape = (
-            shape.labels,
-            self._cycle.view.topology.without_unread_labels(shape) if is_barred else plain,
+        without_rules = without_inter_pod_rules(shape)
+        is_excluded_by_rules = self._cycle.fits(without_rules)
+        labels = shape.labels
+        shape = (
+            self._cycle.view.topology.without_unread_labels(shape) if is_excluded_by_rules else without_rules
         )
         group = self._groups.get(shape)
         if group is None:
             group = self._groups[shape] = _ShapeGroup(shape, self._cycle.choose(shape).reasons)
-        if is_barred:
+        if is_excluded_by_rules:
             self._excluded_by_rules[group] = None
             group.dropped_label_keys.update(label[0] for label in labels if label not in shape.labels)
         item = group.pods[key] = (*rank, key)
@@ -83,14 +94,14 @@ class UnschedulablePods:
             group.order = sorted(group.pods.values())
 
     def remove(self, key: str) -> None:
-        """Removes a pod that needs no node any more."""
+        """Removes a pod that has got a node, or no longer needs one."""
         self._remove_from_group(key)
         group = self._released.pop(key, None)
         if group is not None and group.pods:
             self._to_check[group] = None
 
     def attempt_finished(self, key: str) -> str | None:
-        """Notes that a pod had its try. Returns the pod that is next, if its group still fits."""
+        """Records a scheduling attempt. For a released pod, returns the next of its group if that fits."""
         group = self._released.pop(key, None)
         if group is None:
             return None
@@ -100,19 +111,22 @@ class UnschedulablePods:
         return following
 
     def nodes_changed(self) -> None:
-        """Notes that a node has come, gone or changed, so that the pods' messages may be out of date."""
+        """Records that a node was added, removed or changed, so that the pods' messages may be outdated."""
         for group in self._groups.values():
             group.is_outdated = True
             self._to_check[group] = None
 
     def pods_to_retry(self) -> Iterator[tuple[str, bool]]:
-        """Yields the pods to try again, each with whether it fits now. The others have new reasons."""
+        """Yields (key, fits) for each pod to retry.
+
+        A pod that does not fit is retried to update its message, or to put it into another group.
+        """
         view = self._cycle.view
         began_ns = self._now_ns()
         if self._version != view.version and not self._spent_ns and began_ns >= self._rest_until_ns:
-            for group in (
-                self._excluded_by_rules if self._openings == view.openings.position else self._groups.values()
-            ):
+            has_openings = self._openings != view.openings.position
+            affected = self._groups.values() if has_openings else self._excluded_by_rules
+            for group in affected:
                 self._to_check[group] = None
             self._version = view.version
             self._openings = view.openings.position
@@ -129,7 +143,7 @@ class UnschedulablePods:
 
     def _check(self, group: _ShapeGroup) -> Iterator[tuple[str, bool]]:
         if any(key in self._cycle.view.topology.anti_affinity_keys for key in group.dropped_label_keys):
-            # A new rule tells its pods apart. Their tries put them into other groups.
+            # A new anti-affinity rule tells the pods apart. Their next attempts put them into new groups.
             for key in list(group.pods):
                 self._remove_from_group(key)
                 yield key, False
@@ -142,6 +156,7 @@ class UnschedulablePods:
                 yield from ((key, False) for key in list(group.pods))
 
     def _release_next(self, group: _ShapeGroup) -> str | None:
+        """Removes the group's first pod and returns its key, if the group fits a node now."""
         if not group.pods or not self._cycle.fits(group.shape):
             return None
         while (item := heappop(group.order)) != group.pods.get(item[2]):

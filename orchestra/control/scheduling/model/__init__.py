@@ -1,4 +1,4 @@
-"""The scheduler's in-memory model of the cluster. Pure.
+"""The scheduler's in-memory model of the cluster. The package does no I/O and reads no clock.
 
 `cluster_view` holds the `nodes` and the pods that are placed on them. A pod is reduced to its `pod_shape`:
 the fields that affect scheduling, including its `placement_rules`. `topology_counts` counts matching pods for

@@ -1,6 +1,10 @@
-"""The state that the scheduler decides on: the nodes, and the pods that use their room.
+"""The state that the scheduler decides on: the nodes, and the pods that use their resources.
 
-The Scheduler updates its ClusterView, and plugins read it.
+This corresponds to kube-scheduler's cache of NodeInfos. The scheduler keeps one ClusterView current from its
+informers, and plugins read it. The rebalancer, the node autoscaler and `orchestra why` build their own.
+
+A pod is represented by its "shape" (PodShape): the fields that affect scheduling. A pod is "placed" if it is
+bound to a node or assumed on one. An "owner" is the uid of a pod's controller.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -15,41 +19,50 @@ from orchestra.pb import core
 
 
 class ClusterView:
-    """All nodes, and the node of each pod that uses resources.
+    """All nodes, and the node of each placed pod.
 
-    A pod counts from the decision for a node, before it is bound, until it is finished or gone.
+    A pod uses resources from the moment a node is chosen, before it is bound, until it finishes or is
+    deleted.
     """
 
     def __init__(self) -> None:
         self.node_index = NumberedNodes()
         self.nodes: Mapping[str, NodeView] = self.node_index.by_name
+        # Counts pods by topology domain, for inter-pod affinity and topology spread.
         self.topology = TopologyIndex(self.node_index)
-        # The nodes by their `free_percent`.
+        # Bitmasks of nodes, by `NodeView.free_percent`. The score LeastAllocated reads it.
         self.nodes_by_free_percent: NodesByValue = {}
-        # All changes of nodes and of their pods.
+        # Logs a node whenever it is added or updated, or gains or loses a pod.
         self.changes = ChangeLog()
-        # The changes after which a node may take a pod that it has refused.
+        # Logs only "openings": changes after which a node may accept a pod that it has rejected. That is
+        # every change except a new pod on the node.
         self.openings = ChangeLog()
-        # Grows with every change that a filter may notice.
+        # Increases with every change that may affect the result of a filter.
         self.version = 0
-        # By owner and node: until when the failure of a pod counts.
+        # By owner, then node name: the monotonic time in ns until which a failed pod lowers the node's score.
         self.failures: dict[str, dict[str, int]] = {}
+        # A heap of (until_ns, node name, owner). It may have entries that a later failure has superseded.
         self._failure_expiries: list[tuple[int, str, str]] = []
+        # By node name: the key under which the node is in `nodes_by_free_percent`.
         self._free_percent_of: dict[str, int] = {}
+        # The node name of each placed pod, by uid.
         self._node_of: dict[str, str] = {}
-        # By node and uid. It also has the pods of nodes that do not exist (yet).
+        # By node name, then uid. It includes the pods of nodes that do not exist (yet).
         self._pods: dict[str, dict[str, PodShape]] = {}
 
     def set_node(self, node: core.Node) -> bool:
-        """Adds or updates a node. Returns whether other pods may fit it now."""
+        """Adds or updates a node. Returns whether that may change the result of a filter."""
         name = node.metadata.name
         is_new = name not in self.nodes
         view = self.node_index.add(name) if is_new else self.nodes[name]
         taints = view.taints
         changes_domains = is_new or view.labels != dict(node.metadata.labels)
+        # New labels may move the node into other topology domains. Its pods are subtracted under the old
+        # labels, and added again under the new ones.
         moving = self.pods_on(name).values() if changes_domains else ()
-        for shape in () if is_new else moving:
-            self.count(view, shape, -1)
+        if not is_new:
+            for shape in moving:
+                self.count(view, shape, -1)
         has_changed = self.node_index.update(view, node) or is_new
         if changes_domains:
             self.topology.domains_changed()
@@ -62,7 +75,7 @@ class ClusterView:
         return has_changed
 
     def remove_node(self, name: str) -> bool:
-        """Removes a node, and returns whether there was one. Its pods count again if it comes back."""
+        """Removes a node, and returns whether it existed. Its pods count again if it comes back."""
         view = self.nodes.get(name)
         if view is None:
             return False
@@ -75,13 +88,14 @@ class ClusterView:
         return True
 
     def set_namespace(self, name: str, labels: Mapping[str, str]) -> None:
-        """Notes the labels of a namespace, which a term's namespaceSelector reads."""
-        self.version += self.topology.set_namespace(name, labels)
+        """Records the labels of a namespace, for the namespaceSelector of affinity terms."""
+        if self.topology.set_namespace(name, labels):
+            self.version += 1
 
     def place(self, uid: str, node: str, shape: PodShape) -> bool:
         """Places a pod on a node, or moves it there. Safe to repeat.
 
-        Returns whether it had another node or another shape before, so that there may be room for others.
+        Returns whether the pod had another node or shape before, so that resources may have been freed.
         """
         if self._node_of.get(uid) == node and self._pods[node][uid] == shape:
             return False
@@ -94,7 +108,7 @@ class ClusterView:
         return released
 
     def release(self, uid: str) -> bool:
-        """Removes a pod. Returns whether that makes room on a node."""
+        """Removes a pod. Returns whether that frees resources on an existing node."""
         node = self._node_of.pop(uid, None)
         if node is None:
             return False
@@ -107,16 +121,18 @@ class ClusterView:
         return view is not None
 
     def count(self, node: NodeView, shape: PodShape, sign: int) -> None:
-        """Counts a pod in (sign 1) or out (sign -1). Others than this class use it for a trial, and undo it.
+        """Adds a pod to the node's totals and the topology counts (sign 1), or subtracts it (sign -1).
 
-        During a trial `Cycle.refusal` is right, and `Cycle.choose` is not.
+        Other classes may call this for a dry run, and must undo it afterwards. It does not log the change, so
+        during a dry run `SchedulingCycle.rejection_reason` is correct, but `SchedulingCycle.choose`, which
+        relies on caches, is not.
         """
         node.count_pod(shape, sign)
         self.topology.count(node, shape, sign)
 
     @contextmanager
     def without(self, pods: Iterable[tuple[NodeView, PodShape]]) -> Iterator[None]:
-        """Counts placed pods out for a trial."""
+        """Subtracts placed pods for the duration of a dry run. See `count`."""
         pods = list(pods)
         for node, shape in pods:
             self.count(node, shape, -1)
@@ -127,13 +143,13 @@ class ClusterView:
                 self.count(node, shape, 1)
 
     def record_failure(self, node: str, owner: str, until_ns: int) -> None:
-        """A pod of the owner has failed on the node. The score RecentFailures counts that until until_ns."""
+        """Records that a pod of the owner has failed on the node, for the score RecentFailures."""
         if self.failures.get(owner, {}).get(node, 0) < until_ns:
             self.failures.setdefault(owner, {})[node] = until_ns
             heappush(self._failure_expiries, (until_ns, node, owner))
 
     def expire_failures(self, now_ns: int) -> None:
-        """Drops the failures whose time is over."""
+        """Drops the recorded failures that have expired."""
         while self._failure_expiries and self._failure_expiries[0][0] <= now_ns:
             until_ns, node, owner = heappop(self._failure_expiries)
             if self.failures[owner][node] == until_ns:
@@ -146,12 +162,12 @@ class ClusterView:
         return self._pods.get(node, {})
 
     def placed_shape(self, uid: str) -> PodShape | None:
-        """The shape with which a pod counts on its node, None if it does not."""
+        """Returns the shape of a placed pod, or None if the pod is not placed on an existing node."""
         node = self.node_of(uid)
         return None if node is None else self._pods[node][uid]
 
     def node_of(self, uid: str) -> str | None:
-        """The node that a pod is placed on, None if there is none."""
+        """Returns the name of a pod's node, or None if the pod is not placed on an existing node."""
         node = self._node_of.get(uid)
         return node if node in self.nodes else None
 

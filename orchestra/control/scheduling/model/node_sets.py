@@ -1,24 +1,26 @@
-"""Sets of nodes as the bits of an integer, and the small structures that keep such sets current.
+"""Sets of nodes as bitmasks, which the scheduler's filters and scores work with.
 
-Each node has a number, and a set has that bit if it has the node. Python intersects two sets of 5,000 nodes
-in a tenth of a microsecond, so a decision can consider all nodes without visiting them.
+Each node has a small number (see `NumberedNodes`), and a NodeSet is an integer in which the bits with the
+numbers of its nodes are set. Python intersects two sets of 5,000 nodes in a tenth of a microsecond, so a
+scheduling decision can consider all nodes without iterating over them.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Final, TypeAlias, TypeVar
 
 NodeSet: TypeAlias = int
-# Sets that share no node, by a number that their nodes have in common, such as a score or a count of pods.
+# Disjoint sets of nodes, keyed by a value that their nodes have in common, such as a score or a pod count.
 NodesByValue: TypeAlias = dict[int, NodeSet]
 
 K = TypeVar("K", bound=Hashable)
 
-# A ChangeLog keeps at least this many changes. A reader that is further behind begins again.
+# A ChangeLog keeps at least this many changes. A reader that is further behind must rebuild its cache.
 CHANGES_KEPT: Final = 20_000
 
 
 def node_numbers(nodes: NodeSet) -> Iterator[int]:
-    """Yields the numbers of a set's nodes, in rising order."""
+    """Yields the numbers of a set's nodes, in ascending order."""
+    # The binary digits without the prefix "0b", reversed so that a digit's index is its bit number.
     digits = bin(nodes)[:1:-1]
     number = digits.find("1")
     while number >= 0:
@@ -34,16 +36,22 @@ def union(sets: Iterable[NodeSet]) -> NodeSet:
     return nodes
 
 
-def toggle_nodes(classes: dict[K, NodeSet], key: K, nodes: NodeSet) -> None:
-    """Adds nodes to a class that has none of them, or removes them from one that has them all."""
-    if rest := classes.get(key, 0) ^ nodes:
-        classes[key] = rest
+def toggle_nodes(sets: dict[K, NodeSet], key: K, nodes: NodeSet) -> None:
+    """Adds nodes to `sets[key]` if it has none of them, or removes them if it has them all.
+
+    A key whose set becomes empty is deleted.
+    """
+    if toggled := sets.get(key, 0) ^ nodes:
+        sets[key] = toggled
     else:
-        classes.pop(key, None)
+        sets.pop(key, None)
 
 
 def add_to_values(totals: NodesByValue, addends: Iterable[tuple[int, NodeSet]]) -> NodesByValue:
-    """Returns `totals` with a number added for each of some sets that share no node."""
+    """Returns `totals` with the values of some nodes increased.
+
+    Each addend is (amount, nodes), and the addends' sets must be disjoint. Other nodes keep their value.
+    """
     sums: NodesByValue = {}
     addends = list(addends)
     for total, rest in totals.items():
@@ -56,25 +64,28 @@ def add_to_values(totals: NodesByValue, addends: Iterable[tuple[int, NodeSet]]) 
     return sums
 
 
-def map_values(levels: NodesByValue, scale: Callable[[int], int]) -> NodesByValue:
-    """Returns the same nodes under other numbers. Levels that get the same number become one."""
-    scaled: NodesByValue = {}
-    for number, nodes in levels.items():
-        new = scale(number)
-        scaled[new] = scaled[new] | nodes if new in scaled else nodes
-    return scaled
+def map_values(by_value: NodesByValue, convert: Callable[[int], int]) -> NodesByValue:
+    """Applies `convert` to each node's value. Sets that get the same value are merged."""
+    converted: NodesByValue = {}
+    for value, nodes in by_value.items():
+        new = convert(value)
+        converted[new] = converted[new] | nodes if new in converted else nodes
+    return converted
 
 
 class ChangeLog:
-    """The numbers of changed nodes in order, so that each of many readers can catch up when it is used."""
+    """A log of the numbers of changed nodes.
+
+    Each cache remembers the `position` that it has read up to, and catches up only when it is next used.
+    """
 
     def __init__(self) -> None:
-        # How many changes there have been.
+        # The total number of changes so far, including those that were trimmed from `_numbers`.
         self.position = 0
         self._numbers: list[int] = []
 
     def record(self, number: int) -> None:
-        """Notes that a node has changed."""
+        """Records that the node with this number has changed."""
         self.position += 1
         self._numbers.append(number)
         if len(self._numbers) > 2 * CHANGES_KEPT:

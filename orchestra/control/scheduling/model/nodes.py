@@ -1,4 +1,10 @@
-"""The nodes as the scheduler sees them, and their division into classes by any of their properties."""
+"""The scheduler's representation of nodes, as part of a ClusterView.
+
+A NodeView corresponds to kube-scheduler's NodeInfo. NumberedNodes gives each node a number, so that a set of
+nodes is a bitmask (NodeSet). It also caches "partitions": groupings of all nodes by the result of a function,
+such as a label's value or a filter's verdict. The nodes with the same result form a "class". Plugins use
+partitions to avoid evaluating every node for every pod.
+"""
 
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Hashable, Iterable, Mapping
@@ -15,8 +21,9 @@ from orchestra.pb import core
 
 K = TypeVar("K", bound=Hashable)
 
+# The pod capacity of a node that reports none. It is the kubelet's default.
 DEFAULT_PODS_ALLOWED: Final = 110
-# This many divisions are kept. The one that was used least recently is dropped.
+# This many partitions are cached. The least recently used one is dropped.
 PARTITIONS_KEPT: Final = 1024
 
 
@@ -46,22 +53,28 @@ class NodeView:
     def __init__(self, name: str, number: int = 0) -> None:
         self.name = name
         self.number = number
-        # The set that has only this node.
+        # The NodeSet that contains only this node.
         self.bit: NodeSet = 1 << number
         self.labels: Mapping[str, str] = {}
         self.taints: tuple[Taint, ...] = ()
         self.unschedulable = False
         self.ready = False
+        # Whether pods get IP addresses of their own on this node, instead of sharing the host's network.
         self.has_pod_network = False
+        # Why the node cannot enforce NetworkPolicies, or "" if it can.
         self.why_no_policies = ""
-        # Sizes in bytes, by each name of an image.
+        # The sizes in bytes of the node's images, by each name of an image.
         self.images: dict[str, int] = {}
+        # By resource, without "pods". Here and in `requested`, cpu is in millicores and memory in bytes.
         self.allocatable: dict[str, int] = {}
         self.pods_allowed = DEFAULT_PODS_ALLOWED
+        # The sum of the requests of the node's pods.
         self.requested: Counter[str] = Counter()
+        # The same sums for scoring, where a pod without a request counts with a default amount.
         self.scored_cpu_millis = 0
         self.scored_memory_bytes = 0
         self.pod_count = 0
+        # The number of pods that use each (protocol, host IP, port).
         self.host_ports: Counter[tuple[str, str, int]] = Counter()
 
     def update(self, node: core.Node) -> bool:
@@ -73,11 +86,13 @@ class NodeView:
         self.taints = tuple(Taint(t.key, t.value, t.effect) for t in node.spec.taints)
         self.unschedulable = node.spec.unschedulable
         self.ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
-        self.has_pod_network, self.why_no_policies = gives_pods_addresses(node), why_no_policies(node)
+        self.has_pod_network = gives_pods_addresses(node)
+        self.why_no_policies = why_no_policies(node)
         self.images = {name: each.sizeBytes for each in node.status.images for name in each.names}
         return self._filtered_fields() != before
 
     def _filtered_fields(self) -> tuple[object, ...]:
+        """Returns the fields of the Node object that filters read."""
         network = self.has_pod_network, self.why_no_policies
         return (
             self.labels,
@@ -90,10 +105,11 @@ class NodeView:
         )
 
     def copy(self) -> "NodeView":
-        """A view on which pods can be added and removed for a trial."""
-        trial = copy(self)
-        trial.requested, trial.host_ports = self.requested.copy(), self.host_ports.copy()
-        return trial
+        """Returns a copy on which pods can be added and removed for a dry run."""
+        duplicate = copy(self)
+        duplicate.requested = self.requested.copy()
+        duplicate.host_ports = self.host_ports.copy()
+        return duplicate
 
     def count_pod(self, shape: PodShape, sign: int) -> None:
         """Adds (sign 1) or removes (sign -1) a pod."""
@@ -109,7 +125,7 @@ class NodeView:
 
     @property
     def free_percent(self) -> int:
-        """The mean of the free shares of cpu and memory."""
+        """The mean of the percentages of cpu and of memory that no pod requests, from 0 to 100."""
         cpu = self.allocatable.get("cpu") or 1
         memory = self.allocatable.get("memory") or 1
         free_cpu = max(0, cpu - self.scored_cpu_millis)
@@ -119,34 +135,40 @@ class NodeView:
 
 @dataclass(slots=True)
 class _Partition:
+    """One cached result of `NumberedNodes.partition`. The type of a class depends on the caller."""
+
     classes: dict[Any, NodeSet]
     # The class of each node, by the node's number.
     values: list[Any]
+    # The position in the log of node changes up to which the partition has caught up.
     position: int
-    # The numbers of the nodes whose classes have yet to be found.
+    # The numbers of the nodes that still have to be classified. It is empty unless the work was paused.
     unclassified: list[int]
 
 
-# Stands in `_Partition.values` for a number that no node has.
+# In `_Partition.values`, marks a number that no node has, or whose node is not classified yet.
 _ABSENT: Final = object()
 
 
 class NumberedNodes:
-    """Gives each node a number, and divides the nodes into classes by what their Node objects say."""
+    """Gives each node a number, and caches partitions of the nodes by the fields of their Node objects."""
 
     def __init__(self) -> None:
         self.by_name: dict[str, NodeView] = {}
         # None stands for a number that is free.
         self.by_number: list[NodeView | None] = []
         self.all: NodeSet = 0
-        # For each name of an image, the nodes that have it, by its size there.
+        # For each image name, the nodes that have the image, by its size in bytes on the node.
         self.images: dict[str, NodesByValue] = {}
+        # Shared by all caches of the same ClusterView.
         self.work_budget = WorkBudget()
+        # Logs changes of the nodes themselves, but not of their pods.
         self._changes = ChangeLog()
         self._partitions: OrderedDict[Hashable, _Partition] = OrderedDict()
 
     def add(self, name: str) -> NodeView:
         """Adds a node under the lowest free number."""
+        # Finds the lowest bit that is not set.
         number = (~self.all & (self.all + 1)).bit_length() - 1
         node = self.by_name[name] = NodeView(name, number)
         self.by_number[number : number + 1] = [node]
@@ -172,6 +194,7 @@ class NumberedNodes:
         self._changes.record(node.number)
 
     def _toggle_images(self, node: NodeView, images: Iterable[tuple[str, int]]) -> None:
+        """Adds the node to the index for each (name, size), or removes it if it is there already."""
         for name, size in images:
             toggle_nodes(self.images.setdefault(name, {}), size, node.bit)
             if not self.images[name]:
@@ -183,11 +206,13 @@ class NumberedNodes:
         return node
 
     def partition(self, key: Hashable, class_of: Callable[[NodeView], K]) -> dict[K, NodeSet]:
-        """Returns the nodes by class. The caller must not change the result.
+        """Groups all nodes by their result of `class_of`. The caller must not change the result.
 
-        `class_of` must not depend on a node's pods or images, and `key` must stand for all else that it
-        depends on. It is called once for each node, and later only for nodes that have changed.
-        Raises: Paused.
+        The result is cached under `key`, so `class_of` is called once for each node, and later only for nodes
+        that have changed. It must not depend on a node's pods or images, and `key` must include everything
+        that it depends on besides the node.
+
+        Raises: DecisionPaused if the work budget runs out. The next call continues the work.
         """
         cached = self._partitions.get(key)
         position = self._changes.position
@@ -217,7 +242,7 @@ class NumberedNodes:
         return classes
 
     def domains(self, label: str) -> dict[str | None, NodeSet]:
-        """Returns the nodes by their value of a label. None stands for nodes without it."""
+        """Returns the topology domains of a label: the nodes by its value, under None if they lack it."""
         return self.partition(("label", label), lambda node: node.labels.get(label))
 
     def with_label(self, label: str) -> NodeSet:

@@ -1,4 +1,11 @@
-"""The rules by which a pod's place depends on other pods: affinity, anti-affinity and topology spread."""
+"""Parses a pod's inter-pod rules for the scheduler: pod affinity, anti-affinity and topology spread.
+
+The result is part of the pod's PodShape. The plugins InterPodAffinity and PodTopologySpread evaluate it.
+
+A rule's "scope" is the set of pods that it selects, by labels and namespaces. "Tags" are index keys that let
+`topology_counts.py` match pods with scopes without testing every pair: a pod can be in a scope only if the
+two share a tag. A tag is ANY_POD, (namespace,), or (namespace, label key, label value).
+"""
 
 from collections.abc import Hashable, Mapping
 from dataclasses import field, replace
@@ -12,18 +19,19 @@ from orchestra.pb import core, meta
 
 # The tag that every pod has.
 ANY_POD: Final = "*"
-# A scope with more pairs of a namespace and a label value is indexed by its namespaces alone.
+# A scope that would need more (namespace, key, value) tags than this is tagged with its namespaces only.
 _LABEL_TAGS_MAX: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
 class PodScope:
-    """The pods that a rule is about. Scopes are compared by `text`, which is quick to hash."""
+    """The pods that a rule selects."""
 
+    # A canonical form of the other fields. Only it is compared, because a string is quick to hash.
     text: str
     selector: Selector = field(compare=False)
     namespaces: frozenset[str] = field(compare=False)
-    # Adds the namespaces with these labels.
+    # Selects further namespaces by their labels.
     namespace_selector: Selector = field(compare=False)
 
     def contains(
@@ -34,7 +42,7 @@ class PodScope:
         return namespace_matches and self.selector.matches(labels)
 
     def tags(self) -> list[Hashable]:
-        """Returns keys for an index. Each pod in the scope has one of them among its `tags_of`."""
+        """Returns the scope's tags. For each pod in the scope, `tags_of` includes at least one of them."""
         if self.selector.nothing:
             return []
         if not self.namespace_selector.nothing:
@@ -50,7 +58,7 @@ class PodScope:
 
 
 def tags_of(namespace: str, labels: tuple[tuple[str, str], ...]) -> list[Hashable]:
-    """Returns the keys under which an index of scopes has those that a pod may be in."""
+    """Returns the tags of a pod with this namespace and these labels."""
     return [ANY_POD, (namespace,), *[(namespace, key, value) for key, value in labels]]
 
 
@@ -66,7 +74,7 @@ class AffinityTerm(NamedTuple):
     """One term of pod affinity or anti-affinity."""
 
     scope: PodScope
-    # The label whose values divide the nodes into domains.
+    # The topologyKey: the node label whose values divide the nodes into topology domains.
     key: str
     is_required: bool
     # Negative for anti-affinity. A required term has 1 or -1.
@@ -77,25 +85,29 @@ class SpreadConstraint(NamedTuple):
     """One topology spread constraint."""
 
     scope: PodScope
+    # The topologyKey.
     key: str
+    # True for whenUnsatisfiable: DoNotSchedule.
     is_required: bool
     max_skew: int
     min_domains: int
-    # Whether nodes do not count that the pod's node affinity or selector, or their taints, keep it from.
+    # nodeAffinityPolicy: Honor. Nodes that fail the pod's node affinity or nodeSelector are left out.
     honors_affinity: bool
+    # nodeTaintsPolicy: Honor. Nodes with a taint that the pod does not tolerate are left out.
     honors_taints: bool
-    # matchLabelKeys
+    # The matchLabelKeys.
     label_keys: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PlacementRules:
-    """All rules of one pod. They are compared by `source`, which is quick to hash."""
+    """All inter-pod rules of one pod."""
 
+    # The input from which the rules were parsed. Only it is compared, because it is quick to hash.
     source: Hashable = None
     terms: tuple[AffinityTerm, ...] = field(default=(), compare=False)
     spreads: tuple[SpreadConstraint, ...] = field(default=(), compare=False)
-    # What is wrong with a selector, or "". Validation lets some faults pass, as Kubernetes' does.
+    # The first error in a selector, or "". As in Kubernetes, API validation accepts some invalid selectors.
     selector_error: str = field(default="", compare=False)
 
 
@@ -103,7 +115,11 @@ NO_RULES: Final = PlacementRules()
 
 
 def rules_of(pod: core.Pod) -> PlacementRules:
-    """Returns the rules of a pod. The API server has merged its terms' label keys into their selectors."""
+    """Returns the rules of a pod.
+
+    The API server has already merged the matchLabelKeys and mismatchLabelKeys of affinity terms into their
+    selectors.
+    """
     spec = pod.spec
     if not spec.HasField("affinity") and not spec.topologySpreadConstraints:
         return NO_RULES
@@ -123,6 +139,7 @@ def rules_of(pod: core.Pod) -> PlacementRules:
 def _parse_rules(
     namespace: str, affinity: bytes, anti_affinity: bytes, *constraints: bytes
 ) -> PlacementRules:
+    """Parses rules from serialized messages, which, unlike messages, can be keys of the cache."""
     errors: list[str] = []
 
     def selector(holder: core.PodAffinityTerm | core.TopologySpreadConstraint, name: str) -> Selector:
@@ -172,7 +189,7 @@ def _parse_rules(
 
 @lru_cache(1024)
 def _apply_match_label_keys(rules: PlacementRules, labels: tuple[tuple[str, str], ...]) -> PlacementRules:
-    """Narrows each spread by the pod's present values of its label keys, as kube-scheduler does."""
+    """Adds the pod's current values of the matchLabelKeys to each spread's selector, like kube-scheduler."""
     spreads = []
     for each in rules.spreads:
         selector = each.scope.selector

@@ -1,4 +1,9 @@
-"""The shape of a pod: all that the scheduler reads of it, as one value that can be compared and hashed."""
+"""The "shape" of a pod: all fields that the scheduler reads, as one immutable, hashable value.
+
+Filters and scores take a PodShape instead of a Pod. The replicas of a workload have equal shapes, so they
+share one object in memory, and results can be cached by shape. Shapes are themselves cached by the pod's
+"excerpt": its serialized form without the fields that are irrelevant to scheduling (see `shape_keys.py`).
+"""
 
 from dataclasses import replace
 from functools import lru_cache
@@ -21,11 +26,11 @@ DEFAULT_CPU_MILLIS = 100
 DEFAULT_MEMORY_BYTES = 200 * 1024 * 1024
 # The address of a hostPort without hostIP. It conflicts with every address.
 ANY_ADDRESS = "0.0.0.0"
-# The shape of a pod with a larger excerpt is not remembered.
+# The shape of a pod with a larger excerpt is not cached, so that the cache's memory stays bounded.
 _EXCERPT_BYTES_MAX = 8192
-# The pods of thousands of templates may come in any order, as after the loss of many nodes.
+# The cache is large because pods of thousands of templates may arrive interleaved, as after a loss of nodes.
 _SHAPES_KEPT = 8192
-# The namespace of a shape that is in the scope of no rule.
+# A namespace for shapes that no affinity term may select. It is not a valid name, so no real pod has it.
 NO_NAMESPACE = " "
 
 _decode_affinity = lru_cache(256)(core.NodeAffinity.FromString)
@@ -43,6 +48,7 @@ class Toleration(NamedTuple):
     """One toleration of a pod. An empty key tolerates every key, an empty effect every effect."""
 
     key: str
+    # True for the operator Exists, and False for Equal.
     exists: bool
     value: str
     effect: str
@@ -60,7 +66,7 @@ class Toleration(NamedTuple):
 class PodShape:
     """Everything about a pod that scheduling depends on. Pods of one template have equal shapes."""
 
-    # (resource, amount): cpu in millicores, everything else in units.
+    # (resource, amount): cpu in millicores, everything else in bytes or as a count.
     requests: tuple[tuple[str, int], ...] = ()
     # The requests for scores, with a default for pods without requests.
     scored_cpu_millis: int = DEFAULT_CPU_MILLIS
@@ -69,29 +75,30 @@ class PodShape:
     tolerations: tuple[Toleration, ...] = ()
     # (protocol, address, port)
     host_ports: tuple[tuple[str, str, int], ...] = ()
-    # The uid of the controller.
+    # The uid of the pod's controller, or "".
     owner: str = ""
-    # What the pod needs of the node's runtime.
+    # The features that the pod needs from the node's container runtime, such as "privileged".
     isolation: tuple[str, ...] = ()
-    # For what the pod needs a pod network, or "".
+    # Why the pod cannot fall back to the host's network, such as "net.* sysctls", or "" if it can.
     needs_pod_network: str = ""
-    # The name of a NetworkPolicy that selects the pod, or "". Only a pod to be placed needs it.
+    # The name of a NetworkPolicy that selects the pod, or "". It is only needed while the pod is scheduled.
     policy: str = ""
     images: tuple[str, ...] = ()
-    # For each need of its claims, the nodes that meet it, and why the others do not.
+    # The constraints from the pod's PersistentVolumeClaims, each as (names of the allowed nodes, rejection
+    # reason for all other nodes). `shape_of` leaves this empty, and the caller fills it in.
     volume_nodes: tuple[tuple[frozenset[str], str], ...] = ()
-    # The node affinity, encoded so that it can be compared.
+    # The node affinity, serialized so that it can be hashed.
     affinity_bytes: bytes = b""
     namespace: str = ""
     labels: tuple[tuple[str, str], ...] = ()
     rules: PlacementRules = NO_RULES
-    # The pod is being deleted. It keeps its room, but no longer counts for a spread.
+    # The pod is being deleted. It still uses its resources, but no longer counts for topology spread.
     is_terminating: bool = False
     priority: int = 0
 
     @property
     def affinity(self) -> core.NodeAffinity | None:
-        """The node affinity, or None if it says nothing. The caller must not change it."""
+        """The node affinity, or None if it is absent or empty. The caller must not change it."""
         return _decode_affinity(self.affinity_bytes) if self.affinity_bytes else None
 
     def tolerates(self, taint: Taint) -> bool:
@@ -104,9 +111,10 @@ _MEMORY_PRESSURE = Toleration("node.kubernetes.io/memory-pressure", True, "", "N
 
 
 def requests_of(pod: core.Pod) -> dict[str, int]:
-    """Returns the pod's requests. In a resize, a container counts with the larger of its old and new ones.
+    """Returns the pod's effective requests, by resource.
 
-    New ones that the node can never grant do not count. Source: Kubernetes' PodRequests.
+    During an in-place resize, a container counts with the larger of its old and its new request. If the
+    resize is infeasible, only the old request counts. Source: Kubernetes' PodRequests.
     """
     status = pod.status
     if not status.containerStatuses:
@@ -133,12 +141,12 @@ def requests_of(pod: core.Pod) -> dict[str, int]:
     return pod_amounts(spec)
 
 
-# The pods of a template share the memory of their tolerations.
+# Builds a Toleration. The cache lets pods share equal tolerations in memory.
 _toleration = lru_cache(256)(Toleration)
 
 
 def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
-    """The shape of a pod that `policy` selects."""
+    """Returns the shape of a pod. `policy` is the name of a NetworkPolicy that selects the pod, or ""."""
     excerpt = excerpt_of(pod)
     return _cached_shape(excerpt, policy) if len(excerpt) <= _EXCERPT_BYTES_MAX else read_shape(pod, policy)
 
@@ -149,7 +157,7 @@ def _cached_shape(excerpt: bytes, policy: str) -> PodShape:
 
 
 def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
-    """Returns what `shape_of` does, without its cache. It may read only what an excerpt keeps."""
+    """Computes a pod's shape without the cache. It must read only fields that an excerpt includes."""
     requests = requests_of(pod)
     spec = pod.spec
     metadata = pod.metadata
@@ -185,24 +193,28 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
 
 
 def as_placed(shape: PodShape) -> PodShape:
-    """Returns the shape of a pod that has its node. Those of a DaemonSet's pods differ only before that."""
+    """Returns the shape to store once a pod has a node, which is the shape without node affinity.
+
+    The pods of a DaemonSet differ only in their node affinity, so that they can share one shape afterwards.
+    """
     return _interned_placed(replace(shape, affinity_bytes=b"")) if shape.affinity_bytes else shape
 
 
 @lru_cache(_SHAPES_KEPT)
 def _interned(shape: PodShape) -> PodShape:
-    """Lets equal shapes share their memory. A large one would outlast its pod here."""
+    """Returns one shared instance for equal shapes. The cache outlives the pod, so pass no large shapes."""
     return shape
 
 
+# The same function with a separate, smaller cache, for `as_placed`, whose shapes have no size limit.
 _interned_placed = lru_cache(1024)(_interned.__wrapped__)
 
 
 def without_inter_pod_rules(shape: PodShape) -> PodShape:
-    """Returns the shape of a pod with the same needs, which no rule of affinity or spread concerns."""
+    """Returns a shape that needs the same of a node, but that no inter-pod rule applies to."""
     return replace(shape, namespace=NO_NAMESPACE, labels=(), rules=NO_RULES, owner="", images=(), priority=0)
 
 
 def is_for_this_scheduler(spec: core.PodSpec) -> bool:
-    """Whether a pod is for this scheduler to place now: it names no other one, and has no gate."""
+    """Whether this scheduler should place the pod now: it names no other scheduler and has no gates."""
     return spec.schedulerName in ("", SCHEDULER_NAME) and not spec.schedulingGates

@@ -1,4 +1,7 @@
-"""What the scheduler reads of a pod's changes and of its status, and what it writes there."""
+"""The scheduler's helpers for Pod objects: which updates matter, recent failures, and the pod's status.
+
+The scheduler uses them to filter informer events, and to report that a pod is unschedulable.
+"""
 
 from typing import Final
 
@@ -9,21 +12,24 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core
 
-# A failed pod counts against its node until it would be this old.
+# A failed pod lowers its node's score for pods of the same controller until this long after its creation.
 FAILURE_PENALTY_NS: Final = 300 * NS_PER_SECOND
 
 
 def has_new_spec_or_labels(old: core.Pod, new: core.Pod) -> bool:
-    """Whether a change may let a pod fit other nodes."""
+    """Whether an update has changed the spec or the labels, so that the pod may fit other nodes."""
     return old.spec != new.spec or labels_of(old) != labels_of(new)
 
 
 def affects_scheduling(old: core.Pod, new: core.Pod, *, is_only_status: bool = False) -> bool:
-    """Whether a change concerns the scheduler. Most changes of a running pod do not."""
+    """Whether the scheduler must process a pod update. Most updates of a running pod are irrelevant.
+
+    is_only_status: the caller knows that only the status has changed, which saves the other comparisons.
+    """
     return (
         not old.spec.nodeName
         or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
-        # The status says how far a resize has come.
+        # During an in-place resize, the effective requests depend on the status.
         or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
         or (
             not is_only_status
@@ -43,14 +49,17 @@ def _has_new_uid_owner_or_deletion(old: core.Pod, new: core.Pod) -> bool:
 
 
 def failure_penalty_ns(pod: core.Pod, wall_ns: int) -> int:
-    """Returns for how much longer the end of a pod keeps its owner's pods off its node; 0 if it does not."""
+    """Returns for how much longer a failed pod lowers its node's score. It is 0 for any other pod."""
     if not pod.spec.nodeName or pod.status.phase != "Failed":
         return 0
     return max(0, FAILURE_PENALTY_NS - max(0, wall_ns - ns_of(pod.metadata.creationTimestamp)))
 
 
 def mark_unschedulable(message: str, nominated: str, wall_ns: int, pod: core.Pod) -> bool:
-    """Sets the condition PodScheduled to False, and the nominated node. Returns whether that is a change."""
+    """Sets the condition PodScheduled to False, and nominatedNodeName to `nominated` ("" clears it).
+
+    Returns whether the pod needs to be written: False if it has a node by now, or already has these values.
+    """
     condition = next((c for c in pod.status.conditions if c.type == "PodScheduled"), None)
     if condition is None:
         condition = pod.status.conditions.add(type="PodScheduled")

@@ -1,7 +1,9 @@
-"""Encodes a pod without what differs between the pods of one template and does not concern the scheduler.
+"""Computes the key under which `pod_shape.py` caches a PodShape, the scheduler's digest of a pod.
 
-The encoding is the key under which a pod's shape is remembered. Protobuf makes it without any Python code, by
-reading the pod as a message type that lacks those fields. That is several times quicker than reading a shape.
+The key is the pod's "excerpt": the serialized Pod without the fields that differ between replicas and do not
+affect scheduling. To drop those fields, this module defines protobuf message types that lack them, parses
+the pod as such a type, and discards the unknown fields. All of that runs in protobuf's C code, and is several
+times quicker than computing a PodShape.
 """
 
 from typing import Any, Final
@@ -11,7 +13,7 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorP
 
 from orchestra.pb import core
 
-# For each of these messages, the fields that stay.
+# For each of these message types, the only fields that an excerpt keeps.
 _KEPT_FIELDS: Final = {
     "ObjectMeta": ("namespace", "labels", "annotations", "ownerReferences", "deletionTimestamp"),
     "OwnerReference": ("uid", "controller"),
@@ -22,7 +24,7 @@ _KEPT_FIELDS: Final = {
     "PodCondition": ("type", "reason"),
     "ContainerStatus": ("name", "allocatedResources", "resources"),
 }
-# For each of these, the fields that go. Other messages stay whole.
+# For each of these message types, the fields that an excerpt drops. Types in neither table are kept whole.
 _DROPPED_FIELDS: Final = {
     "Pod": (),
     "PodSpec": ("nodeName", "hostname"),
@@ -31,7 +33,7 @@ _DROPPED_FIELDS: Final = {
 
 
 def _add_excerpt_type(message: Any, file: FileDescriptorProto) -> None:
-    """Adds the excerpt of a message type to a file, and those of its parts."""
+    """Adds the reduced form of a message descriptor to a proto file, and recursively those of its fields."""
     if any(each.name == message.name for each in file.message_type):
         return
     excerpt_type = file.message_type.add(name=message.name)
@@ -40,7 +42,7 @@ def _add_excerpt_type(message: Any, file: FileDescriptorProto) -> None:
         if not is_kept or field.name in _DROPPED_FIELDS.get(message.name, ()):
             continue
         copied = excerpt_type.field.add(name=field.name, number=field.number, type=field.type)
-        # A repeated field keeps whatever it is given, also the one value of a singular field.
+        # Every field is declared as repeated, since that also preserves the value of a singular field.
         copied.label = FieldDescriptorProto.LABEL_REPEATED
         if field.message_type is None:
             continue
@@ -48,6 +50,7 @@ def _add_excerpt_type(message: Any, file: FileDescriptorProto) -> None:
             copied.type_name = field.message_type.name
             _add_excerpt_type(field.message_type, file)
         else:
+            # A message that is kept whole need not be parsed.
             copied.type = FieldDescriptorProto.TYPE_BYTES
 
 
@@ -63,7 +66,7 @@ _EXCERPT: Final = _excerpt_type()
 
 
 def excerpt_of(pod: core.Pod) -> bytes:
-    """Returns the encoding of a Pod that has all that the pod's shape depends on."""
+    """Returns a serialized Pod that has every field that the pod's PodShape depends on."""
     excerpt = _EXCERPT.FromString(pod.SerializeToString())
     excerpt.DiscardUnknownFields()
     encoded: bytes = excerpt.SerializeToString()

@@ -1,8 +1,17 @@
-"""Counts the placed pods that a rule is about, for each domain of nodes, and keeps these counts current.
+"""Counts pods by topology domain, for the scheduler's inter-pod affinity and topology spread plugins.
 
-Pods that no rule can tell apart are one crowd. A tally counts the crowds that answer one query. Crowds and
-tallies find each other by tags when either is new, so that a placed pod costs one step for each tally that
-counts it, and a new tally one step for each node of its crowds.
+kube-scheduler recounts the matching pods for every pod that it schedules. Here the counts are cached, and
+updated as pods come and go. The terms:
+
+- A "shape" (PodShape) has the fields of a pod that affect scheduling. A "placed" pod is bound or assumed.
+- A "domain" is the set of nodes with the same value of a topology key. A NodeSet is a bitmask of nodes.
+- A "scope" is the label selector and the namespaces of an affinity term or a spread constraint.
+- A "group" is a set of placed pods that no rule can tell apart.
+- A "counter" counts, for each domain, the pods of all groups that match one PodQuery.
+- "Tags" are index keys. A group can match a query only if the two share a tag.
+
+A group and a counter are linked through their tags when either is created. Placing a pod therefore costs one
+step for each counter that counts it, and a new counter costs one step for each node of its groups.
 """
 
 from collections import Counter, OrderedDict
@@ -23,36 +32,36 @@ from orchestra.control.scheduling.model.pod_shape import NO_NAMESPACE, PodShape
 
 T = TypeVar("T", bound=Hashable)
 
-# This many tallies are kept. The one that was used least recently is dropped.
+# This many counters are cached. The least recently used one is dropped.
 COUNTERS_KEPT: Final = 2048
-# The topology key by which each node is a domain of its own, whatever its labels are. No label has a space.
+# A pseudo topology key that makes each node a domain of its own. The space keeps it from being a real label.
 EACH_NODE: Final = " node"
 ZONE: Final = "topology.kubernetes.io/zone"
-# The topology key by which each zone is a domain, and the nodes without a zone are one more.
+# A pseudo topology key like ZONE, except that the nodes without a zone form one more domain.
 EACH_ZONE: Final = " zone"
-# As the nodes that count for a tally: all of them.
+# The NodeSet with all bits set. As a counter's `within`, it also covers nodes that are added later.
 ALL_NODES: Final = -1
 
 
 class PodQuery(NamedTuple):
-    """Which pods to count. One of the first three fields is set, or it counts none."""
+    """Selects the pods to count. At most one of the first three fields is set; with none, no pod matches."""
 
     # The pods that are in all of these scopes.
     scopes: tuple[PodScope, ...] = ()
     # The pods of the controller with this uid.
     owner: str = ""
-    # The pods that have this term among their own rules.
+    # The pods that declare this affinity or anti-affinity term themselves.
     term: AffinityTerm | None = None
-    # Whether pods count that are being deleted.
+    # Whether to include pods that are being deleted.
     counts_terminating: bool = True
 
     def tags(self) -> list[Hashable]:
-        """Returns tags of which each pod that answers the query has one."""
+        """Returns the query's tags. Each matching pod has at least one of them."""
         return self.scopes[0].tags() if self.scopes else [each for each in (self.owner, self.term) if each]
 
 
 class _TagIndex(Generic[T]):
-    """Finds things by any of their tags, in the order in which they were added."""
+    """Finds items by any of their tags. Dictionaries serve as sets that keep the order of insertion."""
 
     def __init__(self) -> None:
         self.by_tag: dict[Hashable, dict[T, None]] = {}
@@ -76,13 +85,16 @@ class _TagIndex(Generic[T]):
 
 
 class _PodGroup:
-    """The placed pods that have the same namespace, labels, owner and rules."""
+    """The placed pods with the same namespace, labels, owner and rules, all terminating or all not."""
 
     __slots__ = ("counters", "counts", "shape")
 
     def __init__(self, shape: PodShape) -> None:
+        # The shape of the group's first pod.
         self.shape = shape
+        # The number of the group's pods on each node that has any.
         self.counts: dict[NodeView, int] = {}
+        # The counters that count this group. The inverse of `DomainCounter.groups`.
         self.counters: dict[DomainCounter, None] = {}
 
     def tags(self) -> list[Hashable]:
@@ -90,35 +102,42 @@ class _PodGroup:
 
 
 class DomainCounter:
-    """How many of the pods of one query each domain has."""
+    """Counts the pods that match a query in each domain of the topology key `key`.
+
+    Only pods on the nodes `within` are counted. Get an instance from `TopologyIndex.counter`.
+    """
 
     def __init__(self, nodes: NumberedNodes, query: PodQuery, key: str, within: NodeSet) -> None:
         self.query = query
         self.key = key
         self._nodes = nodes
         self._within = within
+        # The groups that match the query and are included in `counts`.
         self.groups: dict[_PodGroup, None] = {}
-        # The crowds that may answer the query, and are not counted yet.
+        # The groups that may match the query, but have not been checked yet.
         self.uncounted: list[_PodGroup] = []
-        # By the value of the topology key, for the domains that have any pod.
+        # The number of pods by the value of the topology key. Domains without pods are omitted.
         self.counts: dict[str, int] = {}
-        # While this is set, only the counts are right: the tally is new, or nodes have changed their domains.
+        # True if the counter is new, or nodes have changed their domains. Until the next `refresh`, `counts`
+        # is kept current, but `nodes_by_count`, `occupied` and `domain_count` are invalid.
         self.is_stale = True
 
     def refresh(self) -> None:
-        """Makes the sets of nodes from the counts. Raises: Paused."""
+        """Rebuilds the sets of nodes from `counts`. Raises: DecisionPaused."""
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
             self._domains = self._nodes.partition(self.key, self.domain_of)
         elif self.key != EACH_NODE:
             self._domains = self._nodes.domains(self.key)
         self.is_stale = False
+        # Resets the cached property.
         vars(self).pop("domain_count", None)
-        # The nodes of the domains that have any pod, by the count.
+        # All nodes of the domains that have matching pods, by the domain's count.
         self.nodes_by_count: NodesByValue = {}
         for domain, count in self.counts.items():
             nodes = self._nodes.by_name[domain].bit if self.key == EACH_NODE else self._domains[domain]
             toggle_nodes(self.nodes_by_count, count, nodes)
+        # All nodes of the domains that have matching pods.
         self.occupied: NodeSet = union(self.nodes_by_count.values())
 
     def domain_of(self, node: NodeView) -> str | None:
@@ -128,17 +147,17 @@ class DomainCounter:
         return node.labels.get(ZONE, "") if self.key == EACH_ZONE else node.labels.get(self.key)
 
     def count_at(self, node: NodeView) -> int:
-        """Returns the count of a node's domain."""
+        """Returns the number of matching pods in a node's domain."""
         domain = self.domain_of(node)
         return 0 if domain is None else self.counts.get(domain, 0)
 
     def nodes_with_pods_near(self, node: NodeView) -> Iterator[NodeView]:
-        """Yields the nodes of a node's domain that have counted pods."""
+        """Yields the nodes that are in the same domain as `node` and have matching pods."""
         domain = self._domains.get(self.domain_of(node), 0) & self._within
         if domain == node.bit:
             yield node
             return
-        # Callers want only the first few, so it must not go through all nodes before it yields.
+        # Callers take only the first few nodes, so duplicates are removed lazily.
         seen: set[NodeView] = set()
         for each in (each for group in self.groups for each in group.counts if each.bit & domain):
             if each not in seen:
@@ -146,11 +165,11 @@ class DomainCounter:
                 yield each
 
     def nodes_with_pods(self) -> NodeSet:
-        """Returns the nodes that have any pod of the query."""
+        """Returns the nodes that themselves have a matching pod."""
         return union(node.bit for node in {node for group in self.groups for node in group.counts})
 
     def add(self, node: NodeView, pods: int) -> None:
-        """Counts further pods on a node, or fewer."""
+        """Adds a number of matching pods on a node. A negative number subtracts them."""
         domain = self.domain_of(node)
         if domain is None or not (self._within == ALL_NODES or self._within & node.bit):
             return
@@ -169,50 +188,61 @@ class DomainCounter:
 
     @cached_property
     def domain_count(self) -> int:
-        """How many domains have a node that counts, with or without pods."""
+        """The number of domains, with or without pods, that have at least one of the nodes `within`."""
         return sum(1 for value, nodes in self._domains.items() if value is not None and nodes & self._within)
 
 
 def _anti_affinity_keys(term: AffinityTerm) -> list[str]:
+    """Returns the label keys that a required anti-affinity term selects by, and none for other terms."""
     excludes = term.is_required and term.weight < 0
     return [each.key for each in term.scope.selector.requirements] if excludes else []
 
 
 class TopologyIndex:
-    """The crowds of one ClusterView, and the tallies that have been asked for."""
+    """The pod groups of one ClusterView, and the counters that plugins have recently requested."""
 
     def __init__(self, nodes: NumberedNodes) -> None:
         self._nodes = nodes
+        # The labels of each namespace that has any.
         self._namespaces: dict[str, Mapping[str, str]] = {}
         self._groups: dict[Hashable, _PodGroup] = {}
+        # By (query, topology key, counted nodes), the least recently used first.
         self._counters: OrderedDict[tuple[PodQuery, str, NodeSet], DomainCounter] = OrderedDict()
         self._group_index: _TagIndex[_PodGroup] = _TagIndex()
         self._counter_index: _TagIndex[DomainCounter] = _TagIndex()
-        # The terms that placed pods have, by the tags of their scopes.
+        # The affinity and anti-affinity terms of placed pods, by the tags of their scopes.
         self._term_index: _TagIndex[AffinityTerm] = _TagIndex()
-        # The label keys by which placed pods exclude others, each with the number of terms that read it.
+        # The label keys in the required anti-affinity terms of placed pods, with the number of uses of each.
         self.anti_affinity_keys: Counter[str] = Counter()
 
     def set_namespace(self, name: str, labels: Mapping[str, str]) -> bool:
-        """Notes the labels of a namespace, which has none when it is gone. Returns whether they are new."""
+        """Records a namespace's labels, and returns whether they changed. A deleted namespace has none."""
         if self._namespaces.get(name, {}) == labels:
             return False
         self._namespaces[name] = dict(labels)
         if not labels:
             del self._namespaces[name]
+        # If the namespace has pods, they may now match other namespace selectors than before.
         if (name,) in self._group_index.by_tag:
             for each in list(self._counters):
                 self._drop(each)
         return True
 
     def domains_changed(self) -> None:
-        """Notes that a node has come, gone or got other labels. Its pods must be counted out meanwhile."""
+        """Invalidates the domains because a node was added, removed or relabeled.
+
+        The caller must subtract the node's pods under the old labels, and add them again after this call.
+        """
         self.drop_partial_counters()
         for counter in self._counters.values():
             counter.is_stale = True
 
     def drop_partial_counters(self) -> None:
-        """Drops the counts that leave nodes out. After a change of taints, pods ask for other ones."""
+        """Drops the counters that cover only some nodes.
+
+        After a change of labels or taints, pods request counters for other sets of nodes, and the old ones
+        would only cost time.
+        """
         for name in [name for name in self._counters if name[2] != ALL_NODES]:
             self._drop(name)
 
@@ -239,6 +269,7 @@ class TopologyIndex:
         group = _PodGroup(shape)
         tags = group.tags()
         for term in dict.fromkeys(shape.rules.terms):
+            # A group's terms are among its tags, so this tests whether no other group has the term.
             if term not in self._group_index.by_tag:
                 self._term_index.add(term, term.scope.tags())
                 self.anti_affinity_keys.update(_anti_affinity_keys(term))
@@ -261,13 +292,15 @@ class TopologyIndex:
             del counter.groups[group]
 
     def without_unread_labels(self, shape: PodShape) -> PodShape:
-        """Returns the shape without the labels that no filter reads now.
+        """Returns the shape without the labels that no filter currently reads.
 
         The pods of a StatefulSet or an indexed Job differ in such labels, and still fit the same nodes.
         """
         rules: list[AffinityTerm | SpreadConstraint] = [*shape.rules.terms, *shape.rules.spreads]
-        own = {each.key for rule in rules if rule.is_required for each in rule.scope.selector.requirements}
-        labels = [each for each in shape.labels if each[0] in own or each[0] in self.anti_affinity_keys]
+        own_keys = {
+            each.key for rule in rules if rule.is_required for each in rule.scope.selector.requirements
+        }
+        labels = [each for each in shape.labels if each[0] in own_keys or each[0] in self.anti_affinity_keys]
         return replace(shape, labels=tuple(labels))
 
     def is_in_scopes(self, shape: PodShape, *scopes: PodScope) -> bool:
@@ -277,7 +310,7 @@ class TopologyIndex:
         return all(scope.contains(shape.namespace, labels, namespace_labels) for scope in scopes)
 
     def matches(self, shape: PodShape, query: PodQuery) -> bool:
-        """Whether a query counts a pod."""
+        """Whether a pod matches a query."""
         if shape.is_terminating and not query.counts_terminating:
             return False
         if query.scopes:
@@ -285,7 +318,10 @@ class TopologyIndex:
         return shape.owner == query.owner if query.owner else query.term in shape.rules.terms
 
     def counter(self, query: PodQuery, key: str, within: NodeSet = ALL_NODES) -> DomainCounter:
-        """Counts the pods of a query by a topology key, on the nodes `within`. Raises: Paused."""
+        """Returns the up-to-date counter for a query and a topology key, restricted to the nodes `within`.
+
+        Raises: DecisionPaused if the work budget runs out. The next call continues the work.
+        """
         within = ALL_NODES if within == self._nodes.all else within
         name = query, key, within
         counter = self._counters.get(name)
@@ -310,11 +346,14 @@ class TopologyIndex:
 
     @property
     def has_terms(self) -> bool:
-        """Whether any placed pod has a term that may be about another pod."""
+        """Whether any placed pod has an affinity or anti-affinity term that can select a pod."""
         return bool(self._term_index.by_tag)
 
     def terms_matching(self, shape: PodShape, *, is_required: bool | None = None) -> Iterator[AffinityTerm]:
-        """Yields the terms of placed pods in whose scope a pod is. `is_required` picks one kind."""
+        """Yields the terms of placed pods that select this pod.
+
+        `is_required` restricts them to required (True) or preferred (False) terms.
+        """
         if self.has_terms and shape.namespace != NO_NAMESPACE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
                 if is_required in (None, term.is_required) and self.is_in_scopes(shape, term.scope):

@@ -1,4 +1,9 @@
-"""Lets the scheduler interrupt a decision that first has to fill a cache for thousands of nodes or pods."""
+"""Keeps a single scheduling decision from blocking the event loop.
+
+Choosing a node is synchronous and usually quick, but it may first have to fill a cache for thousands of nodes
+or pods. Such code reports its work to a WorkBudget, which raises DecisionPaused when the budget is used up.
+The scheduler then yields to the event loop and retries the pod. The caches keep their partial results.
+"""
 
 import math
 from collections.abc import Iterator
@@ -6,24 +11,24 @@ from contextlib import contextmanager
 
 
 class DecisionPaused(Exception):
-    """Raised when a decision has used up its effort. It goes on where it was when it is asked for again."""
+    """A scheduling decision has used up its work budget. Repeating the call continues the work."""
 
 
 class WorkBudget:
-    """Counts the work of filling caches, in units of about a microsecond. Only `limited` ever pauses it."""
+    """Counts work in units of about a microsecond. The budget is unlimited outside a `limited` block."""
 
     def __init__(self) -> None:
         self._units_left = math.inf
 
     def spend(self, units: int) -> None:
-        """Counts work whose result is stored already. Raises: Paused."""
+        """Counts work. Call it only after storing the work's result, because it may raise DecisionPaused."""
         self._units_left -= units
         if self._units_left < 0:
             raise DecisionPaused
 
     @contextmanager
     def limited(self, units: float) -> Iterator[None]:
-        """Pauses the decision in the block once it has spent this much."""
+        """Makes `spend` raise DecisionPaused once the block has spent more than `units`."""
         before, self._units_left = self._units_left, units
         try:
             yield

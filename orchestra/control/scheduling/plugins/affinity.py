@@ -1,4 +1,8 @@
-"""nodeSelector and node affinity."""
+"""The scheduler's filter and score plugin for a pod's nodeSelector and node affinity.
+
+A PodShape has the fields of a pod that affect scheduling. Sets of nodes are bitmasks, and a score is returned
+as such sets by their points. See `contract.py` for the plugin interfaces.
+"""
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue, map_values
 from orchestra.control.scheduling.model.nodes import NodeView
@@ -10,27 +14,28 @@ REJECTION_REASON = "node(s) didn't match Pod's node affinity/selector"
 
 
 class NodeAffinity:
-    """Refuses nodes that do not match the nodeSelector or the required terms, and scores preferred terms."""
+    """Rejects nodes that do not match the nodeSelector or the required terms, and scores preferred terms."""
 
     name = "NodeAffinity"
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """`node(s) didn't match Pod's node affinity/selector`."""
+        """Returns a reason if the node fails the nodeSelector or the required node affinity."""
         for key, value in shape.node_selector:
             if node.labels.get(key) != value:
                 return REJECTION_REASON
         return None if shape.affinity is None or affinity_allows(shape.affinity, node) else REJECTION_REASON
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores the weight of the preferred terms that a node matches, in percent of the best node's."""
+        """Sums the weights of the preferred terms that a node matches, as a percentage of the best sum."""
         view, shape, nodes, _ = candidates
-        if shape.affinity is None or not (
-            wishes := shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
-        ):
+        if shape.affinity is None:
+            return {}
+        preferred = shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
+        if not preferred:
             return {}
         weights = view.node_index.partition(
             ("preferred", shape.affinity_bytes),
-            lambda node: sum(each.weight for each in wishes if term_matches(each.preference, node)),
+            lambda node: sum(each.weight for each in preferred if term_matches(each.preference, node)),
         )
-        _, most = candidates.value_range({weight: level & nodes for weight, level in weights.items()})
-        return map_values(weights, lambda weight: MAX_SCORE * weight // most) if most else {}
+        _, highest = candidates.value_range({weight: group & nodes for weight, group in weights.items()})
+        return map_values(weights, lambda weight: MAX_SCORE * weight // highest) if highest else {}

@@ -1,4 +1,12 @@
-"""The kinds of scheduler plugins, which the Cycle calls."""
+"""The interfaces of scheduler plugins, which SchedulingCycle calls. `registry.py` lists the plugins.
+
+kube-scheduler has one Filter extension point. Here there are three, by what a filter depends on, because each
+is cached in a different way: the Node object, the node's pods, or the pods of its topology domain.
+
+A "shape" (PodShape) has the fields of a pod that affect scheduling. A NodeSet is a bitmask of nodes, and
+NodesByValue maps numbers, such as scores, to disjoint NodeSets. A node has "room" for a pod if it passes the
+capacity filters.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, Protocol
@@ -14,36 +22,38 @@ MAX_SCORE: Final = 100
 
 
 class NodeFilter(Protocol):
-    """Excludes nodes for what they are, whichever pods they have.
+    """Rejects nodes based on the Node object alone, regardless of their pods.
 
-    The Cycle keeps its answers. A filter that reads a further field of the shape adds it to the key there.
+    The results are cached. If a filter reads another field of the shape, add that field to the cache key in
+    `SchedulingCycle._nodes_by_reason`.
     """
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """Why the node cannot run the pod, for people (`node(s) were not ready`). None if it can."""
+        """Returns why the node cannot run the pod, such as `node(s) were not ready`, or None if it can."""
         ...
 
 
 class CapacityFilter(Protocol):
-    """Excludes nodes whose own pods leave no room. It reads only the shape's requests and host ports."""
+    """Rejects nodes whose pods leave no room. Of the shape, it may read only the requests and host ports."""
 
     def rejection_reasons(self, shape: PodShape, node: NodeView) -> list[str]:
-        """Returns all that the node lacks, such as `Insufficient cpu`."""
+        """Returns a reason for everything that the node lacks, such as `Insufficient cpu`."""
         ...
 
 
 class Exclusion(NamedTuple):
-    """A rule of affinity or spread, and the nodes that it keeps a pod from."""
+    """The nodes that one required affinity, anti-affinity or spread rule excludes for a pod."""
 
     nodes: NodeSet
+    # The text for the FailedScheduling message.
     reason: str
-    # Whether the end of pods on such a node may lift the bar.
+    # Whether evicting pods may help. False corresponds to kube-scheduler's UnschedulableAndUnresolvable.
     is_resolvable: bool = False
-    # The rule, which is another pod's for the reason "existing pods anti-affinity", and its counts. A pod
-    # with an invalid selector has neither.
+    # The rule, and the counts of the pods that it concerns. For the reason "existing pods anti-affinity", the
+    # rule is another pod's. Both are None if the pod is excluded because it has an invalid selector.
     rule: AffinityTerm | SpreadConstraint | None = None
     counter: DomainCounter | None = None
-    # For a spread: the count of the emptiest domain.
+    # For a spread constraint: the number of matching pods in the emptiest domain (the "global minimum").
     min_count: int = 0
 
     @property
@@ -53,37 +63,44 @@ class Exclusion(NamedTuple):
 
 
 class InterPodFilter(Protocol):
-    """Excludes nodes because of the pods in their domain."""
+    """Rejects nodes because of the pods in their topology domain."""
 
     def exclusions(self, view: ClusterView, shape: PodShape) -> Iterable[Exclusion]:
-        """Yields a bar for each required rule that concerns the pod."""
+        """Yields an Exclusion for each required rule that applies to the pod."""
         ...
 
 
 class Candidates(NamedTuple):
-    """The nodes among which a pod's node is chosen. They pass all filters, but some may lack room."""
+    """The input of a score plugin: a pod, and the nodes to choose from.
+
+    The nodes pass the node and inter-pod filters. Capacity is checked lazily, so some of them may lack room.
+    """
 
     view: ClusterView
     shape: PodShape
     nodes: NodeSet
-    # Returns a node of a set that has room. The number tells where to begin.
+    # Returns any node of a set that has room, or None. The integer is the node number to start searching at.
     find_node: Callable[[NodeSet, int], NodeView | None]
 
-    def value_range(self, levels: NodesByValue) -> tuple[int, int]:
-        """Returns the lowest and the highest level that has a node with room; zeros if none has."""
-        rising = sorted(levels)
-        low = next((each for each in rising if self.find_node(levels[each], 0)), 0)
-        return low, next((each for each in reversed(rising) if self.find_node(levels[each], 0)), 0)
+    def value_range(self, by_value: NodesByValue) -> tuple[int, int]:
+        """Returns the lowest and the highest value among the nodes with room, or (0, 0) if none has room."""
+        values = sorted(by_value)
+        low = next((each for each in values if self.find_node(by_value[each], 0)), 0)
+        high = next((each for each in reversed(values) if self.find_node(by_value[each], 0)), 0)
+        return low, high
 
 
 class ScorePlugin(Protocol):
-    """Compares nodes for a pod."""
+    """Ranks the nodes for a pod."""
 
     @property
     def name(self) -> str:
-        """The name under which people see the score."""
+        """The name under which `orchestra why` shows the score."""
         ...
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Returns nodes by their score, in a range of MAX_SCORE. More is better, and other nodes have 0."""
+        """Returns the nodes by their score. Higher is better, and nodes that are left out score 0.
+
+        The scores of nodes with room should differ by at most MAX_SCORE. They may be negative.
+        """
         ...

@@ -1,4 +1,8 @@
-"""Keeps pods away from nodes where pods of the same owner have failed."""
+"""A score plugin of the scheduler that avoids nodes where a pod of the same controller has recently failed.
+
+kube-scheduler has no such plugin. The scheduler's cache records the failures in the ClusterView, by "owner"
+(the controller's uid). Sets of nodes are bitmasks; see `contract.py` for the plugin interfaces.
+"""
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue, union
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
@@ -7,13 +11,13 @@ from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
 class RecentFailures:
     """Prefers nodes where no pod of the same owner has failed lately, since the next one may fail there too.
 
-    It is a score and no filter: there may be no other node, and the cause may be gone.
+    It is a score rather than a filter, because there may be no other node, and the cause may be gone.
     """
 
     name = "RecentFailures"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores -100 after a failure."""
+        """Scores -100 for nodes with a recent failure, and 0 for the others."""
         view = candidates.view
         failed = view.failures.get(candidates.shape.owner)
         return {-MAX_SCORE: union(view.nodes[n].bit for n in failed if n in view.nodes)} if failed else {}

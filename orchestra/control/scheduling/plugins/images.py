@@ -1,4 +1,8 @@
-"""Prefers nodes that have a pod's images. Source: Kubernetes' ImageLocality."""
+"""A score plugin of the scheduler that prefers nodes which already have a pod's images.
+
+Source: kube-scheduler's ImageLocality. Sets of nodes are bitmasks, and a pod's "owner" is its controller. See
+`contract.py` for the plugin interfaces.
+"""
 
 from functools import lru_cache
 
@@ -8,9 +12,11 @@ from orchestra.control.scheduling.plugins.spreading import sibling_counter
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
 
-# Kubernetes multiplies the score by the share of nodes that have the image, so that pods do not heap up on
-# one node. That share is fixed here at one node in three, so that a pull changes only one node's score.
+# Kubernetes multiplies the score by the fraction of nodes that have the image, so that pods do not pile up on
+# one node. That fraction is fixed here at one third, so that a pull changes only one node's score.
 MAX_SCORE = 33
+# The total image sizes at which the score begins and at which it is highest. These are Kubernetes'
+# thresholds.
 _BYTES_MIN = 23 << 20
 _BYTES_MAX_PER_IMAGE = 1000 << 20
 
@@ -18,7 +24,8 @@ _BYTES_MAX_PER_IMAGE = 1000 << 20
 class ImageLocality:
     """Scores a node by how much of a pod's images it has already.
 
-    Only nodes without a pod of the same owner score, so that this plugin never works against OwnerSpread.
+    Nodes that already have a pod of the same owner score 0, so that this plugin never works against the
+    OwnerSpread plugin, which spreads replicas.
     """
 
     name = "ImageLocality"
@@ -26,28 +33,32 @@ class ImageLocality:
     def score(self, candidates: Candidates) -> NodesByValue:
         """Returns scores that grow with the bytes that a node need not pull."""
         view, shape, nodes, _ = candidates
-        holders = view.node_index.images
-        present = {0: nodes}
-        for image in shape.images if holders else ():
-            rest = nodes
-            for name in _names_on_nodes(image):
-                if sizes := holders.get(name):
-                    present = add_to_values(
-                        present, [(size, having & rest) for size, having in sizes.items()]
-                    )
-                    rest &= ~union(sizes.values())
-        if len(present) == 1:
+        nodes_by_image = view.node_index.images
+        if not nodes_by_image:
             return {}
-        taken = sibling_counter(view, shape).occupied if shape.owner else 0
-        most = _BYTES_MAX_PER_IMAGE * len(shape.images)
+        by_bytes = {0: nodes}
+        for image in shape.images:
+            # A node may list an image under several names, but it counts only once.
+            uncounted = nodes
+            for name in _names_on_nodes(image):
+                if sizes := nodes_by_image.get(name):
+                    by_bytes = add_to_values(
+                        by_bytes, [(size, group & uncounted) for size, group in sizes.items()]
+                    )
+                    uncounted &= ~union(sizes.values())
+        if len(by_bytes) == 1:
+            return {}
+        with_replica = sibling_counter(view, shape).occupied if shape.owner else 0
+        bytes_max = _BYTES_MAX_PER_IMAGE * len(shape.images)
         return map_values(
-            {size: having & ~taken for size, having in present.items() if size > _BYTES_MIN},
-            lambda size: max(1, MAX_SCORE * (min(size, most) - _BYTES_MIN) // (most - _BYTES_MIN)),
+            {size: group & ~with_replica for size, group in by_bytes.items() if size > _BYTES_MIN},
+            lambda size: max(1, MAX_SCORE * (min(size, bytes_max) - _BYTES_MIN) // (bytes_max - _BYTES_MIN)),
         )
 
 
 @lru_cache(maxsize=1024)
 def _names_on_nodes(image: str) -> tuple[str, ...]:
+    """Returns the names under which a node's status may list an image."""
     try:
         return parse_reference(image).names_on_nodes()
     except FormatError:

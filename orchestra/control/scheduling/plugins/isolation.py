@@ -1,4 +1,9 @@
-"""The isolation that a pod's security context needs."""
+"""A filter plugin of the scheduler for the isolation that a pod's security context requires.
+
+Unlike in Kubernetes, not every node can run every pod: its container runtime may lack Linux namespaces, and
+its agent (Orchestra's kubelet) may run without root. Agents publish their abilities as node labels. A
+PodShape has the fields of a pod that affect scheduling, and its `isolation` lists the required features.
+"""
 
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape
@@ -13,10 +18,10 @@ from orchestra.objects.pods.isolation import (
 
 
 class NodeIsolation:
-    """Refuses a node whose agent cannot isolate the pod, since it has no namespaces or is not root."""
+    """Rejects a node whose container runtime lacks a feature that the pod requires."""
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """`node(s) couldn't provide readOnlyRootFilesystem`."""
+        """Returns a reason such as `node(s) couldn't provide readOnlyRootFilesystem`, or None."""
         if not shape.isolation:
             return None
         labels = node.labels

@@ -1,4 +1,8 @@
-"""The filters for pods that need a network namespace of their own, or the enforcement of policies."""
+"""The scheduler's filter plugins for pods that need a network namespace, or NetworkPolicy enforcement.
+
+Unlike in Kubernetes, a node may have no pod network, so that its pods share the host's network, or it may be
+unable to enforce policies. A PodShape has the fields of a pod that affect scheduling.
+"""
 
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape
@@ -18,7 +22,7 @@ class NodePolicies:
     """Keeps a pod that a NetworkPolicy selects off nodes that cannot enforce policies."""
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """Returns a reason, with the node's own words, if a policy would not hold there."""
+        """Returns a reason if a policy would not be enforced. It includes the cause that the node reports."""
         if shape.policy and node.why_no_policies:
             return f'node(s) could not enforce NetworkPolicy "{shape.policy}" ({node.why_no_policies[:200]})'
         return None

@@ -1,4 +1,12 @@
-"""Affinity and anti-affinity between pods. Source: Kubernetes' InterPodAffinity."""
+"""The scheduler's filter and score plugin for affinity and anti-affinity between pods.
+
+Source: kube-scheduler's InterPodAffinity. See `contract.py` for the plugin interfaces.
+
+A "shape" has the fields of a pod that affect scheduling, and sets of nodes are bitmasks. A term's `scope` is
+its selector and namespaces, `key` is its topology key, and a negative `weight` means anti-affinity. A
+"counter" has the number of matching pods in each topology domain, and its `occupied` is the set of nodes
+whose domain has any. A "placed" pod is bound to a node or assumed on one.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -16,12 +24,12 @@ EXISTING_ANTI_AFFINITY: Final = "node(s) didn't satisfy existing pods anti-affin
 
 
 class InterPodAffinity:
-    """Applies a pod's own terms, and the terms of placed pods that are about it."""
+    """Applies the incoming pod's own terms, and the terms of placed pods that select it."""
 
     name = "InterPodAffinity"
 
     def exclusions(self, view: ClusterView, shape: PodShape) -> Iterator[Exclusion]:
-        """Yields a bar for each required term."""
+        """Yields the nodes that each required term excludes."""
         topology = view.topology
         terms = shape.rules.terms
         if shape.rules.selector_error:
@@ -36,14 +44,18 @@ class InterPodAffinity:
         for term in terms:
             if term.is_required and term.weight < 0:
                 counter = topology.counter(PodQuery((term.scope,)), term.key)
-                yield Exclusion(counter.occupied, ANTI_AFFINITY, True, term, counter)
+                yield Exclusion(
+                    counter.occupied, ANTI_AFFINITY, is_resolvable=True, rule=term, counter=counter
+                )
         for term in topology.terms_matching(shape, is_required=True):
             if term.weight < 0:
                 counter = topology.counter(PodQuery(term=term), term.key)
-                yield Exclusion(counter.occupied, EXISTING_ANTI_AFFINITY, True, term, counter)
+                yield Exclusion(
+                    counter.occupied, EXISTING_ANTI_AFFINITY, is_resolvable=True, rule=term, counter=counter
+                )
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Adds a term's weight for each of its pods in a node's domain, and scales the sums from 0 to 100."""
+        """Adds a term's weight for each matching pod in a node's domain, and scales the sums to 0-100."""
         topology = candidates.view.topology
         shape = candidates.shape
         if not shape.rules.terms and not topology.has_terms:
@@ -55,8 +67,8 @@ class InterPodAffinity:
         ]
         sums = {0: candidates.nodes}
         for term, query in counted:
-            levels = topology.counter(query, term.key).nodes_by_count
-            sums = add_to_values(sums, [(count * term.weight, nodes) for count, nodes in levels.items()])
+            by_count = topology.counter(query, term.key).nodes_by_count
+            sums = add_to_values(sums, [(count * term.weight, nodes) for count, nodes in by_count.items()])
         low, high = candidates.value_range(sums) if len(sums) > 1 else (0, 0)
         return map_values(sums, lambda total: MAX_SCORE * (total - low) // (high - low)) if high > low else {}
 
@@ -64,17 +76,18 @@ class InterPodAffinity:
 def _affinity_exclusions(
     view: ClusterView, shape: PodShape, terms: list[AffinityTerm]
 ) -> Iterator[Exclusion]:
-    """Yields the bars of required affinity. As in Kubernetes, a pod counts only if all terms match it."""
+    """Applies required affinity. As in Kubernetes, a placed pod counts only if all terms match it."""
     scopes = tuple(dict.fromkeys(term.scope for term in terms))
-    # Each look-up hashes all scopes, so there is only one for each topology key.
+    # Getting a counter hashes all scopes, so it is done only once for each topology key.
     by_key = {
         key: view.topology.counter(PodQuery(scopes), key) for key in dict.fromkeys(term.key for term in terms)
     }
     counters = [by_key[term.key] for term in terms]
-    # The first pod of a group that wants to be together may go to any node with the topology keys.
-    is_first = not any(counter.occupied for counter in counters) and view.topology.is_in_scopes(
-        shape, *scopes
-    )
+    # The first of several pods with an affinity to each other may go to any node with the topology keys.
+    has_matching_pod = any(counter.occupied for counter in counters)
+    is_first = not has_matching_pod and view.topology.is_in_scopes(shape, *scopes)
     for term, counter in zip(terms, counters, strict=True):
         allowed = view.node_index.with_label(term.key) if is_first else counter.occupied
-        yield Exclusion(view.node_index.all ^ allowed, AFFINITY, False, term, counter)
+        yield Exclusion(
+            view.node_index.all ^ allowed, AFFINITY, is_resolvable=False, rule=term, counter=counter
+        )

@@ -1,4 +1,7 @@
-"""Host ports."""
+"""The scheduler's filter plugin for hostPort conflicts, like kube-scheduler's NodePorts.
+
+A PodShape has the fields of a pod that affect scheduling. See `contract.py` for the plugin interfaces.
+"""
 
 from collections.abc import Iterable, Iterator
 
@@ -10,17 +13,17 @@ HostPort = tuple[str, str, int]
 
 
 class NodePorts:
-    """Refuses a node where a hostPort of the pod is in use."""
+    """Rejects a node where a hostPort of the pod is in use."""
 
     def rejection_reasons(self, shape: PodShape, node: NodeView) -> list[str]:
-        """`node(s) didn't have free ports for the requested pod ports`."""
+        """Returns one reason if any port conflicts, and otherwise none."""
         if shape.host_ports and any(conflicts(shape.host_ports, node.host_ports)):
             return ["node(s) didn't have free ports for the requested pod ports"]
         return []
 
 
 def conflicts(wanted: Iterable[HostPort], taken: Iterable[HostPort]) -> Iterator[HostPort]:
-    """Yields the wanted ports that conflict with a taken one. A pod may have thousands of either."""
+    """Yields the wanted ports that conflict with a taken one, in linear time: a pod may have thousands."""
     addresses: dict[tuple[str, int], set[str]] = {}
     for protocol, address, port in taken:
         addresses.setdefault((protocol, port), set()).add(address)

@@ -1,24 +1,27 @@
-"""Cordoned nodes and nodes that are not ready."""
+"""The scheduler's filter plugins that reject cordoned nodes and nodes that are not ready.
+
+A PodShape has the fields of a pod that affect scheduling. See `contract.py` for the plugin interfaces.
+"""
 
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
 
 
 class NodeUnschedulable:
-    """Refuses a cordoned node, unless the pod tolerates the taint unschedulable."""
+    """Rejects a cordoned node, unless the pod tolerates the taint node.kubernetes.io/unschedulable."""
 
     _taint = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule")
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """`node(s) were unschedulable`."""
+        """Returns why the node is rejected, or None if it passes."""
         if node.unschedulable and not shape.tolerates(self._taint):
             return "node(s) were unschedulable"
         return None
 
 
 class NodeReady:
-    """Refuses a node whose Ready condition is not True."""
+    """Rejects a node whose Ready condition is not True."""
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """`node(s) were not ready`."""
+        """Returns why the node is rejected, or None if it passes."""
         return None if node.ready else "node(s) were not ready"

@@ -34,10 +34,10 @@ NODE_FILTERS: tuple[NodeFilter, ...] = (
 CAPACITY_FILTERS: tuple[CapacityFilter, ...] = (NodePorts(), NodeResourcesFit())
 INTER_POD_FILTERS: tuple[InterPodFilter, ...] = (PodTopologySpread(), InterPodAffinity())
 
-# (plugin, weight): Kubernetes' weights where it has the plugin. The search is quickest with the heaviest
-# first.
+# (plugin, weight). A plugin that kube-scheduler also has keeps its weight. The search for the best node is
+# quickest if the plugins are sorted by descending weight.
 SCORES: tuple[tuple[ScorePlugin, int], ...] = (
-    # More than the sum of the others.
+    # This weight exceeds the sum of all others, so a node with a recent failure is the last resort.
     (RecentFailures(), 16),
     (TaintToleration(), 3),
     (NodeAffinity(), 2),

@@ -1,4 +1,8 @@
-"""Resources: the requests of pods against what their node has."""
+"""The scheduler's plugins for resource requests: the filter NodeResourcesFit, and the score LeastAllocated.
+
+A "shape" (PodShape) has the fields of a pod that affect scheduling. Sets of nodes are bitmasks, and a score
+is returned as such sets by their points. See `contract.py` for the plugin interfaces.
+"""
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue
 from orchestra.control.scheduling.model.nodes import NodeView
@@ -7,7 +11,7 @@ from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
 
 
 class NodeResourcesFit:
-    """Refuses a node without room for the pod's requests, or for one more pod."""
+    """Rejects a node that lacks the requested resources, or has reached its limit of pods."""
 
     def rejection_reasons(self, shape: PodShape, node: NodeView) -> list[str]:
         """Returns `Too many pods`, and `Insufficient <resource>` for each resource that is short."""
@@ -21,14 +25,14 @@ class NodeResourcesFit:
 class FreeShare:
     """Prefers the node with the largest free share of cpu and memory.
 
-    With ShareTaken it makes up Kubernetes' LeastAllocated. In two parts, the one that changes with every
-    placed pod is the same for all shapes.
+    The sum of this score and ShareTaken is Kubernetes' LeastAllocated. The score is split so that this part,
+    which changes with every placed pod, does not depend on the incoming pod and can be kept precomputed.
     """
 
     name = "LeastAllocated"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores the mean of the free shares, without the pod."""
+        """Scores the mean of the free percentages of cpu and memory, before the pod is added."""
         return candidates.view.nodes_by_free_percent
 
 
@@ -38,18 +42,26 @@ class ShareTaken:
     name = "LeastAllocated"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores the mean of the shares of cpu and memory, as a negative number."""
+        """Scores minus the mean of the percentages of the node's cpu and memory that the pod requests."""
         sizes = candidates.view.node_index.partition("size", _rounded_size)
+        if len(sizes) <= 1:
+            return {}
         cpu = candidates.shape.scored_cpu_millis
         memory = candidates.shape.scored_memory_bytes
         scores: NodesByValue = {}
-        for (all_cpu, all_memory), nodes in sizes.items() if len(sizes) > 1 else ():
-            score = -round(MAX_SCORE * (min(1, cpu / all_cpu) + min(1, memory / all_memory)) / 2)
+        for (node_cpu, node_memory), nodes in sizes.items():
+            score = -round(MAX_SCORE * (min(1, cpu / node_cpu) + min(1, memory / node_memory)) / 2)
             scores[score] = scores.get(score, 0) | nodes
         return scores
 
 
 def _rounded_size(node: NodeView) -> tuple[int, int]:
-    """Returns cpu and memory to five binary digits, so that machines of one model have one size."""
+    """Returns allocatable cpu and memory, rounded so that machines of the same model have the same size."""
     cpu, memory = (node.allocatable.get(name) or 1 for name in ("cpu", "memory"))
-    return cpu & -1 << max(0, cpu.bit_length() - 5), memory & -1 << max(0, memory.bit_length() - 5)
+    return _round_down(cpu), _round_down(memory)
+
+
+def _round_down(amount: int) -> int:
+    """Keeps only the five most significant bits."""
+    dropped_bits = max(0, amount.bit_length() - 5)
+    return amount >> dropped_bits << dropped_bits

@@ -1,4 +1,13 @@
-"""Spreads pods over nodes and zones: by their topology spread constraints, or else by their owner."""
+"""The scheduler's plugins that spread pods over nodes and zones.
+
+PodTopologySpread applies a pod's topologySpreadConstraints. For a pod without any, OwnerSpread and ZoneSpread
+spread the pods of the same "owner" (controller), which are called "siblings".
+
+A "shape" has the fields of a pod that affect scheduling, and sets of nodes are bitmasks. A constraint's
+`scope` is its selector and namespace, and `key` is its topology key. A "counter" has the number of matching
+pods in each topology domain, and its `occupied` is the set of nodes whose domain has any. See `contract.py`
+for the plugin interfaces.
+"""
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
@@ -28,14 +37,18 @@ from orchestra.control.scheduling.plugins.taints import TaintToleration
 
 SKEWED: Final = "node(s) didn't match pod topology spread constraints"
 UNLABELLED: Final = f"{SKEWED} (missing required label)"
-# Sums of weighted counts are kept as whole numbers of this fraction.
+# Sums of weighted counts must be integers, so they are multiplied by this factor.
 _FIXED_POINT_SCALE: Final = 1000
 
 
 def spread_counters(
     view: ClusterView, shape: PodShape, *, is_required: bool
 ) -> Sequence[tuple[SpreadConstraint, NodeSet, DomainCounter]]:
-    """Returns the required or the preferred constraints, each with the nodes that count and its tally."""
+    """Returns (constraint, eligible nodes, counter) for the pod's required or its preferred constraints.
+
+    A node is eligible if it has the topology keys of all these constraints, and passes the constraint's
+    nodeAffinityPolicy and nodeTaintsPolicy. Only the pods on eligible nodes are counted.
+    """
     spreads = [each for each in shape.rules.spreads if each.is_required == is_required]
     nodes = view.node_index
     labelled = view.node_index.all
@@ -46,9 +59,9 @@ def spread_counters(
         within = labelled
         if spread.honors_affinity and (shape.node_selector or shape.affinity_bytes):
             key = "selected", shape.node_selector, shape.affinity_bytes
-            within &= nodes.partition(key, lambda node: NodeAffinity().rejection_reason(shape, node)).get(
-                None, 0
-            )
+            # In both partitions, the nodes under None are those without a rejection reason.
+            selected = nodes.partition(key, lambda node: NodeAffinity().rejection_reason(shape, node))
+            within &= selected.get(None, 0)
         if spread.honors_taints:
             tolerated = nodes.partition(
                 ("tolerated", shape.tolerations), lambda node: TaintToleration().rejection_reason(shape, node)
@@ -68,22 +81,25 @@ class PodTopologySpread:
     name = "PodTopologySpread"
 
     def exclusions(self, view: ClusterView, shape: PodShape) -> Iterator[Exclusion]:
-        """Yields bars for the nodes without a topology key, and for the domains that have too many pods."""
-        for spread, within, counter in (
-            spread_counters(view, shape, is_required=True) if shape.rules.spreads else ()
-        ):
-            yield Exclusion(
-                view.node_index.domains(spread.key).get(None, 0), UNLABELLED, False, spread, counter
-            )
+        """Excludes the nodes without a topology key, and the domains where the pod would exceed maxSkew."""
+        if not shape.rules.spreads:
+            return
+        for spread, eligible, counter in spread_counters(view, shape, is_required=True):
+            unlabelled = view.node_index.domains(spread.key).get(None, 0)
+            yield Exclusion(unlabelled, UNLABELLED, is_resolvable=False, rule=spread, counter=counter)
             has_too_few_domains = spread.min_domains > 1 and counter.domain_count < spread.min_domains
-            fewest = (
-                0
-                if has_too_few_domains or within & ~counter.occupied
-                else min(counter.nodes_by_count, default=0)
+            has_empty_domain = bool(eligible & ~counter.occupied)
+            min_count = (
+                0 if has_too_few_domains or has_empty_domain else min(counter.nodes_by_count, default=0)
             )
-            most = fewest + spread.max_skew - view.topology.is_in_scopes(shape, spread.scope)
-            crowded = union(nodes for count, nodes in counter.nodes_by_count.items() if count > most)
-            yield Exclusion(crowded, SKEWED, True, spread, counter, fewest)
+            max_count = min_count + spread.max_skew
+            if view.topology.is_in_scopes(shape, spread.scope):
+                # The pod itself adds one to the domain that it goes to.
+                max_count -= 1
+            crowded = union(nodes for count, nodes in counter.nodes_by_count.items() if count > max_count)
+            yield Exclusion(
+                crowded, SKEWED, is_resolvable=True, rule=spread, counter=counter, min_count=min_count
+            )
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores the nodes whose domains have few pods highest, and nodes without a topology key with 0."""
@@ -95,7 +111,8 @@ class PodTopologySpread:
         labelled = candidates.nodes
         for spread, _, _ in counters:
             labelled &= view.node_index.with_label(spread.key)
-        # A large maxSkew waters the differences down, and many domains make each pod weigh more.
+        # Kubernetes' formula: each constraint adds count * log(domains + 2) + maxSkew - 1. So a large maxSkew
+        # makes the differences matter less, and each pod weighs more if there are many domains.
         sums = {_FIXED_POINT_SCALE * sum(spread.max_skew - 1 for spread, _, _ in counters): labelled}
         for _, _, counter in counters:
             weight = round(_FIXED_POINT_SCALE * log(counter.domain_count + 2))
@@ -126,7 +143,7 @@ def _fewer_is_better(candidates: Candidates, counter: DomainCounter) -> NodesByV
 class OwnerSpread:
     """Prefers nodes with fewer pods of the same owner, so that the loss of a node affects few of them.
 
-    It stands for Kubernetes' default constraints, and so it leaves pods with constraints of their own alone.
+    It replaces Kubernetes' default spread constraints, and so it skips pods with constraints of their own.
     """
 
     name = "OwnerSpread"
@@ -134,11 +151,9 @@ class OwnerSpread:
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores the nodes with the fewest such pods highest."""
         view, shape, _, _ = candidates
-        return (
-            _fewer_is_better(candidates, sibling_counter(view, shape))
-            if shape.owner and not shape.rules.spreads
-            else {}
-        )
+        if not shape.owner or shape.rules.spreads:
+            return {}
+        return _fewer_is_better(candidates, sibling_counter(view, shape))
 
 
 class ZoneSpread:
@@ -149,19 +164,23 @@ class ZoneSpread:
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores the zones with the fewest pods of the same owner highest."""
         view, shape, _, _ = candidates
-        return (
-            _fewer_is_better(candidates, sibling_counter(view, shape, EACH_ZONE))
-            if spreads_by_zone(view, shape)
-            else {}
-        )
+        if not spreads_by_zone(view, shape):
+            return {}
+        return _fewer_is_better(candidates, sibling_counter(view, shape, EACH_ZONE))
 
 
 def spreads_by_zone(view: ClusterView, shape: PodShape) -> bool:
-    """Whether the nodes name several zones, and a pod with an owner has no wish that may be about them."""
+    """Whether ZoneSpread applies to a pod.
+
+    It does if the cluster has several zones, and the pod has an owner but no rule that might prefer a zone:
+    no spread constraint, no preferred node affinity, and no pod affinity.
+    """
     zones = view.node_index.domains(ZONE)
-    if len(zones) - (None in zones) < 2 or not shape.owner or shape.rules.spreads:
+    # None stands for the nodes without a zone.
+    zone_count = len(zones) - 1 if None in zones else len(zones)
+    if zone_count < 2 or not shape.owner or shape.rules.spreads:
         return False
-    likes_nodes = (
+    prefers_nodes = (
         shape.affinity is not None and shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
     )
-    return not likes_nodes and all(term.weight < 0 for term in shape.rules.terms)
+    return not prefers_nodes and all(term.weight < 0 for term in shape.rules.terms)

@@ -1,4 +1,8 @@
-"""Taints and tolerations."""
+"""The scheduler's filter and score plugin for taints and tolerations, like kube-scheduler's TaintToleration.
+
+A PodShape has the fields of a pod that affect scheduling. Sets of nodes are bitmasks, and a score is returned
+as such sets by their points. See `contract.py` for the plugin interfaces.
+"""
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue, map_values
 from orchestra.control.scheduling.model.nodes import NodeView
@@ -7,12 +11,12 @@ from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
 
 
 class TaintToleration:
-    """Refuses nodes with an untolerated NoSchedule or NoExecute taint, and scores PreferNoSchedule."""
+    """Rejects nodes with an untolerated NoSchedule or NoExecute taint, and scores PreferNoSchedule."""
 
     name = "TaintToleration"
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
-        """`node(s) had untolerated taint {key: value}`."""
+        """Returns a reason that names the first untolerated taint, or None if the node passes."""
         for taint in node.taints:
             if taint.effect in ("NoSchedule", "NoExecute") and not shape.tolerates(taint):
                 return f"node(s) had untolerated taint {{{taint.key}: {taint.value}}}"
@@ -21,13 +25,13 @@ class TaintToleration:
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
         view, shape, nodes, _ = candidates
-        counts = view.node_index.partition(
-            ("disliked", shape.tolerations),
+        # The nodes by their number of untolerated PreferNoSchedule taints.
+        by_count = view.node_index.partition(
+            ("PreferNoSchedule", shape.tolerations),
             lambda node: sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints),
         )
-        most = (
-            candidates.value_range({count: level & nodes for count, level in counts.items()})[1]
-            if any(counts)
-            else 0
-        )
-        return map_values(counts, lambda count: MAX_SCORE - MAX_SCORE * count // most) if most else {}
+        if not any(by_count):
+            # Every node has the count 0.
+            return {}
+        _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})
+        return map_values(by_count, lambda count: MAX_SCORE - MAX_SCORE * count // highest) if highest else {}

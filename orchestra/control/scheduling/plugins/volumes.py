@@ -1,4 +1,9 @@
-"""The filter that keeps a pod on the nodes where its persistent volumes are, or can be made."""
+"""The scheduler's filter that keeps a pod on nodes where its persistent volumes exist or can be provisioned.
+
+`volume_constraints.py` computes the constraints from the pod's claims, and the scheduler stores them in
+`PodShape.volume_nodes`, each as (names of the allowed nodes, rejection reason for all other nodes). They
+differ from pod to pod, so SchedulingCycle calls these functions directly and does not cache their results.
+"""
 
 from collections.abc import Iterator
 
@@ -8,16 +13,20 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 
 
 def rejection_reasons(shape: PodShape, node: NodeView) -> Iterator[str]:
-    """Yields the reason of each volume that excludes a node."""
+    """Yields the reason of each volume constraint that excludes a node."""
     return (reason for names, reason in shape.volume_nodes if node.name not in names)
 
 
 def apply_volume_constraints(
-    classes: dict[str | None, NodeSet], shape: PodShape, nodes: NumberedNodes
+    by_reason: dict[str | None, NodeSet], shape: PodShape, nodes: NumberedNodes
 ) -> dict[str | None, NodeSet]:
-    """Moves the nodes that a volume excludes from the class None, which has no refusal, to its reason."""
+    """Returns `by_reason` with the nodes that a volume excludes moved from None to that volume's reason.
+
+    `by_reason` has bitmasks of nodes by their rejection reason, and the feasible nodes under None. It is not
+    modified.
+    """
     for names, reason in shape.volume_nodes:
-        suited = classes.get(None, 0)
-        near = suited & union(nodes.by_name[name].bit for name in names if name in nodes.by_name)
-        classes = {**classes, None: near, reason: classes.get(reason, 0) | (suited ^ near)}
-    return classes
+        feasible = by_reason.get(None, 0)
+        allowed = feasible & union(nodes.by_name[name].bit for name in names if name in nodes.by_name)
+        by_reason = {**by_reason, None: allowed, reason: by_reason.get(reason, 0) | (feasible ^ allowed)}
+    return by_reason
