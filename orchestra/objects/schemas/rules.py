@@ -117,7 +117,9 @@ class RuleRunner:
         text = ""
         try:
             if isinstance(compiled.message, cel.Program):
-                text = compiled.message.evaluate(values, self._effort.budget).strip()
+                result = compiled.message.evaluate(values, self._effort.budget)
+                # An expression of type string can still return null, or any value that passed through dyn().
+                text = result.strip() if isinstance(result, str) else ""
         except cel.OutOfBudget:
             why = "messageExpression evaluation failed due to running out of cost budget"
             self._stop(node, link, f"{why}, {_NO_FURTHER}")

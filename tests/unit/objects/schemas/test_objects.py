@@ -179,3 +179,10 @@ def test_any_text_is_checked_by_a_format_and_as_a_path(text):
     except ValueError:
         return
     assert (steps, node) == ((), SCHEMAS[0].root)
+
+
+def test_a_message_expression_that_gives_null_falls_back_to_the_message():
+    rule = {"rule": "false", "message": "is wrong", "messageExpression": "self[0]"}
+    names = list_of({**TEXT, "nullable": True}, **{"x-kubernetes-validations": [rule]})
+    (violation,) = schema_of(having(names=names)).validate({"names": [None]})
+    assert str(violation).endswith(": is wrong")
