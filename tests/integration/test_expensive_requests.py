@@ -12,7 +12,7 @@ from orchestra.master import pattern_worker
 from orchestra.objects.cel import patterns
 from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from orchestra.objects.pattern_worker_hook import PatternWorker
-from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.pb import core
 from scripts.cost_fuzzer.growing import grow
 from tests.integration.clusters import cluster_of
@@ -37,10 +37,10 @@ def compiled_here(monkeypatch) -> Iterator[list[int]]:
 async def test_a_large_pattern_is_compiled_and_matched_by_the_worker(compiled_here):
     source = r"\pL{2,200}"
     with pytest.raises(TooSlowForInline):
-        run_inline(lambda: patterns.compiled(source, Effort().compile))
+        run_inline(lambda: patterns.compile_pattern(source, ValidationBudget().spend_on_pattern))
 
     def use():
-        pattern = patterns.compiled(source)
+        pattern = patterns.compile_pattern(source)
         return pattern.size, pattern.search("1äö"), pattern.search("1a"), list(pattern.find_all("äö 1 abc"))
 
     size, *found = await compute_in_thread(use, "schemas")
@@ -53,8 +53,8 @@ async def test_a_large_pattern_is_compiled_and_matched_by_the_worker(compiled_he
 @pytest.mark.exhaustive
 async def test_a_pattern_that_takes_minutes_to_compile_is_refused(compiled_here):
     with pytest.raises(patterns.PatternError, match="takes too long to compile"):
-        await compute_in_thread(partial(patterns.compiled, "a{0,1000}" * 245), "schemas")
-    assert await compute_in_thread(lambda: patterns.compiled(r"\pL{1,150}").search("a"), "schemas")
+        await compute_in_thread(partial(patterns.compile_pattern, "a{0,1000}" * 245), "schemas")
+    assert await compute_in_thread(lambda: patterns.compile_pattern(r"\pL{1,150}").search("a"), "schemas")
 
 
 async def test_grpc_refuses_too_many_values_and_takes_as_many_bytes():

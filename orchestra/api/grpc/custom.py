@@ -15,7 +15,7 @@ from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_byt
 from orchestra.objects.codec.content import ENVELOPE, encoded_content
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zero_values import clear_zeros
-from orchestra.objects.custom import Version
+from orchestra.objects.custom import CustomVersion
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import merge_patch
@@ -37,12 +37,12 @@ T = TypeVar("T")
 class CustomForm(Form):
     """One served version of a custom kind. Its writes get Kubernetes' verdict."""
 
-    version: Version
+    version: CustomVersion
 
     def __init__(self, objects: ObjectStore, version: Resource, request: Any) -> None:
         super().__init__(version.stored)
         self._objects = objects
-        self.version = cast(Version, version)
+        self.version = cast(CustomVersion, version)
         sent = getattr(request, "object", None)
         self._as_struct = (
             getattr(request, "as_struct", False) if sent is None else sent.custom.HasField("fields")

@@ -121,7 +121,7 @@ def _check_values(type_: Type, encoded: bytes, values_max: int) -> None:
 def _pruned(form: Any, obj: "custom.CustomObject", type_: Type) -> list[TreePath]:
     """Makes a custom object one of its version. Returns the paths of its unknown fields."""
     sent = obj.content
-    problems = form.settle(form.adopt(obj))
+    problems = form.normalize(form.adopt(obj))
     if problems:
         # The chain prunes it, by a newer schema if this master has lagged.
         obj.content = sent

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.client.custom_forms import manifest_of
 from orchestra.objects.codec.content import encoded_content
-from orchestra.objects.custom.columns import Column, Columns, text_of
+from orchestra.objects.custom.columns import Column, Columns, format_cell_value
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.strategies.strategy import Strategy
@@ -47,7 +47,7 @@ class CustomPrinter(Strategy[ParsedObject]):
             apiVersion=kind.api_version, kind=kind.kind, metadata=obj.metadata, content=content
         )
         cells = self._table.cells(stored, now_ns)
-        return [text_of(cells[index]) for index in self._shown]
+        return [format_cell_value(cells[index]) for index in self._shown]
 
     def describe(self, out: "Description", obj: ParsedObject, related: Sequence[ApiObject]) -> None:
         out.field("Name", obj.metadata.name)
@@ -92,4 +92,4 @@ def _go_text(value: Any) -> str:
             return f"[{' '.join(map(_go_text, value))}]"
         case dict():
             return f"map[{' '.join(f'{key}:{_go_text(item)}' for key, item in sorted(value.items()))}]"
-    return text_of(value)
+    return format_cell_value(value)

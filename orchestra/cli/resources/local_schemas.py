@@ -17,7 +17,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.patches import clone
-from orchestra.objects.schemas import Schema
+from orchestra.objects.schemas import CustomSchema
 from orchestra.objects.validation.metadata import validate_metadata
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apiextensions
@@ -25,7 +25,7 @@ from orchestra.pb import apiextensions
 _RULES = "x-kubernetes-validations"
 
 
-async def schema_for(session: Session, kind: CustomKind) -> Schema:
+async def schema_for(session: Session, kind: CustomKind) -> CustomSchema:
     """Returns a kind's schema without its CEL rules, and caches it in the kind. Raises: ApiError."""
     if kind.schema is None:
         if isinstance(kind, DefinedKind):
@@ -36,8 +36,8 @@ async def schema_for(session: Session, kind: CustomKind) -> Schema:
         props = apiextensions.JSONSchemaProps()
         # Ignore problems: a schema from a newer server may have keywords that this version does not know.
         SchemaReader(lambda *_: None, strict=False).fill(props, data, None)
-        kind.schema = Schema(props)
-    schema: Schema = kind.schema
+        kind.schema = CustomSchema(props)
+    schema: CustomSchema = kind.schema
     return schema
 
 
@@ -52,7 +52,7 @@ def _drop_rules(schema: Any) -> None:
             _drop_rules(inner)
 
 
-def violations_in(schema: Schema, obj: ParsedObject) -> list[Violation]:
+def violations_in(schema: CustomSchema, obj: ParsedObject) -> list[Violation]:
     """Validates a new object as the server would. If it has unknown fields, only those are returned."""
     data = clone(manifest_of(obj))
     problems = schema.prune(data)

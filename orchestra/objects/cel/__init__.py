@@ -1,15 +1,25 @@
-"""The Common Expression Language with Kubernetes' environment, on plain JSON values.
+"""The Common Expression Language (CEL) with Kubernetes' functions and costs, evaluated on plain JSON values.
+
+It runs the validation rules of custom resources (`orchestra.objects.schemas`), and admission policies and
+match conditions (`orchestra.objects.expressions`).
 
     self_type = cel.type_of_schema(schema)
     program = cel.Environment({"self": self_type}).compile("self.replicas <= self.max")
-    program.evaluate({"self": {"replicas": 1, "max": 3}}, cel.Budget())
+    program.evaluate({"self": {"replicas": 1, "max": 3}}, cel.CostBudget())
 
-The first `compile` loads the parser and the functions, and the first pattern loads RE2. docs/cel.md says
-which parts are libraries.
+Start reading at `environment.py`. `compiler/` turns an expression into a Python function, and `library/` has
+the functions that expressions can call. The first `compile` loads both, and the first regular expression
+loads the RE2 library. docs/cel.md explains which parts are third-party libraries.
 """
 
-from orchestra.objects.cel.authorizer import AUTHORIZER, RESOURCE_CHECK, AccessCheck, Authorizer, Decision
-from orchestra.objects.cel.budget import CALL_COST_MAX, QUICK_COST, REQUEST_COST_MAX, Budget
+from orchestra.objects.cel.authorizer import (
+    AUTHORIZER,
+    RESOURCE_CHECK,
+    AccessCheck,
+    AccessDecision,
+    Authorizer,
+)
+from orchestra.objects.cel.budget import CALL_COST_MAX, QUICK_COST, REQUEST_COST_MAX, CostBudget
 from orchestra.objects.cel.environment import Environment, Program
 from orchestra.objects.cel.errors import CompileError, CostLimitExceeded, EvalError, OutOfBudget
 from orchestra.objects.cel.schema_types import REQUEST_BYTES_MAX, SchemaType, escape, type_of_schema
@@ -24,7 +34,7 @@ from orchestra.objects.cel.types import (
     STRING,
     TIMESTAMP,
     UINT,
-    Type,
+    CelType,
     list_of,
     map_of,
     object_type,
@@ -35,7 +45,8 @@ from orchestra.objects.cel.values import NONE, Lazy, Optional
 __all__ = [
     "AUTHORIZER", "BOOL", "BYTES", "CALL_COST_MAX", "DOUBLE", "DURATION", "DYN", "INT", "NONE", "NULL",
     "QUICK_COST", "REQUEST_BYTES_MAX", "REQUEST_COST_MAX", "RESOURCE_CHECK", "STRING", "TIMESTAMP", "UINT",
-    "AccessCheck", "Authorizer", "Budget", "CompileError", "CostLimitExceeded", "Decision", "Environment",
-    "EvalError", "Lazy", "Optional", "OutOfBudget", "Program", "SchemaType", "Type",
+    "AccessCheck", "AccessDecision", "Authorizer", "CelType", "CompileError", "CostBudget",
+    "CostLimitExceeded", "Environment", "EvalError", "Lazy", "Optional", "OutOfBudget", "Program",
+    "SchemaType",
     "escape", "list_of", "map_of", "object_type", "optional_of", "type_of_schema",
 ]  # fmt: skip

@@ -1,4 +1,9 @@
-"""The variable `authorizer` of admission. An expression builds a question, and the caller answers it."""
+"""The types and values behind the CEL variable `authorizer`, which admission expressions can use.
+
+An expression such as `authorizer.group('apps').resource('deployments').check('get')` builds an AccessCheck
+step by step. The code that evaluates the expression supplies the `decide` callback, which authorizes it. The
+CEL methods themselves are in `library/authorization.py`.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -16,10 +21,10 @@ DECISION: Final = object_type("kubernetes.authorization.Decision", {})
 
 @dataclass(frozen=True, slots=True)
 class AccessCheck:
-    """Asks whether someone may do something to a resource, or to a path if `path` is set."""
+    """A query whether a user may apply a verb to a resource, or to a non-resource URL if `path` is set."""
 
     verb: str = ""
-    # The namespace and name of the account that is asked about. None stands for the request's user.
+    # The namespace and name of the ServiceAccount to authorize. None means the user who made the request.
     service_account: tuple[str, str] | None = None
     path: str = ""
     group: str = ""
@@ -27,14 +32,14 @@ class AccessCheck:
     subresource: str = ""
     namespace: str = ""
     name: str = ""
-    # Both are as the expression wrote them, and may be malformed.
+    # Both selectors are the unparsed text from the expression, and may be malformed.
     field_selector: str = ""
     label_selector: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Decision(Opaque):
-    """The answer to an AccessCheck."""
+class AccessDecision(Opaque):
+    """The authorizer's result for an AccessCheck."""
 
     type_name = DECISION.name
     allowed: bool
@@ -46,40 +51,42 @@ class Decision(Opaque):
 class Authorizer(Opaque):
     """The value of a variable of the type AUTHORIZER.
 
-    A caller that must await the answer raises an exception of its own in `decide`, which ends the
-    evaluation, and evaluates again when it has the answer. The cost limit allows two checks an expression.
+    Evaluation is synchronous. A caller that must await the decision raises its own exception in `decide`,
+    which aborts the evaluation, and evaluates again once it has the decision. The cost limit allows only two
+    checks per expression, so there are few such retries.
     """
 
     type_name = AUTHORIZER.name
-    decide: Callable[[AccessCheck], Decision]
+    decide: Callable[[AccessCheck], AccessDecision]
+    # As in AccessCheck. The CEL method `serviceAccount()` sets it.
     service_account: tuple[str, str] | None = None
 
-    def resource_check(self, asked: AccessCheck) -> "ResourceCheck":
-        """The value of `authorizer.requestResource`, a variable of the type RESOURCE_CHECK."""
-        return ResourceCheck(self.decide, asked)
+    def resource_check(self, access_check: AccessCheck) -> "ResourceCheck":
+        """Returns the value of `authorizer.requestResource`, a variable of the type RESOURCE_CHECK."""
+        return ResourceCheck(self.decide, access_check)
 
 
 @dataclass(frozen=True, slots=True)
-class Question(Opaque):
-    """An AccessCheck that an expression is building."""
+class CheckBuilder(Opaque):
+    """An incomplete AccessCheck that an expression is building, with the callback that will decide it."""
 
-    decide: Callable[[AccessCheck], Decision]
-    asked: AccessCheck
+    decide: Callable[[AccessCheck], AccessDecision]
+    access_check: AccessCheck
 
 
-class PathCheck(Question):
-    """A question about a path."""
+class PathCheck(CheckBuilder):
+    """A check of a non-resource URL: the result of `authorizer.path(...)`."""
 
     type_name = PATH_CHECK.name
 
 
-class GroupCheck(Question):
-    """A question that has its API group and needs a resource."""
+class GroupCheck(CheckBuilder):
+    """A check that has an API group and still needs a resource: the result of `authorizer.group(...)`."""
 
     type_name = GROUP_CHECK.name
 
 
-class ResourceCheck(Question):
-    """A question about a resource."""
+class ResourceCheck(CheckBuilder):
+    """A check of a resource: the result of `.resource(...)` and of the methods that narrow it."""
 
     type_name = RESOURCE_CHECK.name

@@ -1,62 +1,78 @@
-"""Bounds on evaluation.
+"""Limits the time and memory that the evaluation of CEL expressions can take.
 
-Cost is counted as Kubernetes counts it. Some steps cost little or nothing there although they take time or
-memory, such as comparing two large objects. They count as work, which has a bound of its own.
+There are two measures. "Cost" is counted exactly as Kubernetes counts it. Some operations have little or no
+cost although they take time or memory, such as comparing two large objects. Those are also counted as "work",
+which is Orchestra's own measure and has its own limit.
+
+Callers pass a CostBudget to `Program.evaluate`, which creates an EvalRun for the one evaluation.
 """
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from orchestra.objects.cel.patterns import Pattern
 
 # Kubernetes' limits for one expression, and for all expressions of one object or one policy.
 CALL_COST_MAX: Final = 1_000_000
 REQUEST_COST_MAX: Final = 10_000_000
-# So much takes some ten milliseconds. An event loop evaluates with this budget first, and after OutOfBudget
-# again in a thread: the full budget takes seconds.
+# This much cost takes about ten milliseconds. Code on the event loop evaluates with this budget first, and
+# after OutOfBudget repeats the evaluation in a thread, because the full budget can take seconds.
 QUICK_COST: Final = 30_000
 
-# A unit of work is one value that is visited, or this many characters that are made.
+# One unit of work is visiting one value, or creating this many characters of a string.
 CHARACTERS_PER_WORK: Final = 8
+# The limit on work is the limit on cost times this factor.
 WORK_PER_COST: Final = 2
 
 
-class Budget:
-    """What several evaluations may cost together. After OutOfBudget, `left` is negative."""
+class CostBudget:
+    """The cost and work that several evaluations may spend in total.
 
-    __slots__ = ("left", "patterns", "work_left")
+    After OutOfBudget, `cost_left` is negative.
+    """
+
+    __slots__ = ("cost_left", "patterns", "work_left")
 
     def __init__(self, cost: int = REQUEST_COST_MAX) -> None:
-        self.left = cost
+        self.cost_left = cost
         self.work_left = cost * WORK_PER_COST
-        # Some of the patterns whose compiling has been charged.
-        self.patterns: dict[str, Any] = {}
+        # Regular expressions by their source, whose compilation has been charged and is not charged again.
+        # `library/strings.py` adds a limited number of them.
+        self.patterns: dict[str, Pattern] = {}
 
 
-class Exhausted(Exception):
-    """Ends an evaluation. It is no EvalError, which `||` and `&&` may absorb."""
+class EvalLimitReached(Exception):
+    """Aborts an evaluation that has no cost or work left.
+
+    It is not an EvalError, because `||` and `&&` ignore those if the other operand decides the result.
+    """
 
 
-class Run:
-    """One evaluation: the values of its variables, and what it may still spend."""
+class EvalRun:
+    """The state of one evaluation: the values of its variables, and the cost and work it may still spend."""
 
-    __slots__ = ("left", "patterns", "slots", "work_left")
+    __slots__ = ("cost_left", "patterns", "slots", "work_left")
 
-    def __init__(self, slots: list[Any], cost: int, work: int, patterns: dict[str, Any]) -> None:
+    def __init__(self, slots: list[Any], cost: int, work: int, patterns: "dict[str, Pattern]") -> None:
+        # The values of the variables. `compiler/planner.py` assigns each variable its index.
         self.slots = slots
-        self.left = cost
+        self.cost_left = cost
         self.work_left = work
+        # Shared with the CostBudget.
         self.patterns = patterns
 
-    def charge(self, cost: int) -> None:
-        """Spends cost. Raises: Exhausted."""
-        self.left -= cost
-        if self.left < 0:
-            raise Exhausted
+    def charge_cost(self, cost: int) -> None:
+        """Spends cost. Raises: EvalLimitReached."""
+        self.cost_left -= cost
+        if self.cost_left < 0:
+            raise EvalLimitReached
 
-    def work(self, units: int) -> None:
-        """Spends work, before it is done. Raises: Exhausted."""
+    def charge_work(self, units: int) -> None:
+        """Spends work. Call it before doing the work. Raises: EvalLimitReached."""
         self.work_left -= units
         if self.work_left < 0:
-            raise Exhausted
+            raise EvalLimitReached
 
-    def allocate(self, characters: int) -> None:
-        """Spends the work of a string, before it is made. Raises: Exhausted."""
-        self.work(characters // CHARACTERS_PER_WORK)
+    def charge_string(self, characters: int) -> None:
+        """Spends the work of creating a string. Call it before creating it. Raises: EvalLimitReached."""
+        self.charge_work(characters // CHARACTERS_PER_WORK)

@@ -1,12 +1,22 @@
-"""Compiles expressions, and evaluates them within a budget."""
+"""The entry point of CEL: an Environment compiles an expression to a Program, which can then be evaluated.
+
+An evaluation is limited in "cost", which is Kubernetes' measure, and in "work", our own measure of the time
+and memory that cost leaves out. See `budget.py`.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from orchestra.base.records import dataclass
-from orchestra.objects.cel.budget import CALL_COST_MAX, WORK_PER_COST, Budget, Exhausted, Run
-from orchestra.objects.cel.errors import CompileError, CostLimitExceeded, EvalError, OutOfBudget, located
-from orchestra.objects.cel.types import OPTIONAL_NAME, Type
+from orchestra.objects.cel.budget import CALL_COST_MAX, WORK_PER_COST, CostBudget, EvalLimitReached, EvalRun
+from orchestra.objects.cel.errors import (
+    CompileError,
+    CostLimitExceeded,
+    EvalError,
+    OutOfBudget,
+    compile_error_at,
+)
+from orchestra.objects.cel.types import OPTIONAL_NAME, CelType
 from orchestra.objects.cel.values import ABSENT, NONE, Optional
 
 
@@ -14,45 +24,49 @@ from orchestra.objects.cel.values import ABSENT, NONE, Optional
 class Program:
     """A compiled expression. It never changes, so that threads may share it."""
 
-    # Compare it with ==. An expression of the type DYN can give any value.
-    result_type: Type
-    # The most that an evaluation can cost, by the bounds in the schema of the variable `self`.
+    # The static type of the result. Compare it with ==. An expression of type DYN can return any value.
+    result_type: CelType
+    # The worst-case cost of an evaluation, estimated from the size limits in the schema of `self`.
     estimated_cost: int
-    # The declared variables that the expression names.
-    variables: Mapping[str, Type]
-    _slots: int
-    _run: Callable[[Run], Any]
+    # The declared variables that the expression uses, in the order of their slots in an EvalRun.
+    variables: Mapping[str, CelType]
+    # The number of additional slots, for the local variables of macros such as `all` and `map`.
+    _local_slot_count: int
+    _function: Callable[[EvalRun], Any]
 
-    def evaluate(self, values: Mapping[str, Any], budget: Budget | None = None) -> Any:
-        """The value of the expression. Booleans, strings, numbers and null are Python's own.
+    def evaluate(self, values: Mapping[str, Any], budget: CostBudget | None = None) -> Any:
+        """Returns the value of the expression. Booleans, strings, numbers and null are Python's own types.
 
-        values: plain JSON for each of `variables`, which is read by the variable's type and not changed.
-        budget: is charged the cost, also if the evaluation fails.
+        values: plain JSON for each of `variables`. It is interpreted by the variable's type, and not changed.
+        budget: the cost is deducted from it, even if the evaluation fails.
         Raises: EvalError, or its subclasses CostLimitExceeded and OutOfBudget.
         """
-        budget = budget or Budget()
-        cost = min(CALL_COST_MAX, budget.left)
+        budget = budget or CostBudget()
+        cost = min(CALL_COST_MAX, budget.cost_left)
         work = min(CALL_COST_MAX * WORK_PER_COST, budget.work_left)
-        slots = [_read(of_type, values.get(name, ABSENT)) for name, of_type in self.variables.items()]
-        run = Run(slots + [None] * self._slots, cost, work, budget.patterns)
+        slots = [
+            _read_variable(of_type, values.get(name, ABSENT)) for name, of_type in self.variables.items()
+        ]
+        run = EvalRun(slots + [None] * self._local_slot_count, cost, work, budget.patterns)
         try:
-            return self._run(run)
-        except Exhausted:
+            return self._function(run)
+        except EvalLimitReached:
             raise CostLimitExceeded from None
         except OverflowError:
             raise EvalError("a number of the object is too large for a double") from None
         except RecursionError:
             raise EvalError("the values or variables are nested too deeply") from None
         finally:
-            # A step that was refused has not been taken, however much it would have cost.
-            budget.left -= cost - max(run.left, -1)
+            # The operation that exceeded the limit was not carried out, so its full cost is not deducted.
+            budget.cost_left -= cost - max(run.cost_left, -1)
             budget.work_left -= work - max(run.work_left, -1)
-            if budget.left < 0 or budget.work_left < 0:
-                budget.left = -1
+            if budget.cost_left < 0 or budget.work_left < 0:
+                budget.cost_left = -1
                 raise OutOfBudget from None
 
 
-def _read(of_type: Type, value: Any) -> Any:
+def _read_variable(of_type: CelType, value: Any) -> Any:
+    """Converts a variable's JSON to a CEL value. ABSENT is a missing variable, and NONE an empty optional."""
     if value is ABSENT or value is NONE:
         return value
     if of_type.name == OPTIONAL_NAME:
@@ -61,24 +75,24 @@ def _read(of_type: Type, value: Any) -> Any:
 
 
 class Environment:
-    """Kubernetes' functions, and variables with their types. Making one costs nothing.
+    """The variables that expressions may use, with their types. Creating an Environment is cheap.
 
     A variable's name may have dots: `authorizer.requestResource`.
     """
 
-    def __init__(self, variables: Mapping[str, Type]) -> None:
+    def __init__(self, variables: Mapping[str, CelType]) -> None:
         self.variables = variables
 
     def compile(self, expression: str) -> Program:
-        """Parses and checks an expression, in about 0.7 ms for a usual one. Raises: CompileError."""
+        """Parses and type-checks an expression, which typically takes 0.7 ms. Raises: CompileError."""
         from orchestra.objects.cel.compiler import checker, estimator, literals, parser, planner
 
         try:
             tree = parser.parse(expression)
             if issues := checker.check(tree, self.variables) or list(literals.literal_issues(tree)):
-                raise located(expression, issues)
+                raise compile_error_at(expression, issues)
             cost = estimator.estimate(tree, self.variables.get("self"))
             plan = planner.plan(tree, self.variables)
         except RecursionError:
             raise CompileError("expression is too complex: it or its schema is nested too deeply") from None
-        return Program(tree.type, cost, plan.variables, plan.locals, plan.run)
+        return Program(tree.type, cost, plan.variables, plan.local_slot_count, plan.run)

@@ -1,25 +1,28 @@
-"""How compiling and evaluating fail. The texts are cel-go's, because programs compare them."""
+"""The errors of compiling and evaluating CEL expressions.
+
+The messages are those of cel-go, which Kubernetes uses, because client programs compare them.
+"""
 
 from collections.abc import Sequence
 from typing import Final
 
-# A mistake: its offset in the expression, and a message.
+# A compile error: its character offset in the expression, and its message.
 Issue = tuple[int, str]
 
-_ISSUES_SHOWN: Final = 10
-_LINE_SHOWN: Final = 4096
+_ISSUES_SHOWN_MAX: Final = 10
+_LINE_LENGTH_MAX: Final = 4096
 
 
 class CompileError(Exception):
-    """An expression cannot be used. Its text is what Kubernetes puts after `compilation failed: `."""
+    """An expression does not compile. The message is what Kubernetes puts after `compilation failed: `."""
 
 
 class EvalError(Exception):
-    """An expression has no value, such as `no such key: x`."""
+    """The evaluation of an expression failed, for example with `no such key: x`."""
 
 
 class CostLimitExceeded(EvalError):
-    """One evaluation cost more than one may."""
+    """A single evaluation has exceeded the cost limit for one expression."""
 
     def __init__(self) -> None:
         super().__init__("operation cancelled: actual cost limit exceeded")
@@ -34,22 +37,22 @@ class OutOfBudget(EvalError):
         )
 
 
-def no_overload() -> EvalError:
-    """The error of a function that got values of other types than it takes."""
+def no_overload_error() -> EvalError:
+    """Returns the error for a function that was called with arguments of the wrong types."""
     return EvalError("no such overload")
 
 
-def located(text: str, issues: Sequence[Issue]) -> CompileError:
-    """The error that shows each issue with its line of the expression."""
-    shown = []
-    for offset, message in sorted(issues, key=lambda issue: issue[0])[:_ISSUES_SHOWN]:
-        start = text.rfind("\n", 0, offset) + 1
-        number = text.count("\n", 0, offset) + 1
-        column = offset - start
-        line = text[start:].partition("\n")[0].replace("\t", " ")
-        shown.append(f"ERROR: <input>:{number}:{column + 1}: {message[:_LINE_SHOWN]}")
-        if 0 < len(line) <= _LINE_SHOWN:
-            shown += [f" | {line}", f" | {'.' * column}^"]
-    if len(issues) > _ISSUES_SHOWN:
-        shown.append(f"{len(issues) - _ISSUES_SHOWN} more errors were truncated")
-    return CompileError("\n".join(shown))
+def compile_error_at(text: str, issues: Sequence[Issue]) -> CompileError:
+    """Returns a CompileError that shows each issue with its line of the expression `text`, and a caret."""
+    lines = []
+    for offset, message in sorted(issues, key=lambda issue: issue[0])[:_ISSUES_SHOWN_MAX]:
+        line_start = text.rfind("\n", 0, offset) + 1
+        line_number = text.count("\n", 0, offset) + 1
+        column = offset - line_start
+        line = text[line_start:].partition("\n")[0].replace("\t", " ")
+        lines.append(f"ERROR: <input>:{line_number}:{column + 1}: {message[:_LINE_LENGTH_MAX]}")
+        if 0 < len(line) <= _LINE_LENGTH_MAX:
+            lines += [f" | {line}", f" | {'.' * column}^"]
+    if len(issues) > _ISSUES_SHOWN_MAX:
+        lines.append(f"{len(issues) - _ISSUES_SHOWN_MAX} more errors were truncated")
+    return CompileError("\n".join(lines))

@@ -1,7 +1,13 @@
-"""Regular expressions with Go's syntax, matched in linear time by RE2.
+"""Regular expressions ("patterns") with Go's syntax, matched in linear time by the RE2 library.
 
-RE2 is loaded by the first pattern. Its automata are limited in memory, and so is the cache of them.
-Compiling stops all threads, so a master leaves the patterns that are slow to compile to a worker process.
+CEL's `matches` and `find`, the `pattern` of a custom resource's schema, and the checks of Ingress and Gateway
+routes all call `compile_pattern`. RE2 is imported for the first pattern. Each compiled pattern has a memory
+limit, and so has the cache. A pattern's size is the number of "instructions" in RE2's compiled program.
+
+RE2 holds the GIL while it compiles, which stops all threads. So a master sends patterns that may be slow to
+compile to "the worker", a child process (see `orchestra.objects.pattern_worker_hook`). Waiting for the worker
+blocks, so it should happen in a thread. `YIELD_HOOK.get() is None` means that the code is running on the
+event loop instead.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -12,33 +18,38 @@ from typing import Any, Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import YIELD_HOOK, yield_to_loop_thread
-from orchestra.objects.cel.values import shown, utf8
+from orchestra.objects.cel.values import format_for_error, utf8
 from orchestra.objects.pattern_worker_hook import PatternWorker
 
 LENGTH_MAX: Final = 32 * 1024
-# Parsing a class such as `\pL` takes as long as compiling some hundred instructions.
+# The most Unicode classes such as `\pL` in a pattern. Parsing one takes as long as compiling a few hundred
+# instructions.
 CLASSES_MAX: Final = 256
 _INSTRUCTIONS_PER_CLASS: Final = 256
-# The memory of a pattern, which RE2 fills on demand. A megabyte allows some 80,000 instructions. Few
-# patterns need more, such as `\pL{1,253}`, and only a few of those are kept.
+# RE2's memory limit for one pattern, and the number of patterns that are cached with this limit. RE2 uses the
+# memory on demand. A megabyte allows about 80,000 instructions. The few patterns that need more, such as
+# `\pL{1,253}`, are compiled again with the large limit.
 _USUAL_BYTES: Final = 1 << 20
-_USUAL_KEPT: Final = 192
+_USUAL_CACHE_SIZE: Final = 192
 _LARGE_BYTES: Final = 8 << 20
-_LARGE_KEPT: Final = 8
+_LARGE_CACHE_SIZE: Final = 8
 _BYTES_PER_INSTRUCTION: Final = 12
+# The steps of a search that count as one unit of work in a CEL budget.
 _STEPS_PER_WORK: Final = 256
-# A pattern of this length that fits into this memory compiles within ten milliseconds.
+# A pattern within these three limits compiles in ten milliseconds, and so need not go to the worker.
 _QUICK_LENGTH: Final = 512
 _QUICK_CLASSES: Final = 8
 _QUICK_BYTES: Final = 32 << 10
-# Any other one is compiled in this process only if the worker has needed less than this.
+# Any other pattern is compiled in this process only if the worker needed less time than this.
 _QUICK_SECONDS: Final = 0.01
-# No budget allows more matches of one pattern.
+# The most matches to request from the worker. No budget allows more.
 _MATCHES_MAX: Final = 250_000
 
+# RE2's error for a pattern that exceeds its memory limit, and ours for one that exceeds the worker's time.
 _TOO_LARGE: Final = "pattern too large - compile failed"
 _TOO_SLOW: Final = "expression takes too long to compile"
-_GO_WORDS: Final = {
+# Translates RE2's error messages to Go's.
+_GO_MESSAGES: Final = {
     "missing )": "missing closing )",
     "missing ]": "missing closing ]",
     "no argument for repetition operator": "missing argument to repetition operator",
@@ -52,21 +63,21 @@ _GO_WORDS: Final = {
 
 
 class PatternError(ValueError):
-    """A pattern cannot be used. The text is Go's: error parsing regexp: missing closing ): `(a`."""
+    """A pattern is invalid. The message is Go's: error parsing regexp: missing closing ): `(a`."""
 
 
 class Pattern:
-    """A compiled pattern. Do not keep it: `compiled` does, within a bound on memory."""
+    """A compiled pattern. Do not store it for long: `compile_pattern` caches it within a memory limit."""
 
     __slots__ = ("_regexp", "size")
 
     def __init__(self, regexp: Any) -> None:
         self._regexp = regexp
-        # The number of instructions. At worst, a search takes a step for each of them at each byte.
+        # The number of instructions. At worst, a search takes one step per instruction and byte of text.
         self.size: int = regexp.programsize
 
-    def work(self, text: str) -> int:
-        """The most that a search can take, in a budget's units of work. `search` itself has no bound."""
+    def search_work(self, text: str) -> int:
+        """Returns the worst-case work of a search, in a budget's units. `search` itself has no limit."""
         return self.size * len(text) // _STEPS_PER_WORK
 
     def search(self, text: str) -> bool:
@@ -74,13 +85,15 @@ class Pattern:
         return self._regexp.search(utf8(text)) is not None
 
     def _spans(self, data: bytes) -> Iterable[tuple[int, int]]:
-        return (found.span() for found in self._regexp.finditer(data))
+        """Returns the start and end of each match, as byte offsets."""
+        return (match.span() for match in self._regexp.finditer(data))
 
     def find_all(self, text: str) -> Iterator[str]:
-        """The matches from left to right. As in Go, an empty one right after another is none."""
+        """Yields the matches from left to right. As in Go, an empty match right after a match is skipped."""
         data = utf8(text)
         last_end = -1
         for start, end in self._spans(data):
+            # An empty match can lie before a continuation byte of UTF-8.
             inside_character = start < len(data) and data[start] & 0xC0 == 0x80
             if end > last_end and not inside_character:
                 yield data[start:end].decode(errors="replace")
@@ -88,34 +101,34 @@ class Pattern:
 
 
 class _WorkerPattern(Pattern):
-    """A pattern that only the worker process has compiled. Each search blocks until that has answered."""
+    """A pattern that only the worker process has compiled. Each search blocks until the worker responds."""
 
-    __slots__ = ("_memory", "_source")
+    __slots__ = ("_memory_bytes", "_source")
 
-    def __init__(self, source: str, memory: int, size: int) -> None:
+    def __init__(self, source: str, memory_bytes: int, size: int) -> None:
         self._source = source
-        self._memory = memory
+        self._memory_bytes = memory_bytes
         self.size = size
 
     def search(self, text: str) -> bool:
-        return bool(self._ask(utf8(text), 1))
+        return bool(self._search_in_worker(utf8(text), 1))
 
     def _spans(self, data: bytes) -> Iterable[tuple[int, int]]:
-        return self._ask(data, _MATCHES_MAX)
+        return self._search_in_worker(data, _MATCHES_MAX)
 
-    def _ask(self, data: bytes, matches_max: int) -> list[tuple[int, int]]:
+    def _search_in_worker(self, data: bytes, matches_max: int) -> list[tuple[int, int]]:
         assert PatternWorker.ask is not None
-        answer = PatternWorker.ask(utf8(self._source), self._memory, data, matches_max)
+        answer = PatternWorker.ask(utf8(self._source), self._memory_bytes, data, matches_max)
         if answer is None:
-            raise BadRequest(f"matching the pattern `{shown(self._source)}` takes too long")
+            raise BadRequest(f"matching the pattern `{format_for_error(self._source)}` takes too long")
         return answer.spans
 
 
 class _NeedsThread(Exception):
-    """The event loop has met a pattern that the worker has to see first."""
+    """A pattern must go to the worker, but the code is running on the event loop, which must not block."""
 
 
-# Is told a number of instructions, and raises if they are too many.
+# Charges a number of instructions to the caller's budget, and raises an exception if that is exceeded.
 Spend = Callable[[int], None]
 
 _SPEND: Final[ContextVar[Spend]] = ContextVar("spend", default=lambda _: None)
@@ -123,7 +136,7 @@ _SPEND: Final[ContextVar[Spend]] = ContextVar("spend", default=lambda _: None)
 
 @contextmanager
 def charged_to(spend: Spend) -> Iterator[None]:
-    """Sets what `compiled` charges by default, as for the literal patterns of expressions."""
+    """Sets the default `spend` of `compile_pattern`. It applies to literal patterns in CEL expressions."""
     token = _SPEND.set(spend)
     try:
         yield
@@ -131,12 +144,15 @@ def charged_to(spend: Spend) -> Iterator[None]:
         _SPEND.reset(token)
 
 
-def compiled(pattern: str, spend: Spend | None = None, *, is_searched: bool = True) -> Pattern:
-    """Compiles a pattern, or finds it in the cache. Raises: PatternError, and what `spend` raises.
+def compile_pattern(pattern: str, spend: Spend | None = None, *, is_searched: bool = True) -> Pattern:
+    """Compiles a pattern, or finds it in the cache. Raises: PatternError, and whatever `spend` raises.
 
-    An instruction takes half a microsecond or more. So `spend` is charged for the usual attempt before the
-    large one begins, and before the event loop would wait for the worker: the loop's small budget ends there.
-    is_searched: False for a caller that only checks the pattern, and so never waits for a cached one.
+    Compiling takes at least half a microsecond per instruction. So `spend` is charged the size of the largest
+    usual pattern before an attempt with the large memory limit, and before the event loop would wait for the
+    worker. That exceeds the small budget of code on the event loop, which then retries in a thread.
+
+    is_searched: False if the caller only validates the pattern. It then never waits for a search in the
+        worker, and is not charged for one.
     """
     spend = spend or _SPEND.get()
     if (classes := pattern.count("\\p") + pattern.count("\\P")) > CLASSES_MAX:
@@ -147,76 +163,84 @@ def compiled(pattern: str, spend: Spend | None = None, *, is_searched: bool = Tr
         raise PatternError(f"error parsing regexp: expression too large: more than {LENGTH_MAX} characters")
     spend(len(pattern) + classes * _INSTRUCTIONS_PER_CLASS)
     try:
-        found = _usual(pattern)
-        if is_searched and isinstance(found, _WorkerPattern) and YIELD_HOOK.get() is None:
+        result = _compile_usual(pattern)
+        if is_searched and isinstance(result, _WorkerPattern) and YIELD_HOOK.get() is None:
             spend(_USUAL_BYTES // _BYTES_PER_INSTRUCTION)
     except _NeedsThread:
         if is_searched:
             spend(_USUAL_BYTES // _BYTES_PER_INSTRUCTION)
-        found = _compile(pattern, _USUAL_BYTES)
+        result = _compile(pattern, _USUAL_BYTES)
     except ImportError as missing:
         raise PatternError(
             "this master cannot match patterns: the package google-re2 is for x86-64 and 64-bit Arm with "
             f"glibc 2.27 ({missing})"
         ) from None
-    if found == _TOO_LARGE:
+    if result == _TOO_LARGE:
         spend(_USUAL_BYTES // _BYTES_PER_INSTRUCTION)
-        found = _large(pattern)
-    if isinstance(found, Pattern):
-        spend(found.size)
-        return found
-    problem, _, part = found.partition(": ")
-    spend(_LARGE_BYTES // _BYTES_PER_INSTRUCTION if found in (_TOO_LARGE, _TOO_SLOW) else 100)
-    raise PatternError(f"error parsing regexp: {_GO_WORDS.get(problem, problem)}: `{shown(part or pattern)}`")
+        result = _compile_large(pattern)
+    if isinstance(result, Pattern):
+        spend(result.size)
+        return result
+    problem, _, part = result.partition(": ")
+    # A failed attempt took time too: much for an oversized pattern, and little for a syntax error.
+    spend(_LARGE_BYTES // _BYTES_PER_INSTRUCTION if result in (_TOO_LARGE, _TOO_SLOW) else 100)
+    raise PatternError(
+        f"error parsing regexp: {_GO_MESSAGES.get(problem, problem)}: `{format_for_error(part or pattern)}`"
+    )
 
 
-@lru_cache(_USUAL_KEPT)
-def _usual(pattern: str) -> Pattern | str:
-    """Raises _NeedsThread, which is not cached."""
-    if PatternWorker.ask is None or _is_quick(pattern):
+@lru_cache(_USUAL_CACHE_SIZE)
+def _compile_usual(pattern: str) -> Pattern | str:
+    """Compiles with the usual memory limit. Returns the pattern, or an error message.
+
+    Raises: _NeedsThread, which `lru_cache` does not cache.
+    """
+    if PatternWorker.ask is None or _is_quick_to_compile(pattern):
         return _compile(pattern, _USUAL_BYTES)
     if YIELD_HOOK.get() is None:
         raise _NeedsThread
     return _compile_in_worker(pattern, _USUAL_BYTES)
 
 
-@lru_cache(_LARGE_KEPT)
-def _large(pattern: str) -> Pattern | str:
+@lru_cache(_LARGE_CACHE_SIZE)
+def _compile_large(pattern: str) -> Pattern | str:
+    """Compiles with the large memory limit. Returns the pattern, or an error message."""
     if PatternWorker.ask is None:
         return _compile(pattern, _LARGE_BYTES)
     return _compile_in_worker(pattern, _LARGE_BYTES)
 
 
-def _is_quick(pattern: str) -> bool:
+def _is_quick_to_compile(pattern: str) -> bool:
     if len(pattern) > _QUICK_LENGTH or pattern.lower().count("\\p") > _QUICK_CLASSES:
         return False
     return _compile(pattern, _QUICK_BYTES) != _TOO_LARGE
 
 
-def _compile_in_worker(pattern: str, memory: int) -> Pattern | str:
+def _compile_in_worker(pattern: str, memory_bytes: int) -> Pattern | str:
+    """Lets the worker compile a pattern first, and compiles it in this process too if that was quick."""
     assert PatternWorker.ask is not None
-    answer = PatternWorker.ask(utf8(pattern), memory, b"", 0)
+    answer = PatternWorker.ask(utf8(pattern), memory_bytes, b"", 0)
     if answer is None:
         return _TOO_SLOW
     if answer.problem:
         return answer.problem
     if answer.compile_seconds < _QUICK_SECONDS:
-        return _compile(pattern, memory)
-    return _WorkerPattern(pattern, memory, answer.instructions)
+        return _compile(pattern, memory_bytes)
+    return _WorkerPattern(pattern, memory_bytes, answer.instructions)
 
 
-def _compile(pattern: str, memory: int) -> Pattern | str:
-    found = compile_with_re2(utf8(pattern), memory)
+def _compile(pattern: str, memory_bytes: int) -> Pattern | str:
+    result = compile_with_re2(utf8(pattern), memory_bytes)
     yield_to_loop_thread()
-    return found if isinstance(found, str) else Pattern(found)
+    return result if isinstance(result, str) else Pattern(result)
 
 
-def compile_with_re2(pattern: bytes, memory: int) -> Any:
-    """Returns RE2's compiled pattern, or as a string what RE2 finds wrong with it."""
+def compile_with_re2(pattern: bytes, memory_bytes: int) -> Any:
+    """Returns RE2's compiled pattern, or its error message as a string."""
     import re2
 
     options = re2.Options()
-    options.max_mem = memory
+    options.max_mem = memory_bytes
     options.log_errors = False
     options.never_capture = True
     try:
@@ -224,5 +248,5 @@ def compile_with_re2(pattern: bytes, memory: int) -> Any:
     except re2.error as error:
         return str(error.args[0], "utf-8", "replace")
     finally:
-        # The library has a cache of its own.
+        # Empty the library's own cache, which would keep patterns beyond our memory limit.
         re2.purge()

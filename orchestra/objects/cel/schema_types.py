@@ -1,7 +1,9 @@
-"""The CEL type of an OpenAPI schema, and JSON values as that type shows them.
+"""Derives the CEL type of an OpenAPI schema, and presents JSON values to expressions as values of that type.
 
-A type looks into its schema only as far as expressions do, and a value is never copied: views read its parts
-when they are asked for.
+Validation rules of custom resources get the type of `self` from `type_of_schema`, and the type check of
+admission policies gets that of `object`. Both types and values are lazy. The type of a property is derived
+only when an expression uses it. A JSON object or list is never copied: it is wrapped in a view, which
+converts each element when it is accessed (`SchemaType.read`).
 
 Source: https://kubernetes.io/docs/reference/using-api/cel/#type-system-integration
 """
@@ -11,9 +13,9 @@ from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from orchestra.objects.cel import string_formats
-from orchestra.objects.cel.budget import Run
+from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
-from orchestra.objects.cel.types import STRING, Type
+from orchestra.objects.cel.types import STRING, CelType
 from orchestra.objects.cel.values import (
     ABSENT,
     Duration,
@@ -22,16 +24,17 @@ from orchestra.objects.cel.values import (
     equal,
     equal_lists,
     equal_maps,
+    format_for_error,
     kind_of,
-    shown,
     utf8,
 )
 
 Json = Mapping[str, Any]
 
-# Estimates assume that a value without a stated bound fills a request of this size.
+# Cost estimates assume that a value without a size limit in its schema fills a request of this size.
 REQUEST_BYTES_MAX: Final = 3 * 1024 * 1024
 
+# CEL's keywords. An expression refers to a property with such a name as `__name__`.
 _RESERVED: Final = frozenset(
     "true false null in as break const continue else for function if import let loop package namespace "  # noqa: SIM905
     "return var void while".split()
@@ -40,17 +43,22 @@ _ESCAPES: Final = {"__": "__underscores__", ".": "__dot__", "-": "__dash__", "/"
 _UNESCAPES: Final = {escaped: plain for plain, escaped in _ESCAPES.items()}
 _ESCAPABLE: Final = re.compile(r"[a-zA-Z_./-][a-zA-Z0-9_./-]*")
 
-_TEXT: Final = {"type": "string"}
-_METADATA: Final = {"type": "object", "properties": {"name": _TEXT, "generateName": _TEXT}}
+_STRING_SCHEMA: Final = {"type": "string"}
+_METADATA_SCHEMA: Final = {
+    "type": "object",
+    "properties": {"name": _STRING_SCHEMA, "generateName": _STRING_SCHEMA},
+}
 _PRIMITIVES: Final = {"boolean": "bool", "integer": "int", "number": "double", "string": "string"}
+# For each string format with its own CEL type: the kind of that type, and the function that parses a value.
 _FORMATS: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     "byte": ("bytes", string_formats.decoded_bytes),
     "duration": ("duration", lambda text: Duration(string_formats.duration_ns(text))),
     "date": ("timestamp", string_formats.date),
     "date-time": ("timestamp", string_formats.date_time),
 }
-# The fewest and the most bytes in JSON.
+# For each of those formats: the minimum and maximum size of a value in JSON, in bytes.
 _FORMAT_SIZES: Final = {"duration": (3, 32), "date": (12, 12), "date-time": (21, 32)}
+# For each kind of type: the Python types of the JSON values that need no conversion.
 _PYTHON_TYPES: Final[dict[str, tuple[type, ...]]] = {
     "bool": (bool,),
     "int": (int,),
@@ -61,12 +69,12 @@ _PYTHON_TYPES: Final[dict[str, tuple[type, ...]]] = {
 
 
 def escape(name: str) -> str | None:
-    """A property's name in expressions, or None if they cannot name it."""
+    """Returns the name by which expressions refer to a property, or None if they cannot refer to it."""
     if name in _RESERVED:
         return f"__{name}__"
     if not _ESCAPABLE.fullmatch(name):
         return None
-    return re.sub(r"__|[-./]", lambda found: _ESCAPES[found[0]], name)
+    return re.sub(r"__|[-./]", lambda match: _ESCAPES[match[0]], name)
 
 
 def _unescape(name: str) -> str:
@@ -74,7 +82,7 @@ def _unescape(name: str) -> str:
         return name
     if name[2:-2] in _RESERVED and name.startswith("__") and name.endswith("__"):
         return name[2:-2]
-    return re.sub(r"__(?:underscores|dot|dash|slash)__", lambda found: _UNESCAPES[found[0]], name)
+    return re.sub(r"__(?:underscores|dot|dash|slash)__", lambda match: _UNESCAPES[match[0]], name)
 
 
 def type_of_schema(
@@ -84,27 +92,27 @@ def type_of_schema(
     name: str = "selfType",
     resolve: Callable[[Json], Json] | None = None,
 ) -> "SchemaType | None":
-    """The type of a schema's values, or None if expressions cannot see them because it states no type.
+    """Returns the type of a schema's values, or None if it declares no type and so is hidden from CEL.
 
-    resource_root: the value is a whole object, so `apiVersion`, `kind`, `metadata.name` and
-        `metadata.generateName` are there. `x-kubernetes-embedded-resource` has the same effect.
-    name: of the type in messages. Objects of the same name are of the same type.
-    resolve: is given each schema before it is read, and may replace a `$ref` with its target.
+    resource_root: the value is a whole API object, so it also has `apiVersion`, `kind`, `metadata.name` and
+        `metadata.generateName`. `x-kubernetes-embedded-resource` has the same effect.
+    name: the type's name in error messages. Object types with the same name count as the same type.
+    resolve: is called with each schema before it is read, and may replace a `$ref` with its target.
     The schema must be well-formed, of bounded depth, and not change afterwards.
     """
     if resolve:
         schema = resolve(schema)
-    stated = schema.get("type")
+    json_type = schema.get("type")
     if schema.get("x-kubernetes-int-or-string"):
         return SchemaType("dyn", schema)
-    if stated == "string" and schema.get("format") in _FORMATS:
+    if json_type == "string" and schema.get("format") in _FORMATS:
         return SchemaType(_FORMATS[schema["format"]][0], schema)
-    if stated in _PRIMITIVES:
-        return SchemaType(_PRIMITIVES[stated], schema)
-    if stated == "array" and isinstance(schema.get("items"), Mapping):
+    if json_type in _PRIMITIVES:
+        return SchemaType(_PRIMITIVES[json_type], schema)
+    if json_type == "array" and isinstance(schema.get("items"), Mapping):
         item = type_of_schema(schema["items"], name=f"{name}.@idx", resolve=resolve)
         return item and SchemaType("list", schema, params=(item,))
-    if stated != "object":
+    if json_type != "object":
         return None
     if isinstance(schema.get("additionalProperties"), Mapping):
         value = type_of_schema(schema["additionalProperties"], name=f"{name}.@elem", resolve=resolve)
@@ -112,21 +120,29 @@ def type_of_schema(
     properties = schema.get("properties") or {}
     if resource_root or schema.get("x-kubernetes-embedded-resource"):
         metadata = properties.get("metadata") or {}
-        described = (resolve(metadata) if resolve else metadata).get("properties") or {}
-        if not ({"apiVersion", "kind"} <= properties.keys() and {"name", "generateName"} <= described.keys()):
-            properties = {**properties, "apiVersion": _TEXT, "kind": _TEXT, "metadata": _METADATA}
+        metadata_properties = (resolve(metadata) if resolve else metadata).get("properties") or {}
+        if not (
+            {"apiVersion", "kind"} <= properties.keys()
+            and {"name", "generateName"} <= metadata_properties.keys()
+        ):
+            properties = {
+                **properties,
+                "apiVersion": _STRING_SCHEMA,
+                "kind": _STRING_SCHEMA,
+                "metadata": _METADATA_SCHEMA,
+            }
     return _ObjectType(name, schema, properties, resolve)
 
 
-class SchemaType(Type):
-    """A type that knows the bounds of its values, and how their JSON is read."""
+class SchemaType(CelType):
+    """A type derived from a schema. It has the size limits of its values, and converts them from JSON."""
 
-    __slots__ = ("_as_is", "schema")
+    __slots__ = ("_native_types", "schema")
 
-    def __init__(self, kind: str, schema: Json, name: str = "", params: tuple[Type, ...] = ()) -> None:
+    def __init__(self, kind: str, schema: Json, name: str = "", params: tuple[CelType, ...] = ()) -> None:
         super().__init__(kind, name, params)
         self.schema = schema
-        self._as_is = _PYTHON_TYPES.get(kind, ())
+        self._native_types = _PYTHON_TYPES.get(kind, ())
 
     @property
     def min_json_size(self) -> int:
@@ -139,8 +155,10 @@ class SchemaType(Type):
     def max_size(self) -> int:
         """The most bytes, items or entries of a value, as Kubernetes estimates it."""
         schema = self.schema
+        # A request's size without the two brackets or quotes around the value.
         room = REQUEST_BYTES_MAX - 2
         if self.kind in ("list", "map"):
+            # The overhead is the punctuation of an element, and for a map also a short key.
             bound, overhead = ("maxItems", 1) if self.kind == "list" else ("maxProperties", 6)
             if schema.get(bound) is not None:
                 return max(int(schema[bound]), 0)
@@ -155,28 +173,33 @@ class SchemaType(Type):
             # maxLength counts characters, which have up to four bytes.
             return max(int(schema["maxLength"]), 0) * (1 if self.kind == "bytes" else 4)
         if self.kind == "string" and schema.get("enum"):
-            return max((len(utf8(one)) for one in schema["enum"] if isinstance(one, str)), default=0)
+            return max((len(utf8(value)) for value in schema["enum"] if isinstance(value, str)), default=0)
         return room
 
     def read(self, value: Any) -> Any:
-        found = type(value)
-        if found in self._as_is:
+        python_type = type(value)
+        if python_type in self._native_types:
             return value
         kind = self.kind
-        if found is dict and kind in ("object", "map"):
-            return _Object(value, self) if isinstance(self, _ObjectType) else _Map(value, self.params[1])
-        if found is list and kind == "list":
-            return _List(value, self)
-        if found is int and kind == "double" and value.bit_length() < 1024:
+        if python_type is dict and kind in ("object", "map"):
+            return (
+                _JsonObject(value, self) if isinstance(self, _ObjectType) else _JsonMap(value, self.params[1])
+            )
+        if python_type is list and kind == "list":
+            return _JsonList(value, self)
+        # A larger integer would overflow a float.
+        if python_type is int and kind == "double" and value.bit_length() < 1024:
             return float(value)
-        if found is float and kind in ("int", "dyn") and value.is_integer():
+        if python_type is float and kind in ("int", "dyn") and value.is_integer():
             return int(value)
-        if found is str and kind in ("bytes", "duration", "timestamp"):
-            form = self.schema["format"]
+        if python_type is str and kind in ("bytes", "duration", "timestamp"):
+            format_name = self.schema["format"]
             try:
-                return _FORMATS[form][1](value)
+                return _FORMATS[format_name][1](value)
             except ValueError as problem:
-                raise EvalError(f"Invalid {form} formatted string {shown(value)}: {problem}") from None
+                raise EvalError(
+                    f"Invalid {format_name} formatted string {format_for_error(value)}: {problem}"
+                ) from None
         if value is None:
             if self.schema.get("nullable"):
                 return None
@@ -187,7 +210,9 @@ class SchemaType(Type):
 
 
 class _ObjectType(SchemaType):
-    __slots__ = ("_min_json_size", "_resolve", "_types", "properties")
+    """The type of an object with declared properties. Their types are derived at first use."""
+
+    __slots__ = ("_min_json_size", "_property_types", "_resolve", "properties")
 
     def __init__(
         self, name: str, schema: Json, properties: Json, resolve: Callable[[Json], Json] | None
@@ -195,42 +220,46 @@ class _ObjectType(SchemaType):
         super().__init__("object", schema, name)
         self.properties = properties
         self._resolve = resolve
-        self._types: dict[str, SchemaType | None] = {}
+        self._property_types: dict[str, SchemaType | None] = {}
+        # 0 until it has been computed.
         self._min_json_size = 0
 
     def property_type(self, key: str) -> SchemaType | None:
         """The type of a property, by its name in JSON."""
-        if key not in self._types and key in self.properties:
+        if key not in self._property_types and key in self.properties:
             name = f"{self.name}.{escape(key) or key}"
-            self._types[key] = type_of_schema(self.properties[key], name=name, resolve=self._resolve)
-        return self._types.get(key)
+            self._property_types[key] = type_of_schema(self.properties[key], name=name, resolve=self._resolve)
+        return self._property_types.get(key)
 
-    def field(self, name: str) -> Type | None:
+    def field(self, name: str) -> CelType | None:
         key = _unescape(name)
         return self.property_type(key) if name in _RESERVED or escape(key) == name else None
 
     @property
     def min_json_size(self) -> int:
         if not self._min_json_size:
+            # Two braces, and for each required property its key, two quotes, a colon and a comma.
             size = 2
             for key in set(self.schema.get("required") or ()):
-                found = self.property_type(key)
-                if found and found.schema.get("default") is None:
-                    size += len(key) + found.min_json_size + 4
+                property_type = self.property_type(key)
+                if property_type and property_type.schema.get("default") is None:
+                    size += len(key) + property_type.min_json_size + 4
             self._min_json_size = size
         return self._min_json_size
 
 
-class _Map(MapView):
+class _JsonMap(MapView):
+    """A view of a JSON object whose schema has `additionalProperties`."""
+
     __slots__ = ("_value_type", "json")
 
-    def __init__(self, json: Json, value_type: Type) -> None:
+    def __init__(self, json: Json, value_type: CelType) -> None:
         self.json = json
         self._value_type = value_type
 
     def get(self, key: Any, default: Any = None) -> Any:
-        found = self.json.get(key, ABSENT)
-        return default if found is ABSENT else self._value_type.read(found)
+        value = self.json.get(key, ABSENT)
+        return default if value is ABSENT else self._value_type.read(value)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.json)
@@ -239,8 +268,8 @@ class _Map(MapView):
         return len(self.json)
 
 
-class _Object(MapView):
-    """Shows the properties that have a type and are not null."""
+class _JsonObject(MapView):
+    """A view of a JSON object with declared properties. `get` skips those that are null or have no type."""
 
     __slots__ = ("_type", "json")
 
@@ -253,9 +282,9 @@ class _Object(MapView):
             return default
         if "__" in key:
             key = _unescape(key)
-        found = self.json.get(key)
-        of_type = None if found is None else self._type.property_type(key)
-        return default if of_type is None else of_type.read(found)
+        value = self.json.get(key)
+        of_type = None if value is None else self._type.property_type(key)
+        return default if of_type is None else of_type.read(value)
 
     def __iter__(self) -> Iterator[str]:
         return (escape(key) or key for key in self.json if key in self._type.properties)
@@ -263,34 +292,36 @@ class _Object(MapView):
     def __len__(self) -> int:
         return len(self.json)
 
-    def equals(self, run: Run, other: Mapping[Any, Any]) -> bool:
-        if not isinstance(other, _Object):
+    def equals(self, run: EvalRun, other: Mapping[Any, Any]) -> bool:
+        if not isinstance(other, _JsonObject):
             return equal_maps(run, self, other)
         if len(self.json) != len(other.json):
             return False
-        run.work(2 * len(self.json))
-        for key, one in self.json.items():
-            two = other.json.get(key, ABSENT)
-            if two is ABSENT:
+        run.charge_work(2 * len(self.json))
+        for key, own_value in self.json.items():
+            other_value = other.json.get(key, ABSENT)
+            if other_value is ABSENT:
                 return False
-            # What the schema preserves without describing it counts, too.
-            if one is not None and two is not None and (of_type := self._type.property_type(key)):
-                one = of_type.read(one)
-                two = of_type.read(two)
-            if not equal(run, one, two):
+            # Unknown fields that the schema preserves are compared too, as plain JSON.
+            of_type = None if own_value is None or other_value is None else self._type.property_type(key)
+            if of_type is not None:
+                own_value = of_type.read(own_value)
+                other_value = of_type.read(other_value)
+            if not equal(run, own_value, other_value):
                 return False
         return True
 
 
-class _List(ListView):
-    """A list. With the list type `set` or `map` it has no order for `==`, and `+` merges."""
+class _JsonList(ListView):
+    """A view of a JSON list. With the list type `set` or `map`, `==` ignores the order and `+` merges."""
 
     __slots__ = ("_items", "_read", "_type")
 
-    def __init__(self, items: list[Any], of_type: SchemaType, *, are_read: bool = False) -> None:
+    def __init__(self, items: list[Any], of_type: SchemaType, *, are_converted: bool = False) -> None:
+        """With `are_converted`, the items are already CEL values instead of JSON."""
         self._items = items
         self._type = of_type
-        self._read = _itself if are_read else of_type.params[0].read
+        self._read = _identity if are_converted else of_type.params[0].read
 
     def __getitem__(self, index: Any) -> Any:
         if isinstance(index, slice):
@@ -303,43 +334,46 @@ class _List(ListView):
     def __len__(self) -> int:
         return len(self._items)
 
-    def equals(self, run: Run, other: Sequence[Any]) -> bool:
+    def equals(self, run: EvalRun, other: Sequence[Any]) -> bool:
         if not self._is_keyed() or len(self) != len(other):
             return equal_lists(run, self, other)
-        mine = {self._key(run, item): item for item in self}
-        return all(
-            (found := mine.get(self._key(run, item), ABSENT)) is not ABSENT and equal(run, found, item)
-            for item in other
-        )
+        own_items = {self._key(run, item): item for item in self}
+        for item in other:
+            own_item = own_items.get(self._key(run, item), ABSENT)
+            if own_item is ABSENT or not equal(run, own_item, item):
+                return False
+        return True
 
-    def plus(self, run: Run, other: Sequence[Any]) -> Sequence[Any]:
+    def plus(self, run: EvalRun, other: Sequence[Any]) -> Sequence[Any]:
         if not self._is_keyed():
             return [*self, *other]
         merged = {self._key(run, item): item for items in (self, other) for item in items}
-        return _List(list(merged.values()), self._type, are_read=True)
+        return _JsonList(list(merged.values()), self._type, are_converted=True)
 
     def _is_keyed(self) -> bool:
         return self._type.schema.get("x-kubernetes-list-type") in ("set", "map")
 
-    def _key(self, run: Run, item: Any) -> Hashable:
+    def _key(self, run: EvalRun, item: Any) -> Hashable:
+        """Returns what identifies an item: its key fields in a list of type `map`, else its whole value."""
         names = self._type.schema.get("x-kubernetes-list-map-keys")
         if names and kind_of(item) == "map":
-            fields = item.json if isinstance(item, _Object) else item
-            return tuple(_frozen(run, fields.get(name)) for name in names)
-        return _frozen(run, item)
+            fields = item.json if isinstance(item, _JsonObject) else item
+            return tuple(_to_hashable(run, fields.get(name)) for name in names)
+        return _to_hashable(run, item)
 
 
-def _itself(value: Any) -> Any:
+def _identity(value: Any) -> Any:
     return value
 
 
-def _frozen(run: Run, value: Any) -> Hashable:
-    run.work(2)
+def _to_hashable(run: EvalRun, value: Any) -> Hashable:
+    """Returns a hashable equivalent of a value."""
+    run.charge_work(2)
     kind = kind_of(value)
     if kind == "list":
-        return tuple(_frozen(run, item) for item in value)
+        return tuple(_to_hashable(run, item) for item in value)
     if kind == "map":
-        entries = value.json if isinstance(value, _Object | _Map) else value
-        return frozenset((key, _frozen(run, item)) for key, item in entries.items())
+        entries = value.json if isinstance(value, _JsonObject | _JsonMap) else value
+        return frozenset((key, _to_hashable(run, item)) for key, item in entries.items())
     hashable: Hashable = value
     return hashable

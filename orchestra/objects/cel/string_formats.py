@@ -1,4 +1,8 @@
-"""Reads the formats of OpenAPI strings that have types of their own in CEL. Each raises ValueError."""
+"""Parses the OpenAPI string formats that have their own CEL types: duration, date, date-time and byte.
+
+`schema_types.py` uses these functions to convert the fields of custom objects, and `library/` for
+`timestamp()` and `format.date()`. Each raises ValueError for a malformed string.
+"""
 
 import base64
 import re
@@ -8,10 +12,11 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.cel.values import Timestamp
 from orchestra.objects.times import parse_duration_ns, parse_rfc3339
 
-_WORDY_DURATION: Final = re.compile(r"(?<![0-9])([0-9]{1,18}+)\s*+([A-Za-zµ]+)")
-_WORDY_LENGTH_MAX: Final = 256
-# A unit is one of the short names, or starts with the long one.
-_WORDY_UNITS: Final = (
+# A number and a unit in a duration that is written in words, such as `3 days`.
+_DURATION_IN_WORDS: Final = re.compile(r"(?<![0-9])([0-9]{1,18}+)\s*+([A-Za-zµ]+)")
+_WORDS_LENGTH_MAX: Final = 256
+# For each unit: its abbreviations, the prefix of its full names, and its length in nanoseconds.
+_UNITS_IN_WORDS: Final = (
     (("ns",), "nano", 1),
     (("us", "µs"), "micro", 10**3),
     (("ms",), "milli", 10**6),
@@ -24,14 +29,14 @@ _WORDY_UNITS: Final = (
 
 
 def duration_ns(text: str) -> int:
-    """A `duration`: Go's `1h30m`, or words such as `3 days`."""
+    """Parses the format `duration` to nanoseconds: Go's `1h30m`, or words such as `3 days`."""
     try:
         return parse_duration_ns(text)
     except ValueError:
         parts = [
             int(count) * ns
-            for count, unit in _WORDY_DURATION.findall(text[:_WORDY_LENGTH_MAX].lower())
-            for short, long, ns in _WORDY_UNITS
+            for count, unit in _DURATION_IN_WORDS.findall(text[:_WORDS_LENGTH_MAX].lower())
+            for short, long, ns in _UNITS_IN_WORDS
             if unit in short or unit.startswith(long)
         ]
         if not parts:
@@ -40,23 +45,26 @@ def duration_ns(text: str) -> int:
 
 
 def rfc3339(text: str) -> Timestamp:
-    """A moment with its zone."""
+    """Parses an RFC 3339 timestamp, and keeps its offset from UTC."""
     seconds, nanos = parse_rfc3339(text)
+    # The text ends with `Z` or `±hh:mm`. The sign applies to both the hours and the minutes.
     offset = 0 if text.endswith("Z") else int(text[-6:-3]) * 60 + int(text[-6] + text[-2:])
     return Timestamp(seconds * NS_PER_SECOND + nanos, offset)
 
 
 def date_time(text: str) -> Timestamp:
-    """A `date-time`, which is in UTC if it has no zone."""
-    zoned = text.endswith("Z") or text[-6:-5] in ("+", "-")
-    return rfc3339(text if zoned else text + "Z") if text else Timestamp(0)
+    """Parses the format `date-time`. A time without a zone is in UTC, and "" is the Unix epoch."""
+    if not text:
+        return Timestamp(0)
+    has_zone = text.endswith("Z") or text[-6:-5] in ("+", "-")
+    return rfc3339(text if has_zone else text + "Z")
 
 
 def date(text: str) -> Timestamp:
-    """The start of a `date`."""
+    """Parses the format `date` to the start of that day in UTC."""
     return rfc3339(text + "T00:00:00Z")
 
 
 def decoded_bytes(text: str) -> bytes:
-    """A `byte`: base64 in either alphabet."""
+    """Parses the format `byte`: base64 in the standard or the URL-safe alphabet."""
     return base64.b64decode(text, altchars=b"-_" if "-" in text or "_" in text else None, validate=True)

@@ -1,8 +1,13 @@
-"""CEL's types."""
+"""The static types of CEL, with which callers declare variables and the type checker annotates expressions.
+
+`schema_types.py` adds the subclass for types that come from an OpenAPI schema. `values.py` has the run-time
+values.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
 
+# The kinds of types whose values have another type name at run time.
 _VALUE_KINDS: Final = {
     "duration": "google.protobuf.Duration",
     "timestamp": "google.protobuf.Timestamp",
@@ -10,49 +15,53 @@ _VALUE_KINDS: Final = {
 }
 
 
-class Type:
-    """A type. Its text is as in cel-go's messages: `list(string)`.
+class CelType:
+    """A static CEL type. It is printed as in cel-go's messages: `list(string)`.
 
-    kind: a primitive's name, or list, map, object, opaque, type, dyn, null, error or parameter.
-    name: tells objects, opaque types and type parameters apart.
+    kind: a primitive's name, or one of list, map, object, opaque (a library's type without fields), type (the
+        type of a type), dyn (any value), null, error, and parameter (a type variable).
+    name: distinguishes objects, opaque types and type variables. It defaults to the kind.
+    params: the type arguments, such as the item type of a list.
+    fields: the types of an object's fields.
     """
 
-    __slots__ = ("_fields", "is_generic", "kind", "name", "params", "parts")
+    __slots__ = ("_fields", "is_generic", "kind", "name", "params", "size")
 
     def __init__(
         self,
         kind: str,
         name: str = "",
-        params: tuple["Type", ...] = (),
-        fields: Mapping[str, "Type"] | None = None,
+        params: tuple["CelType", ...] = (),
+        fields: Mapping[str, "CelType"] | None = None,
     ) -> None:
         self.kind = kind
         self.name = name or kind
         self.params = params
         self._fields = fields
-        # How many types its text names, and whether one of them is a type parameter.
-        self.parts = 1
+        # The number of types that this one consists of, including itself: 3 for `map(string, int)`.
+        self.size = 1
+        # Whether it is or contains a type variable.
         self.is_generic = kind == "parameter"
-        for one in params:
-            self.parts += one.parts
-            self.is_generic |= one.is_generic
+        for param in params:
+            self.size += param.size
+            self.is_generic |= param.is_generic
 
     @property
     def value_kind(self) -> str:
-        """What `values.kind_of` says of its values."""
+        """The name that `values.kind_of` returns for values of this type."""
         return _VALUE_KINDS.get(self.kind, self.name)
 
-    def field(self, name: str) -> "Type | None":
+    def field(self, name: str) -> "CelType | None":
         """The type of an object's field, by its name in expressions."""
         return self._fields.get(name) if self._fields else None
 
     def read(self, value: Any) -> Any:
-        """What an expression sees of a JSON value of this type. Raises: EvalError."""
+        """Converts a JSON value of this type to the value that expressions see. Raises: EvalError."""
         return value
 
     def __eq__(self, other: object) -> bool:
         return self is other or (
-            isinstance(other, Type)
+            isinstance(other, CelType)
             and (self.kind, self.name, self.params) == (other.kind, other.name, other.params)
         )
 
@@ -63,37 +72,37 @@ class Type:
         return f"{self.name}({', '.join(map(repr, self.params))})" if self.params else self.name
 
 
-BOOL: Final = Type("bool")
-BYTES: Final = Type("bytes")
-DOUBLE: Final = Type("double")
-DURATION: Final = Type("duration")
-DYN: Final = Type("dyn")
-INT: Final = Type("int")
-NULL: Final = Type("null")
-STRING: Final = Type("string")
-TIMESTAMP: Final = Type("timestamp")
-UINT: Final = Type("uint")
-# The type of a part that has a mistake already. It fits everywhere, so that one mistake gives one message.
-ERROR: Final = Type("error", "!error!")
+BOOL: Final = CelType("bool")
+BYTES: Final = CelType("bytes")
+DOUBLE: Final = CelType("double")
+DURATION: Final = CelType("duration")
+DYN: Final = CelType("dyn")
+INT: Final = CelType("int")
+NULL: Final = CelType("null")
+STRING: Final = CelType("string")
+TIMESTAMP: Final = CelType("timestamp")
+UINT: Final = CelType("uint")
+# The type of a subexpression with a reported error. It matches every type, to avoid follow-up errors.
+ERROR: Final = CelType("error", "!error!")
 
 OPTIONAL_NAME: Final = "optional_type"
 
 
-def list_of(item: Type) -> Type:
-    """The type of lists."""
-    return Type("list", params=(item,))
+def list_of(item: CelType) -> CelType:
+    """Returns the type `list(item)`."""
+    return CelType("list", params=(item,))
 
 
-def map_of(key: Type, value: Type) -> Type:
-    """The type of maps."""
-    return Type("map", params=(key, value))
+def map_of(key: CelType, value: CelType) -> CelType:
+    """Returns the type `map(key, value)`."""
+    return CelType("map", params=(key, value))
 
 
-def optional_of(value: Type) -> Type:
-    """The type of values that may be absent. A variable of it takes `Optional(json)` or `NONE`."""
-    return Type("opaque", OPTIONAL_NAME, (value,))
+def optional_of(value: CelType) -> CelType:
+    """Returns the type of an optional value. Pass `Optional(json)` or `NONE` for a variable of this type."""
+    return CelType("opaque", OPTIONAL_NAME, (value,))
 
 
-def object_type(name: str, fields: Mapping[str, Type]) -> Type:
-    """A type with fields. Its values are dicts or `Lazy`, and their keys are not escaped."""
-    return Type("object", name, fields=fields)
+def object_type(name: str, fields: Mapping[str, CelType]) -> CelType:
+    """Returns a type with fields. Its values are dicts or `Lazy`, keyed by the field names as given here."""
+    return CelType("object", name, fields=fields)

@@ -1,7 +1,10 @@
-"""CEL's values in Python.
+"""How CEL's run-time values are represented in Python, and how they are compared and searched.
 
-bool, int, float, str, bytes, None, list and dict stand for themselves, so that JSON needs no conversion.
-`bool` and `Uint` are subclasses of `int`: code that tells them apart compares `type(value)`.
+bool, int, float, str, bytes, None, list and dict represent themselves, so that JSON needs no conversion.
+`bool` and `Uint` are subclasses of `int`, so code that must distinguish them compares `type(value)`.
+
+A value's "kind" is the name of its CEL type, such as "int" or "map". Functions that take a `run` charge their
+time to that evaluation as units of "work" (see `budget.py`).
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -9,12 +12,12 @@ from dataclasses import field
 from typing import Any, ClassVar, Final
 
 from orchestra.base.records import dataclass
-from orchestra.objects.cel.budget import Run
+from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
 
-# What a look-up gives for a key that is not there. None is CEL's null.
+# The result of looking up a missing key. None cannot serve for that, because it is CEL's null.
 ABSENT: Final[Any] = object()
-_SHOWN_MAX: Final = 1024
+_ERROR_TEXT_LENGTH_MAX: Final = 1024
 
 
 class Uint(int):
@@ -32,7 +35,7 @@ class Duration:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Timestamp:
-    """A moment, in nanoseconds since 1970."""
+    """A point in time, in nanoseconds since 1970."""
 
     ns: int
     # The zone in which it was written, in minutes east of UTC. Only `string()` shows it.
@@ -41,14 +44,14 @@ class Timestamp:
 
 @dataclass(frozen=True, slots=True)
 class TypeValue:
-    """What `type(x)` gives."""
+    """A type as a value: the result of `type(x)`."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Optional:
-    """A value that may be absent."""
+    """CEL's optional value. The empty one is NONE."""
 
     value: Any
 
@@ -57,38 +60,38 @@ NONE: Final = Optional(ABSENT)
 
 
 class Opaque:
-    """A value of a library, which only its functions look into. `==` compares two."""
+    """The base of library values, such as a URL, which only that library's functions can inspect."""
 
     __slots__ = ()
     type_name: ClassVar[str]
 
 
 class MapView(Mapping[Any, Any]):
-    """A map whose values are made when an expression asks for them."""
+    """A map whose values are computed when an expression accesses them. A subclass implements `get`."""
 
     __slots__ = ()
 
     def __getitem__(self, key: Any) -> Any:
-        found = self.get(key, ABSENT)
-        if found is ABSENT:
+        value = self.get(key, ABSENT)
+        if value is ABSENT:
             raise KeyError(key)
-        return found
+        return value
 
-    def equals(self, run: Run, other: Mapping[Any, Any]) -> bool:
+    def equals(self, run: EvalRun, other: Mapping[Any, Any]) -> bool:
         """CEL's `==`."""
         return equal_maps(run, self, other)
 
 
 class ListView(Sequence[Any]):
-    """A list whose items are made when an expression asks for them."""
+    """A list whose items are computed when an expression accesses them."""
 
     __slots__ = ()
 
-    def equals(self, run: Run, other: Sequence[Any]) -> bool:
+    def equals(self, run: EvalRun, other: Sequence[Any]) -> bool:
         """CEL's `==`."""
         return equal_lists(run, self, other)
 
-    def plus(self, run: Run, other: Sequence[Any]) -> Sequence[Any]:
+    def plus(self, run: EvalRun, other: Sequence[Any]) -> Sequence[Any]:
         """CEL's `+`."""
         return [*self, *other]
 
@@ -110,7 +113,7 @@ class Lazy(MapView):
         if key not in self._functions:
             return default
         if key not in self._computed:
-            # A field can reach itself through dyn().
+            # Detects a cycle: a field's expression can refer to that same field through dyn().
             self._computed[key] = EvalError(f"the variable {key} depends on itself")
             try:
                 self._computed[key] = self._functions[key]()
@@ -119,10 +122,10 @@ class Lazy(MapView):
             except BaseException:
                 del self._computed[key]
                 raise
-        found = self._computed[key]
-        if isinstance(found, EvalError):
-            raise found.with_traceback(None)
-        return found
+        value = self._computed[key]
+        if isinstance(value, EvalError):
+            raise value.with_traceback(None)
+        return value
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._functions)
@@ -131,6 +134,7 @@ class Lazy(MapView):
         return len(self._functions)
 
 
+# The kind of each Python type. `kind_of` adds other classes as it meets them.
 _KINDS: Final[dict[type, str]] = {
     bool: "bool",
     int: "int",
@@ -147,60 +151,61 @@ _KINDS: Final[dict[type, str]] = {
     TypeValue: "type",
     Optional: "optional_type",
 }
-NUMBERS: Final = frozenset({"int", "uint", "double"})
+NUMBER_KINDS: Final = frozenset({"int", "uint", "double"})
 
 
 def kind_of(value: Any) -> str:
-    """The name of a value's type."""
-    found = _KINDS.get(type(value))
-    if found is None:
-        found = _KINDS[type(value)] = (
-            "map"
-            if isinstance(value, Mapping)
-            else "list"
-            if isinstance(value, Sequence)
-            else value.type_name
-        )
-    return found
+    """Returns the name of a value's CEL type."""
+    kind = _KINDS.get(type(value))
+    if kind is None:
+        if isinstance(value, Mapping):
+            kind = "map"
+        elif isinstance(value, Sequence):
+            kind = "list"
+        else:
+            kind = value.type_name
+        _KINDS[type(value)] = kind
+    return kind
 
 
-def shown(value: Any) -> str:
-    """A value as the text of an error has it."""
+def format_for_error(value: Any) -> str:
+    """Formats a value for an error message: a scalar as truncated text, anything else as its type's name."""
     if isinstance(value, bool):
         return str(value).lower()
-    return str(value)[:_SHOWN_MAX] if isinstance(value, str | int | float) else kind_of(value)
+    return str(value)[:_ERROR_TEXT_LENGTH_MAX] if isinstance(value, str | int | float) else kind_of(value)
 
 
 def utf8(text: str) -> bytes:
-    """The bytes of a text. JSON can carry half of a surrogate pair, which Python does not encode as it is."""
+    """Encodes a string. It replaces lone surrogates, which JSON allows but UTF-8 does not."""
     return text.encode(errors="replace")
 
 
-def find(mapping: Mapping[Any, Any], key: Any) -> Any:
-    """The value of a key, or ABSENT."""
+def lookup(mapping: Mapping[Any, Any], key: Any) -> Any:
+    """Returns the value of a key in a CEL map, or ABSENT."""
     if type(key) is str:
         return mapping.get(key, ABSENT)
     if kind_of(key) in ("list", "map"):
         return ABSENT
-    found = mapping.get(key, ABSENT)
-    # To Python, true is 1.
-    if found is not ABSENT and isinstance(next(iter(mapping)), bool) != isinstance(key, bool):
+    value = mapping.get(key, ABSENT)
+    # In Python `True == 1`, but in CEL they are different keys. The first key shows which the map uses.
+    if value is not ABSENT and isinstance(next(iter(mapping)), bool) != isinstance(key, bool):
         return ABSENT
-    return found
+    return value
 
 
-def equal(run: Run, left: Any, right: Any) -> bool:
+def equal(run: EvalRun, left: Any, right: Any) -> bool:
     """CEL's `==`: numbers of different types can be equal, and other values of different types are not."""
     if type(left) is str:
+        # Comparing strings or bytes is one unit of work per KiB.
         if len(left) > 1024:
-            run.work(len(left) >> 10)
+            run.charge_work(len(left) >> 10)
         return bool(left == right)
     kind = kind_of(left)
-    other = kind_of(right)
-    if kind != other:
+    right_kind = kind_of(right)
+    if kind != right_kind:
         return (
-            kind in NUMBERS
-            and other in NUMBERS
+            kind in NUMBER_KINDS
+            and right_kind in NUMBER_KINDS
             and float_if_mixed(left, right) == float_if_mixed(right, left)
         )
     if kind == "list":
@@ -208,53 +213,60 @@ def equal(run: Run, left: Any, right: Any) -> bool:
     if kind == "map":
         return left.equals(run, right) if isinstance(left, MapView) else equal_maps(run, left, right)
     if kind == "optional_type":
-        return left is right if left is NONE or right is NONE else equal(run, left.value, right.value)
+        if left is NONE or right is NONE:
+            return left is right
+        return equal(run, left.value, right.value)
     if kind == "bytes":
-        run.work(len(left) >> 10)
+        run.charge_work(len(left) >> 10)
     return bool(left == right)
 
 
 def float_if_mixed(number: Any, other: Any) -> Any:
-    """A number as it is compared with another: beside a double, cel-go rounds an integer to one."""
+    """Converts `number` to a float if `other` is one, as cel-go does before it compares the two."""
     return float(number) if type(other) is float else number
 
 
-def equal_lists(run: Run, left: Sequence[Any], right: Sequence[Any]) -> bool:
+def equal_lists(run: EvalRun, left: Sequence[Any], right: Sequence[Any]) -> bool:
     """Whether two lists have equal items in the same order."""
     if len(left) != len(right):
         return False
-    for one, other in zip(left, right, strict=True):
-        run.work(1)
-        if not equal(run, one, other):
+    for left_item, right_item in zip(left, right, strict=True):
+        run.charge_work(1)
+        if not equal(run, left_item, right_item):
             return False
     return True
 
 
-def equal_maps(run: Run, left: Mapping[Any, Any], right: Mapping[Any, Any]) -> bool:
+def equal_maps(run: EvalRun, left: Mapping[Any, Any], right: Mapping[Any, Any]) -> bool:
     """Whether two maps have the same keys with equal values."""
     if len(left) != len(right):
         return False
     for key in left:
-        run.work(2)
-        one = left.get(key, ABSENT)
-        other = find(right, key)
-        if one is not other if one is ABSENT or other is ABSENT else not equal(run, one, other):
+        run.charge_work(2)
+        left_value = left.get(key, ABSENT)
+        right_value = lookup(right, key)
+        # The view of an object also lists the keys of null fields, whose values are ABSENT.
+        if left_value is ABSENT or right_value is ABSENT:
+            if left_value is not right_value:
+                return False
+        elif not equal(run, left_value, right_value):
             return False
     return True
 
 
-def contains(run: Run, items: Sequence[Any], value: Any) -> bool:
+def contains(run: EvalRun, items: Sequence[Any], value: Any) -> bool:
     """Whether a list has an item that equals the value."""
     if type(value) is str and type(items) is list:
-        run.work(len(items) * (1 + (len(value) >> 7)) >> 4)
+        # Python's own search is fast: one unit of work for 16 items, times the string's blocks of 128.
+        run.charge_work(len(items) * (1 + (len(value) >> 7)) >> 4)
         return value in items
-    return position(run, items, value) >= 0
+    return index_of(run, items, value) >= 0
 
 
-def position(run: Run, items: Iterable[Any], value: Any) -> int:
+def index_of(run: EvalRun, items: Iterable[Any], value: Any) -> int:
     """The index of the first item that equals the value, or -1."""
     for index, item in enumerate(items):
-        run.work(1)
+        run.charge_work(1)
         if equal(run, item, value):
             return index
     return -1

@@ -1,10 +1,15 @@
-"""Custom objects: the rules that a CustomResourceDefinition gives to the objects of its kind.
+"""Custom resources: the behaviour that a CustomResourceDefinition gives to the objects of its kind.
 
-Every custom object is a `pb.custom.CustomObject`, and `kind_of` finds its AddedKind, which is only names. The
-rules are in a `Definition`, which a master's Registry holds, with a `Version` for each of its versions.
+All custom objects share one protobuf class, `pb.custom.CustomObject`. For such an object, `kind_of` returns
+an `AddedKind`, which has only the kind's names. Everything else (schema, subresources, columns, conversion)
+is in a `CustomDefinition`, which a master's `Registry` holds, and which has a `CustomVersion` for each API
+version.
+
+Start reading at `definition.py` and `version.py`. The package does no I/O: `orchestra.store.objects.custom`
+reads and writes the objects, and calls conversion webhooks.
 """
 
-from orchestra.objects.custom.definition import Definition
-from orchestra.objects.custom.version import Version
+from orchestra.objects.custom.definition import CustomDefinition
+from orchestra.objects.custom.version import CustomVersion
 
-__all__ = ["Definition", "Version"]
+__all__ = ["CustomDefinition", "CustomVersion"]

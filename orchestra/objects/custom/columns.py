@@ -1,4 +1,6 @@
-"""The Table of a custom kind, from the `additionalPrinterColumns` of one version.
+"""Builds the table that `kubectl get` shows for a custom kind, from a version's `additionalPrinterColumns`.
+
+The master's Table responses and Orchestra's own command line both use it.
 
 Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource/tableconvertor.
 """
@@ -23,13 +25,14 @@ if TYPE_CHECKING:
 
 Column = apiextensions.CustomResourceColumnDefinition
 
-# A column with a longer path is empty, and so are those after the first COLUMNS_MAX.
+# A column with a longer JSONPath stays empty. Columns after the first COLUMNS_MAX are omitted.
 PATH_CHARS_MAX: Final = 1024
 COLUMNS_MAX: Final = 256
-# What the paths of one row may visit: some values for each column, and more for each byte of the object.
-_STEPS_OF_COLUMN: Final = 16
+# The JSONPath searches of one row may visit this many values per column, plus four per byte of the object.
+# The second part is at most _STEPS_MAX.
+_STEPS_PER_COLUMN: Final = 16
 _STEPS_MAX: Final = 50_000
-# A row's text is cut where it has this much more than its object.
+# Once a row's text exceeds the size of its object by this much, the remaining cells stay empty.
 _ROW_CHARS_MAX: Final = 64 << 10
 _AGE: Final = Column(
     name="Age", type="date", description=COLUMN_DOCS["Age"], jsonPath=".metadata.creationTimestamp"
@@ -37,45 +40,48 @@ _AGE: Final = Column(
 
 
 class Columns:
-    """The name, and the version's columns or else the age."""
+    """The columns of a table: the name, followed by the version's columns, or by the age if it has none."""
 
     def __init__(self, columns: Sequence[Column]) -> None:
         columns = (columns or [_AGE])[:COLUMNS_MAX]
-        self._columns = [(each.type, _parsed(each.jsonPath)) for each in columns]
-        # Managed fields would be most of the cost of a row.
-        self._shows_managers = any("managedFields" in each.jsonPath for each in columns)
+        self._columns = [(column.type, _parse_path(column.jsonPath)) for column in columns]
+        # Converting managedFields would be most of the cost of a row, so it is skipped unless a column needs
+        # it.
+        self._needs_managed_fields = any("managedFields" in column.jsonPath for column in columns)
         name = Column(name="Name", type="string", format="name", description=COLUMN_DOCS["Name"])
         # The Table's `columnDefinitions`.
         self.definitions = [
             {
-                "name": each.name,
-                "type": each.type,
-                "format": each.format,
-                "description": each.description
-                or f"Custom resource definition column (in JSONPath format): {each.jsonPath}",
-                "priority": each.priority,
+                "name": column.name,
+                "type": column.type,
+                "format": column.format,
+                "description": column.description
+                or f"Custom resource definition column (in JSONPath format): {column.jsonPath}",
+                "priority": column.priority,
             }
-            for each in (name, *columns)
+            for column in (name, *columns)
         ]
 
     def cells(self, obj: "custom.CustomObject", now_ns: int) -> list[Any]:
-        """The cells of an object's row. One without a value of its column's type is None."""
-        shown = copy_of(public(obj) if self._shows_managers else obj)
-        if not self._shows_managers:
-            shown.metadata.ClearField("managedFields")
-        document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(shown)}
+        """Returns the cells of an object's row. A missing or mistyped value gives None."""
+        served = copy_of(public(obj) if self._needs_managed_fields else obj)
+        if not self._needs_managed_fields:
+            served.metadata.ClearField("managedFields")
+        document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(served)}
         size = obj.ByteSize()
-        search = jsonpath.Search(_STEPS_OF_COLUMN * len(self._columns) + min(4 * size, _STEPS_MAX))
+        search = jsonpath.Search(_STEPS_PER_COLUMN * len(self._columns) + min(4 * size, _STEPS_MAX))
         cells: list[Any] = [obj.metadata.name]
-        room = size + _ROW_CHARS_MAX
+        characters_left = size + _ROW_CHARS_MAX
         for type_, steps in self._columns:
-            found = search.find(steps, document) if steps is not None and room > 0 else []
-            cells.append(cell := _cell(type_, found[0], now_ns) if found else None)
-            room -= len(cell) if isinstance(cell, str) else 0
+            found = search.find(steps, document) if steps is not None and characters_left > 0 else []
+            cell = _cell(type_, found[0], now_ns) if found else None
+            cells.append(cell)
+            if isinstance(cell, str):
+                characters_left -= len(cell)
         return cells
 
 
-def _parsed(path: str) -> jsonpath.Path | None:
+def _parse_path(path: str) -> jsonpath.Path | None:
     try:
         return jsonpath.path(path) if 0 < len(path) <= PATH_CHARS_MAX else None
     except (UsageError, RecursionError):
@@ -84,11 +90,13 @@ def _parsed(path: str) -> jsonpath.Path | None:
 
 def _cell(type_: str, value: Any, now_ns: int) -> Any:
     if type_ == "string":
-        return "<no value>" if value is None else text_of(value)
+        return "<no value>" if value is None else format_cell_value(value)
     if type_ == "date":
         return _age(value, now_ns) if isinstance(value, str) else None
-    if type_ == "boolean" or type(value) not in (int, float):
-        return value if type_ == "boolean" and isinstance(value, bool) else None
+    if type_ == "boolean":
+        return value if isinstance(value, bool) else None
+    if type(value) not in (int, float):
+        return None
     return int(value) if type_ == "integer" else value
 
 
@@ -100,8 +108,8 @@ def _age(text: str, now_ns: int) -> str:
     return time_since_ns(seconds * NS_PER_SECOND + nanos, now_ns)
 
 
-def text_of(value: Any) -> str:
-    """A value as Go prints it, a list or an object as JSON, and null as nothing."""
+def format_cell_value(value: Any) -> str:
+    """Formats a scalar as Go prints it, a list or an object as JSON, and null as an empty string."""
     if isinstance(value, float) and abs(value) >= 1e6:
         mantissa, _, exponent = f"{Decimal(repr(value)):e}".partition("e")
         return f"{mantissa}e{int(exponent):+03}"

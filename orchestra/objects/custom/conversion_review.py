@@ -1,6 +1,10 @@
-"""ConversionReview: the request to a conversion webhook, and the checks of its answer.
+"""Builds the ConversionReview request for a custom kind's conversion webhook, and validates the response.
 
-Source: k8s.io/apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go, whose errors these are.
+`orchestra.store.objects.custom.conversion` makes the HTTP call. An object's "content" is its JSON without
+apiVersion, kind and metadata.
+
+Source, also of the error messages:
+k8s.io/apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go.
 """
 
 import json
@@ -25,113 +29,134 @@ if TYPE_CHECKING:
 
 _GROUP: Final = "apiextensions.k8s.io"
 _VERSIONS: Final = ("v1", "v1beta1")
-# Parsed, the smallest object or list takes some twenty times its bytes.
+# The most JSON objects and lists in a response. Once parsed, an empty one takes about twenty times its bytes.
 _CONTAINERS_MAX: Final = 2 * VALUES_MAX
-_QUOTED_CHARS: Final = 2048
+# The most characters of a webhook's error message that are passed on.
+_MESSAGE_LENGTH_MAX: Final = 2048
 
 
-class WrongAnswer(OrchestraError):
-    """A webhook has not converted the objects. The message follows `conversion webhook for KIND `."""
+class ConversionError(OrchestraError):
+    """A conversion failed. The caller puts `conversion webhook for KIND ` before the message."""
 
 
-class Review:
+class ConversionReview:
     """One request to convert some objects to an apiVersion."""
 
     def __init__(
-        self, offered: Sequence[str], uid: str, objects: "Sequence[custom.CustomObject]", wanted: str
+        self,
+        webhook_versions: Sequence[str],
+        uid: str,
+        objects: "Sequence[custom.CustomObject]",
+        desired_api_version: str,
     ) -> None:
-        """Makes the request, in the first version that the webhook has `offered` and that masters speak."""
-        self._version = next((each for each in offered if each in _VERSIONS), "")
+        """Uses the first of the webhook's `conversionReviewVersions` that Orchestra supports."""
+        self._version = next((version for version in webhook_versions if version in _VERSIONS), "")
         self._uid = uid
         self._objects = objects
-        self._wanted = wanted
+        self._desired_api_version = desired_api_version
 
     def request(self) -> bytes:
-        """The body of the request. Raises: WrongAnswer if the webhook takes no known version."""
+        """Returns the request's body. Raises: ConversionError if the webhook supports no known version."""
         if not self._version:
-            raise WrongAnswer("failed: no supported conversion review versions")
-        request = {"uid": self._uid, "desiredAPIVersion": self._wanted}
+            raise ConversionError("failed: no supported conversion review versions")
+        request = {"uid": self._uid, "desiredAPIVersion": self._desired_api_version}
         head = {"kind": "ConversionReview", "apiVersion": f"{_GROUP}/{self._version}", "request": request}
-        listed = b",".join(map(_typed, self._objects))
+        listed = b",".join(map(_object_json, self._objects))
+        # The objects are already JSON. Splice them in before the two closing braces.
         return b'%b,"objects":[%b]}}' % (json.dumps(head).encode()[:-2], listed)
 
-    def converted(self, answer: bytes) -> "list[custom.CustomObject]":
-        """Copies of the objects with the answer's content, labels and annotations. Raises: WrongAnswer."""
-        documents = self._documents(answer)
+    def converted(self, response_body: bytes) -> "list[custom.CustomObject]":
+        """Returns copies of the objects with the content, labels and annotations from the webhook's response.
+
+        Raises: ConversionError.
+        """
+        documents = self._parse_response(response_body)
         if len(documents) != len(self._objects):
-            raise WrongAnswer(f"returned {len(documents)} objects, expected {len(self._objects)}")
-        found = []
+            raise ConversionError(f"returned {len(documents)} objects, expected {len(self._objects)}")
+        results = []
         for index, (obj, document) in enumerate(zip(self._objects, documents, strict=True)):
             try:
-                found.append(self._converted(obj, document))
+                results.append(self._apply_result(obj, document))
             except BadRequest as error:
-                raise WrongAnswer(
-                    f"returned invalid object{f' at index {index}' * (len(documents) > 1)}: {error}"
-                ) from None
-        return found
+                position = f" at index {index}" if len(documents) > 1 else ""
+                raise ConversionError(f"returned invalid object{position}: {error}") from None
+        return results
 
-    def _documents(self, answer: bytes) -> list[Any]:
-        if answer.count(b"{") + answer.count(b"[") > _CONTAINERS_MAX:
-            raise WrongAnswer(f"failed: its answer has more than {_CONTAINERS_MAX} objects and lists")
+    def _parse_response(self, response_body: bytes) -> list[Any]:
+        """Validates the response's envelope, and returns its `convertedObjects`."""
+        if response_body.count(b"{") + response_body.count(b"[") > _CONTAINERS_MAX:
+            raise ConversionError(f"failed: its answer has more than {_CONTAINERS_MAX} objects and lists")
         try:
-            review = _object(large_json.loads(answer.decode(errors="replace")))
+            review = _as_dict(large_json.loads(response_body.decode(errors="replace")))
         except (ValueError, RecursionError) as error:
-            raise WrongAnswer(f"failed: its answer is not JSON: {error!s:.200}") from None
-        response = _object(review.get("response"))
+            raise ConversionError(f"failed: its answer is not JSON: {error!s:.200}") from None
+        response = _as_dict(review.get("response"))
         is_v1 = self._version == "v1"
-        stated = f"{review.get('apiVersion') or '/'!s:.100}, Kind={review.get('kind') or ''!s:.100}"
-        if is_v1 and stated != (expected := f"{_GROUP}/v1, Kind=ConversionReview"):
-            raise WrongAnswer(f"failed: expected webhook response of {expected}, got {stated}")
+        actual = f"{review.get('apiVersion') or '/'!s:.100}, Kind={review.get('kind') or ''!s:.100}"
+        expected = f"{_GROUP}/v1, Kind=ConversionReview"
+        if is_v1 and actual != expected:
+            raise ConversionError(f"failed: expected webhook response of {expected}, got {actual}")
         if not isinstance(review.get("response"), dict):
-            raise WrongAnswer("failed: no response provided")
-        if is_v1 and (uid := response.get("uid") or "") != self._uid:
-            raise WrongAnswer(f'failed: expected response.uid="{self._uid}", got "{uid!s:.100}"')
-        result = _object(response.get("result"))
+            raise ConversionError("failed: no response provided")
+        uid = response.get("uid") or ""
+        if is_v1 and uid != self._uid:
+            raise ConversionError(f'failed: expected response.uid="{self._uid}", got "{uid!s:.100}"')
+        result = _as_dict(response.get("result"))
         if (status := result.get("status") or "") != "Success":
-            why = result.get("message") or f"response.result.status was '{status!s:.100}', not 'Success'"
-            raise WrongAnswer(f"failed: {str(why)[:_QUOTED_CHARS]}")
+            message = result.get("message") or f"response.result.status was '{status!s:.100}', not 'Success'"
+            raise ConversionError(f"failed: {str(message)[:_MESSAGE_LENGTH_MAX]}")
         documents = response.get("convertedObjects")
         return documents if isinstance(documents, list) else []
 
-    def _converted(self, obj: "custom.CustomObject", document: Any) -> "custom.CustomObject":
-        """The object that the webhook's `document` makes of `obj`. Raises: BadRequest."""
+    def _apply_result(self, obj: "custom.CustomObject", document: Any) -> "custom.CustomObject":
+        """Validates the webhook's result for `obj`, and returns a converted copy. Raises: BadRequest."""
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
-        # Managed fields are as large as the content, and some levels deeper.
+        # Check the limits on size and depth without the metadata, because managedFields is as large as the
+        # content, and a few levels deeper.
         check_tree(document | {"metadata": None}, "it", VALUES_MAX)
-        for word, field, wanted in (("groupVersion", "apiVersion", self._wanted), ("kind", "kind", obj.kind)):
+        for label, field, wanted in (
+            ("groupVersion", "apiVersion", self._desired_api_version),
+            ("kind", "kind", obj.kind),
+        ):
             if (got := document.get(field) or "") != wanted:
-                raise BadRequest(f"invalid {word} (expected {wanted}, received {got!s:.100})")
-        given = _object(document.get("metadata"))
-        for word, field in (("name", "name"), ("namespace", "namespace"), ("UID", "uid")):
-            if (got := given.get(field) or "") != (wanted := getattr(obj.metadata, field)):
-                raise BadRequest(f"must have the same {word}: {wanted} != {got!s:.253}")
+                raise BadRequest(f"invalid {label} (expected {wanted}, received {got!s:.100})")
+        returned_metadata = _as_dict(document.get("metadata"))
+        for label, field in (("name", "name"), ("namespace", "namespace"), ("UID", "uid")):
+            got = returned_metadata.get(field) or ""
+            wanted = getattr(obj.metadata, field)
+            if got != wanted:
+                raise BadRequest(f"must have the same {label}: {wanted} != {got!s:.253}")
         converted = copy_of(obj)
-        _take_metadata(converted.metadata, given)
-        converted.apiVersion, converted.content = self._wanted, encoded_content(document)
+        _copy_labels_and_annotations(converted.metadata, returned_metadata)
+        converted.apiVersion = self._desired_api_version
+        converted.content = encoded_content(document)
+        # The new content has not been pruned or defaulted by any schema.
         converted.ClearField("schemaHash")
         return converted
 
 
-def _typed(obj: "custom.CustomObject") -> bytes:
+def _object_json(obj: "custom.CustomObject") -> bytes:
+    """Returns an object's JSON as clients see it, with apiVersion and kind."""
     head = json.dumps({"apiVersion": obj.apiVersion, "kind": obj.kind}).encode()
     return b"%b,%b" % (head[:-1], json_of(type(obj), public(obj).SerializeToString())[1:])
 
 
-def _object(value: Any) -> dict[str, Any]:
+def _as_dict(value: Any) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def _take_metadata(metadata: meta.ObjectMeta, given: dict[str, Any]) -> None:
-    """A conversion may change the labels and the annotations, and nothing else. Raises: BadRequest."""
+def _copy_labels_and_annotations(metadata: meta.ObjectMeta, returned_metadata: dict[str, Any]) -> None:
+    """Copies the labels and annotations, the only metadata that a webhook may change. Raises: BadRequest."""
     for field, validate in (("labels", validate_labels), ("annotations", validate_annotations)):
         values = getattr(metadata, field)
-        if (given.get(field) or {}) == dict(values):
+        if (returned_metadata.get(field) or {}) == dict(values):
             continue
-        decoded = decode(meta.ObjectMeta, {field: given.get(field)})
+        decoded = decode(meta.ObjectMeta, {field: returned_metadata.get(field)})
         errors = FieldErrors()
         validate(errors, getattr(decoded.message, field), f"metadata.{field}")
-        for wrong in (*(each.violation("metadata") for each in decoded.problems), *errors.violations):
-            raise BadRequest(f"invalid metadata: {wrong}")
+        violations = [problem.violation("metadata") for problem in decoded.problems] + errors.violations
+        if violations:
+            raise BadRequest(f"invalid metadata: {violations[0]}")
         values.clear()
         values.update(getattr(decoded.message, field))

@@ -1,4 +1,9 @@
-"""What a master makes of one state of a CustomResourceDefinition."""
+"""A master's in-memory form of one revision of a CustomResourceDefinition.
+
+`orchestra.store.objects.defined_kinds` creates a CustomDefinition whenever a CustomResourceDefinition
+changes, and adds it to the registry of kinds. The base class documents the attributes; `forms` has the served
+versions.
+"""
 
 import copy
 import weakref
@@ -6,84 +11,96 @@ from collections.abc import Mapping, Sequence
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects.copying import copy_of
-from orchestra.objects.custom.version import Version
+from orchestra.objects.custom.version import CustomVersion
 from orchestra.objects.kinds import added_kind
 from orchestra.objects.kinds.added import KindDefinition
 from orchestra.objects.kinds.registry import version_rank
 from orchestra.pb import apiextensions
 
 
-class Definition(KindDefinition):
-    """The kind of a valid CustomResourceDefinition and its versions, for `Registry.add`. It never changes.
+class CustomDefinition(KindDefinition):
+    """The kind and the versions of a valid CustomResourceDefinition. A change creates a new instance.
 
-    It keeps no reference to the message, and compiles a schema only when an object needs it. Its names are
-    `status.acceptedNames`, or those of the spec while there are none.
+    It keeps no reference to the message, and compiles a schema only when an object needs it. It uses the
+    names in `status.acceptedNames`, or those in the spec until any are accepted.
     """
 
-    forms: Sequence[Version]
-    versions: Mapping[str, Version]
-    storage: Version
+    forms: Sequence[CustomVersion]
+    versions: Mapping[str, CustomVersion]
+    storage: CustomVersion
 
     def __init__(self, crd: apiextensions.CustomResourceDefinition) -> None:
-        """Raises BadRequest for names that could reach the keys of another kind, or no storage version."""
+        """Raises BadRequest without a storage version, or if the names could collide in the store's keys."""
         spec = crd.spec
-        names = _names(crd)
+        names = _effective_names(crd)
         self.name = crd.metadata.name
         self.uid = crd.metadata.uid
-        # The dot keeps the keys of a group apart from those of the built-in kinds, which begin with a plural.
+        # A custom kind's store keys begin with its group, and a built-in kind's with its plural. The dot in
+        # the group keeps them apart.
         if "." not in spec.group or "/" in spec.group + names.plural or not (names.plural and names.kind):
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" has no valid group and names')
-        if sum(each.storage for each in spec.versions) != 1:
+        if sum(entry.storage for entry in spec.versions) != 1:
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" needs exactly one storage version')
-        self._state = _state(crd)
+        self._revision = _revision_key(crd)
         self.kind = added_kind(spec.group, names.kind, names.plural, spec.scope == "Namespaced")
-        # None for the strategy None, under which versions differ only in their apiVersion and their schema.
+        # None for the conversion strategy `None`, where converting only changes the apiVersion and prunes.
         self.webhook: apiextensions.WebhookConversion | None = (
             copy_of(spec.conversion.webhook) if spec.conversion.strategy == "Webhook" else None
         )
-        made = [Version(self.kind, names, each, _warning(spec, each)) for each in spec.versions]
-        self.versions = {each.api_version: each for each in made}
-        self.forms = [form for form, each in zip(made, spec.versions, strict=True) if each.served]
-        self.storage = next(form for form, each in zip(made, spec.versions, strict=True) if each.storage)
-        for each in made:
-            each.definition = self
+        versions = [
+            CustomVersion(self.kind, names, entry, _deprecation_warning(spec, entry))
+            for entry in spec.versions
+        ]
+        self.versions = {entry.api_version: entry for entry in versions}
+        self.forms = [form for form, entry in zip(versions, spec.versions, strict=True) if entry.served]
+        self.storage = next(
+            form for form, entry in zip(versions, spec.versions, strict=True) if entry.storage
+        )
+        for entry in versions:
+            entry.definition = self
 
     def __repr__(self) -> str:
         return f"<Definition {self.name}>"
 
     def retire(self) -> None:
-        """Lets reference counting free a definition that is replaced or deleted.
+        """Breaks the reference cycle of a replaced or deleted definition, so that it is freed promptly.
 
-        It and its versions refer to each other, and a master rarely collects such cycles. So it keeps copies
-        of its versions, which refer to it weakly. A request that still has an original keeps all of it alive.
+        A definition and its versions refer to each other, and a master rarely runs the cycle collector. So
+        the definition replaces its versions with copies that refer to it only weakly. A running request that
+        holds an original version still keeps the definition alive.
         """
-        copies = {name: copy.copy(each) for name, each in self.versions.items()}
-        for each in copies.values():
-            each.definition = weakref.proxy(self)
+        copies = {name: copy.copy(entry) for name, entry in self.versions.items()}
+        for entry in copies.values():
+            entry.definition = weakref.proxy(self)
         self.versions = copies
-        self.forms = [copies[each.api_version] for each in self.forms]
+        self.forms = [copies[entry.api_version] for entry in self.forms]
         self.storage = copies[self.storage.api_version]
 
     def describes(self, crd: apiextensions.CustomResourceDefinition) -> bool:
-        """Whether a stored definition still has this spec and these names. If so, its watches can go on."""
-        return self._state == _state(crd)
+        """Whether `crd` has the same spec and names as this definition. If so, open watches can continue."""
+        return self._revision == _revision_key(crd)
 
 
-def _names(crd: apiextensions.CustomResourceDefinition) -> apiextensions.CustomResourceDefinitionNames:
+def _effective_names(
+    crd: apiextensions.CustomResourceDefinition,
+) -> apiextensions.CustomResourceDefinitionNames:
     accepted = crd.status.acceptedNames
     return accepted if accepted.plural and accepted.kind else crd.spec.names
 
 
-def _state(crd: apiextensions.CustomResourceDefinition) -> tuple[str, int, bytes]:
-    return crd.metadata.uid, crd.metadata.generation, _names(crd).SerializeToString()
+def _revision_key(crd: apiextensions.CustomResourceDefinition) -> tuple[str, int, bytes]:
+    return crd.metadata.uid, crd.metadata.generation, _effective_names(crd).SerializeToString()
 
 
-def _warning(
+def _deprecation_warning(
     spec: apiextensions.CustomResourceDefinitionSpec, version: apiextensions.CustomResourceDefinitionVersion
 ) -> str:
-    if not version.deprecated or version.HasField("deprecationWarning"):
-        return version.deprecationWarning * version.deprecated
+    """Returns the deprecation warning for requests to a version, or "" if it is not deprecated."""
+    if not version.deprecated:
+        return ""
+    if version.HasField("deprecationWarning"):
+        return version.deprecationWarning
     text = f"{spec.group}/{version.name} {spec.names.kind} is deprecated"
-    usable = [each.name for each in spec.versions if each.served and not each.deprecated]
+    usable = [entry.name for entry in spec.versions if entry.served and not entry.deprecated]
     best = min([version.name, *usable], key=lambda name: (version_rank(name), name))
     return text if best == version.name else f"{text}; use {spec.group}/{best} {spec.names.kind}"

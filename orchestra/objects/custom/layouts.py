@@ -1,4 +1,8 @@
-"""The Layout of a custom kind: how its schema's list and map types divide an object among managers.
+"""Server-side apply for custom kinds: derives from a schema which parts of an object field managers can own.
+
+The result is a `Layout` (see `orchestra.objects.ownership.layouts`), which has the type of each value,
+whether it is atomic, and the keys of lists. DEDUCED is the layout of a value without a schema. A `node` is
+the compiled schema of a value. `CustomVersion` calls both functions here.
 
 Source: k8s.io/kube-openapi/pkg/schemaconv.
 """
@@ -9,73 +13,85 @@ from typing import Any, Final
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import TYPE_INVALID
 from orchestra.objects.ownership.layouts import BOOLEAN, DEDUCED, NUMBER, SCALAR, STRING, Layout, layout_of
-from orchestra.objects.schemas import Node
+from orchestra.objects.schemas import SchemaNode
 from orchestra.pb import meta
 
 _SCALARS: Final = {"integer": NUMBER, "number": NUMBER, "boolean": BOOLEAN, "string": STRING}
 
 
-def layout_of_schema(root: Node) -> Layout:
-    """The layout of a whole object, without apiVersion and kind."""
-    return _Layouts(root).of_object(root, root.preserves)
+def layout_of_schema(root: SchemaNode) -> Layout:
+    """Returns the layout of a whole object, without apiVersion and kind."""
+    return _LayoutBuilder(root).for_object(root, root.preserves_unknown)
 
 
-class _Layouts:
-    """Makes the layouts of one schema. Nested functions would be a reference cycle that holds the schema."""
+class _LayoutBuilder:
+    """Builds the layouts of one schema.
 
-    def __init__(self, root: Node) -> None:
+    It is a class because recursive nested functions would form a reference cycle that keeps the schema alive.
+    """
+
+    def __init__(self, root: SchemaNode) -> None:
         self._root = root
-        self._made: dict[tuple[Node, bool], Layout] = {}
+        # By the arguments of `for_node`.
+        self._cache: dict[tuple[SchemaNode, bool], Layout] = {}
 
-    def of(self, node: Node | None, keeps: bool) -> Layout:
-        """The layout of a node. With `keeps` it is at or below one that preserves unknown fields."""
+    def for_node(self, node: SchemaNode | None, keep_unknown: bool) -> Layout:
+        """Returns a node's layout. `keep_unknown`: an ancestor has x-kubernetes-preserve-unknown-fields."""
         if node is None:
             return DEDUCED
         if node.type in _SCALARS:
-            return SCALAR if node.type == "string" and node.limits.format else _SCALARS[node.type]
-        key = node, keeps or node.preserves
-        if key not in self._made:
-            self._made[key] = self._of_list(*key) if node.type == "array" else self.of_object(*key)
-        return self._made[key]
+            return SCALAR if node.type == "string" and node.constraints.format else _SCALARS[node.type]
+        key = node, keep_unknown or node.preserves_unknown
+        if key not in self._cache:
+            self._cache[key] = self._for_list(*key) if node.type == "array" else self.for_object(*key)
+        return self._cache[key]
 
-    def _of_list(self, node: Node, keeps: bool) -> Layout:
+    def _for_list(self, node: SchemaNode, keep_unknown: bool) -> Layout:
         fields = node.items.properties if node.items else {}
         keys = {name: fields[name].default if name in fields else None for name in node.list_keys}
         return Layout(
-            (list,), "list", node.list_type == "atomic", items=self.of(node.items, keeps), keys=keys
+            (list,),
+            "list",
+            node.list_type == "atomic",
+            items=self.for_node(node.items, keep_unknown),
+            keys=keys,
         )
 
-    def of_object(self, node: Node, keeps: bool) -> Layout:
-        fields = {name: self.of(child, keeps) for name, child in node.properties.items()}
-        is_open = keeps or not fields if node.additional is None else node.additional
-        if node.embedded:
+    def for_object(self, node: SchemaNode, keep_unknown: bool) -> Layout:
+        fields = {name: self.for_node(child, keep_unknown) for name, child in node.properties.items()}
+        # Whether the object may have undeclared fields.
+        is_open = (keep_unknown or not fields) if node.allows_additional is None else node.allows_additional
+        if node.is_embedded_resource:
             fields.update(apiVersion=STRING, kind=STRING)
-        if node.embedded or node is self._root:
+        if node.is_embedded_resource or node is self._root:
             fields["metadata"] = layout_of(meta.ObjectMeta)
         types, expected = ((dict,), "map") if node.type else (DEDUCED.types, DEDUCED.expected)
-        others = self.of(node.values, keeps) if is_open else None
+        others = self.for_node(node.map_values, keep_unknown) if is_open else None
         return Layout(types, expected, node.map_type == "atomic" and node is not self._root, fields, others)
 
 
-def stated_nulls(node: Node, stated: Any, merged: Any, path: str) -> Iterator[Violation]:
-    """Finds the nulls that a configuration has stated and the schema does not allow.
+def disallowed_nulls(node: SchemaNode, applied: Any, merged: Any, path: str) -> Iterator[Violation]:
+    """Yields an error for each null in an applied configuration that the schema does not allow.
 
-    A merge also leaves a null where it has emptied an object. That one is pruned.
+    `applied` is the configuration's value at `path`, and `merged` is the value after the merge. The merge
+    also leaves a null where it has removed an object's last field. Such a null is not an error, and is pruned
+    later.
     """
     if isinstance(merged, list) and node.items is not None:
+        # `step` returns the key by which a merged item is matched with its applied item.
         layout = Layout((list,), "list", keys=dict.fromkeys(node.list_keys))
-        by_key = {layout.step(item): item for item in stated} if node.list_keys and stated else {}
+        by_key = {layout.step(item): item for item in applied} if node.list_keys and applied else {}
         for index, item in enumerate(merged):
-            own = by_key.get(layout.step(item)) if node.list_keys else item
-            yield from stated_nulls(node.items, own, item, f"{path}[{index}]")
-    elif isinstance(merged, dict) and isinstance(stated, dict):
-        for name, value in stated.items():
+            applied_item = by_key.get(layout.step(item)) if node.list_keys else item
+            yield from disallowed_nulls(node.items, applied_item, item, f"{path}[{index}]")
+    elif isinstance(merged, dict) and isinstance(applied, dict):
+        for name, value in applied.items():
             child = node.child(name)
-            at = f"{path}.{name}".removeprefix(".")
+            child_path = f"{path}.{name}".removeprefix(".")
             if child is None or name not in merged:
                 continue
             if merged[name] is not None:
-                yield from stated_nulls(child, value, merged[name], at)
+                yield from disallowed_nulls(child, value, merged[name], child_path)
             elif value is None and child.type and not child.nullable and child.default is None:
-                why = f'Invalid value: "null": {at} in body must be of type {child.type}: "null"'
-                yield Violation(at, why, TYPE_INVALID)
+                message = f'Invalid value: "null": {child_path} in body must be of type {child.type}: "null"'
+                yield Violation(child_path, message, TYPE_INVALID)

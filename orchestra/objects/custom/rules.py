@@ -1,6 +1,10 @@
-"""What a write of a custom object stores, and what refuses it, beyond the rules of all metadata.
+"""The rules for writing a custom object, in addition to the rules for all metadata.
 
-Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource. The objects are in the request's version.
+They cover the status subresource, validation against the schema, and warnings about finalizers.
+`orchestra.store.objects.custom.operations` calls them with objects in the request's API version (`form`). An
+object's "content" is its JSON without apiVersion, kind and metadata.
+
+Source: k8s.io/apiextensions-apiserver/pkg/registry/customresource.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -8,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from orchestra.base import large_json
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.content import content_of, encoded_content
-from orchestra.objects.custom.version import Version
+from orchestra.objects.custom.version import CustomVersion
 from orchestra.objects.validation.metadata import STANDARD_FINALIZERS
 
 if TYPE_CHECKING:
@@ -16,57 +20,61 @@ if TYPE_CHECKING:
 
 
 def with_status_of(content: bytes, source: bytes) -> bytes:
-    """The content of an object with the status that another content has, or without one if that has none."""
+    """Returns `content` with the status of the content `source`, or without a status if `source` has none."""
     if content == source or (b'"status":' not in content and b'"status":' not in source):
         return content
-    joined = _parsed(content)
-    status = _parsed(source)
-    joined.pop("status", None)
-    if "status" in status:
-        joined["status"] = status["status"]
-    return encoded_content(joined)
+    result = _parse_content(content)
+    parsed_source = _parse_content(source)
+    result.pop("status", None)
+    if "status" in parsed_source:
+        result["status"] = parsed_source["status"]
+    return encoded_content(result)
 
 
-def _parsed(content: bytes) -> dict[str, Any]:
-    found: dict[str, Any] = large_json.loads(content or b"{}")
-    return found
+def _parse_content(content: bytes) -> dict[str, Any]:
+    parsed: dict[str, Any] = large_json.loads(content or b"{}")
+    return parsed
 
 
 def violations(
-    form: Version,
+    form: CustomVersion,
     new: "custom.CustomObject",
     old: "custom.CustomObject | None",
     *,
     status_only: bool,
     warnings: list[str],
 ) -> list[Violation]:
-    """Checks an object against its schema and the paths of its scale. `warnings` gets what only warns."""
-    document = _document(new)
-    found = form.schema.validate(
-        document, None if old is None else _document(old), status_only=status_only, warnings=warnings
+    """Validates an object against its schema and its scale subresource. Warnings are added to `warnings`."""
+    document = _document_for_schema(new)
+    errors = form.schema.validate(
+        document,
+        None if old is None else _document_for_schema(old),
+        status_only=status_only,
+        warnings=warnings,
     )
     if form.scale is not None:
-        found += form.scale.violations(document, status_only=status_only)
-    return found
+        errors += form.scale.violations(document, status_only=status_only)
+    return errors
 
 
-def _document(obj: "custom.CustomObject") -> dict[str, Any]:
-    """As much of an object as a schema can restrict."""
+def _document_for_schema(obj: "custom.CustomObject") -> dict[str, Any]:
+    """Returns the JSON that a schema can restrict: the whole object, but of the metadata only the names."""
     metadata = {name: value for name in ("name", "generateName") if (value := getattr(obj.metadata, name))}
     return {"apiVersion": obj.apiVersion, "kind": obj.kind, "metadata": metadata, **content_of(obj)}
 
 
 def finalizer_warnings(new: "custom.CustomObject", old: "custom.CustomObject | None") -> list[Violation]:
-    """Only custom objects may have finalizers without a slash, and each new one gets a warning."""
+    """Warns about each new finalizer without a slash. For built-in kinds, such a finalizer is an error."""
     added = set(new.metadata.finalizers).difference(
         STANDARD_FINALIZERS, old.metadata.finalizers if old else ()
     )
-    return [
-        Violation(
-            "metadata.finalizers",
-            f'"{name}": prefer a domain-qualified finalizer name {"including a path (/) " * ("." in name)}to '
-            "avoid accidental conflicts with other finalizer writers",
-        )
-        for name in sorted(added)
-        if "/" not in name
-    ]
+    warnings = []
+    for name in sorted(added):
+        if "/" not in name:
+            path_hint = "including a path (/) " if "." in name else ""
+            message = (
+                f'"{name}": prefer a domain-qualified finalizer name {path_hint}to '
+                "avoid accidental conflicts with other finalizer writers"
+            )
+            warnings.append(Violation("metadata.finalizers", message))
+    return warnings

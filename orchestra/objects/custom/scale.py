@@ -1,4 +1,9 @@
-"""The scale subresource of a custom kind: three paths say where an object has the fields of its Scale."""
+"""The scale subresource of a custom kind.
+
+A CustomResourceDefinition names three paths at which its objects have the fields of a Scale: the desired
+replicas, the observed replicas, and the label selector. Each `CustomVersion` with this subresource has a
+ScalePaths, which works on an object's "content": its JSON without apiVersion, kind and metadata.
+"""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -9,68 +14,75 @@ from orchestra.pb import apiextensions
 
 _REPLICAS_MAX: Final = 2**31 - 1
 
+# The field names along a path, such as ("spec", "replicas"). Empty if the definition does not set the path.
 Steps = tuple[str, ...]
 
 
-class _Misfit(InternalError):
-    """An object has a value of another type on the way of a path."""
+class _WrongType(InternalError):
+    """A value at or along one of the paths has the wrong type."""
 
 
 class ScalePaths:
-    """Reads and writes the content of objects by the paths of one version."""
+    """Reads and writes the fields of a Scale in the content of custom objects."""
 
     def __init__(self, paths: apiextensions.CustomResourceSubresourceScale) -> None:
-        self.wanted = _steps(paths.specReplicasPath)
-        self._present = _steps(paths.statusReplicasPath)
-        self._selector = _steps(paths.labelSelectorPath)
+        self.spec_replicas_path = _parse_path(paths.specReplicasPath)
+        self._status_replicas_path = _parse_path(paths.statusReplicasPath)
+        self._selector_path = _parse_path(paths.labelSelectorPath)
 
     def __str__(self) -> str:
-        return _text(self.wanted)
+        return _format_path(self.spec_replicas_path)
 
     def replicas(self, content: dict[str, Any]) -> int | None:
-        """The wanted replicas; None if the object has no valid number there."""
+        """Returns the desired replicas, or None if the object has no valid number there."""
         try:
-            found: int | None = _at(content, self.wanted, int)
-        except _Misfit:
+            replicas: int | None = _value_at(content, self.spec_replicas_path, int)
+        except _WrongType:
             return None
-        return found if found is not None and abs(found) <= _REPLICAS_MAX else None
+        return replicas if replicas is not None and abs(replicas) <= _REPLICAS_MAX else None
 
     def status(self, content: dict[str, Any]) -> tuple[int, str]:
-        """The present replicas and the selector. Raises: InternalError if they have other types."""
-        replicas = _at(content, self._present, int) or 0
-        return min(max(replicas, 0), _REPLICAS_MAX), _at(content, self._selector, str) or ""
+        """Returns the observed replicas and the selector. Raises: InternalError if they have wrong types."""
+        replicas = _value_at(content, self._status_replicas_path, int) or 0
+        return min(max(replicas, 0), _REPLICAS_MAX), _value_at(content, self._selector_path, str) or ""
 
     def set_replicas(self, content: dict[str, Any], replicas: int) -> None:
-        """Sets the wanted replicas in place. Raises: InternalError if a parent is no object."""
-        for depth, step in enumerate(self.wanted[:-1], 1):
+        """Sets the desired replicas in place. Raises: InternalError if a parent is not an object."""
+        for depth, step in enumerate(self.spec_replicas_path[:-1], 1):
             content = content.setdefault(step, {})
             if not isinstance(content, dict):
-                raise _Misfit(f"value cannot be set because {_text(self.wanted[:depth])} is not an object")
-        content[self.wanted[-1]] = replicas
+                parent = _format_path(self.spec_replicas_path[:depth])
+                raise _WrongType(f"value cannot be set because {parent} is not an object")
+        content[self.spec_replicas_path[-1]] = replicas
 
     def violations(self, content: dict[str, Any], *, status_only: bool) -> Iterator[Violation]:
-        """What keeps an object from having a Scale."""
-        for steps, type_ in ((self.wanted, int), (self._present, int), (self._selector, str))[status_only:]:
+        """Yields an error for each value at the paths that a Scale cannot represent."""
+        checks: list[tuple[Steps, type]] = [(self._status_replicas_path, int), (self._selector_path, str)]
+        if not status_only:
+            checks.insert(0, (self.spec_replicas_path, int))
+        for steps, type_ in checks:
             try:
-                value = _at(content, steps, type_)
-            except _Misfit as error:
-                yield Violation(_text(steps), f"""Invalid value: {"0" if type_ is int else '""'}: {error}""")
+                value = _value_at(content, steps, type_)
+            except _WrongType as error:
+                yield Violation(
+                    _format_path(steps), f"""Invalid value: {"0" if type_ is int else '""'}: {error}"""
+                )
                 continue
             if isinstance(value, int) and not 0 <= value <= _REPLICAS_MAX:
                 why = "a non-negative integer" if value < 0 else f"less than or equal to {_REPLICAS_MAX}"
-                yield Violation(_text(steps), f"Invalid value: {value}: should be {why}")
+                yield Violation(_format_path(steps), f"Invalid value: {value}: should be {why}")
 
 
-def _steps(path: str) -> Steps:
+def _parse_path(path: str) -> Steps:
     return tuple(path.removeprefix(".").split(".")) if path else ()
 
 
-def _text(steps: Steps) -> str:
+def _format_path(steps: Steps) -> str:
     return "." + ".".join(steps)
 
 
-def _at(value: Any, steps: Steps, type_: type) -> Any:
-    """The value at a path, None if there is none. Raises: _Misfit."""
+def _value_at(value: Any, steps: Steps, type_: type) -> Any:
+    """Returns the value at a path, or None if there is none. Raises: _WrongType."""
     for depth, step in enumerate(steps, 1):
         value = value.get(step)
         if value is None:
@@ -78,5 +90,7 @@ def _at(value: Any, steps: Steps, type_: type) -> Any:
         expected = type_ if depth == len(steps) else dict
         if type(value) is not expected:
             word = {int: "int64", str: "string", dict: "an object"}[expected]
-            raise _Misfit(f"{_text(steps[:depth])} accessor error: got {shown(value)}, expected {word}")
+            raise _WrongType(
+                f"{_format_path(steps[:depth])} accessor error: got {shown(value)}, expected {word}"
+            )
     return value if steps else None

@@ -1,4 +1,13 @@
-"""One version of a custom kind: its names, its schema and its subresources."""
+"""One API version of a custom kind: its names, schema, subresources and table columns.
+
+`definition.py` creates the versions, and the store and the APIs use them like the `Resource` of a built-in
+kind.
+
+A CustomObject keeps its "content" (everything except apiVersion, kind and metadata) as JSON bytes. An object
+is
+"normalized" if its content has been pruned and defaulted. Its `schemaHash` then identifies the schema that
+was used, so that reads can skip this work until the schema changes.
+"""
 
 from collections.abc import Mapping
 from functools import cached_property
@@ -12,29 +21,27 @@ from orchestra.objects.codec import FieldProblem
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom.columns import Columns
-from orchestra.objects.custom.layouts import layout_of_schema, stated_nulls
+from orchestra.objects.custom.layouts import disallowed_nulls, layout_of_schema
 from orchestra.objects.custom.scale import ScalePaths
 from orchestra.objects.kinds import AddedKind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomForm
-from orchestra.objects.schemas import Schema
+from orchestra.objects.schemas import CustomSchema
 from orchestra.objects.syntax.json_values import load_json
 from orchestra.pb import apiextensions, custom
 
-# Compiling a larger schema is a long step.
+# Compiling a larger schema takes too long for the event loop.
 _LARGE_SCHEMA_BYTES: Final = 32 << 10
-_NULLS_NAMED_MAX: Final = 100
+# The most errors about nulls that one server-side apply reports.
+_NULL_ERRORS_MAX: Final = 100
 _serials: Final = count()
 
 
-class Version(Resource, CustomForm):
-    """The form of a custom kind in one version. Its objects have its apiVersion.
+class CustomVersion(Resource, CustomForm):
+    """A custom kind in one API version. The base classes document the members that it overrides."""
 
-    An object is settled if it is pruned and has its defaults. Its `schemaHash` then says so.
-    """
-
-    # The Definition that has this version.
+    # The CustomDefinition to which this version belongs, or after its `retire` a weak proxy of it.
     definition: Any
 
     def __init__(
@@ -56,15 +63,15 @@ class Version(Resource, CustomForm):
         self.serial = next(_serials)
         self.scalable = spec.subresources.HasField("scale")
         self.scale = ScalePaths(spec.subresources.scale) if self.scalable else None
-        self.replicas_path = self.scale.wanted if self.scale else ()
+        self.replicas_path = self.scale.spec_replicas_path if self.scale else ()
         self.selectable = tuple(each.jsonPath.removeprefix(".") for each in spec.selectableFields)
-        # The version as the definition has it, without its schema.
+        # The parts of the version's spec that are needed later. The schema is kept separately.
         self.spec = apiextensions.CustomResourceDefinitionVersion(
             subresources=copy_of(spec.subresources),
             additionalPrinterColumns=spec.additionalPrinterColumns,
             selectableFields=spec.selectableFields,
         )
-        # Encoded, a schema takes a fraction of the memory.
+        # Serialized, a schema takes a fraction of the memory.
         self._schema = spec.schema.openAPIV3Schema.SerializeToString(deterministic=True)
 
     @property
@@ -76,11 +83,12 @@ class Version(Resource, CustomForm):
         return apiextensions.JSONSchemaProps.FromString(self._schema)
 
     @cached_property
-    def schema(self) -> Schema:
-        """The schema, which the first call compiles."""
-        made = Schema(self.props())
-        _ = made.root
-        return made
+    def schema(self) -> CustomSchema:
+        """The schema, which the first access compiles."""
+        schema = CustomSchema(self.props())
+        # Compile it now, because `is_slow_to_load` is false once this property is cached.
+        _ = schema.root
+        return schema
 
     @property
     def is_slow_to_load(self) -> bool:
@@ -88,7 +96,7 @@ class Version(Resource, CustomForm):
 
     @cached_property
     def schema_hash(self) -> int:
-        """Equal for equal schemas. An object with this `schemaHash` needs no pruning and no defaults."""
+        """A hash of the schema. An object with this `schemaHash` needs no pruning and no defaulting."""
         return int.from_bytes(blake2b(self._schema, digest_size=8).digest(), signed=True)
 
     @cached_property
@@ -97,11 +105,11 @@ class Version(Resource, CustomForm):
 
     @cached_property
     def columns(self) -> Columns:
-        """The version's Table."""
+        """The columns that `kubectl get` shows for this version."""
         return Columns(self.spec.additionalPrinterColumns)
 
     def adopt(self, obj: Any) -> Any:
-        """Makes a CustomObject one of this kind and version, in place and unconverted, and returns it."""
+        """Labels a CustomObject with this kind and version, in place and unconverted. Returns it."""
         obj.apiVersion = self.api_version
         obj.kind = self.kind
         obj.plural = self.plural
@@ -112,12 +120,14 @@ class Version(Resource, CustomForm):
         return self.adopt(obj)
 
     def replicas(self, obj: custom.CustomObject) -> int:
-        return (self.scale and self.scale.replicas(content_of(obj))) or 0
+        if self.scale is None:
+            return 0
+        return self.scale.replicas(content_of(obj)) or 0
 
-    def settle(self, obj: custom.CustomObject) -> list[FieldProblem]:
-        """Prunes and defaults a written object in place. Returns what `Schema.prune` has found.
+    def normalize(self, obj: custom.CustomObject) -> list[FieldProblem]:
+        """Prunes and defaults an incoming object in place. Returns the problems from `CustomSchema.prune`.
 
-        Raises: BadRequest if its content is no JSON object, or is beyond the limits.
+        Raises: BadRequest if its content is not a JSON object, or exceeds the limits on size and depth.
         """
         content, _ = load_json(obj.content or b"{}", "the object's content")
         if not isinstance(content, dict):
@@ -129,33 +139,35 @@ class Version(Resource, CustomForm):
         return problems
 
     def check_applied(self, obj: Any, config: Mapping[str, object], subresource: str) -> None:
-        """Kubernetes drops the nulls of an update, and refuses those of an apply."""
+        """Refuses disallowed nulls in a server-side apply. Kubernetes drops them only in an update."""
         if b"null" not in obj.content:
             return
-        stated = {
+        # With the status subresource, only the part of the configuration that this request writes counts.
+        applied = {
             name: value
             for name, value in config.items()
             if not self.has_status or (name == "status") == (subresource == "status")
         }
-        if found := list(
-            islice(stated_nulls(self.schema.root, stated, content_of(obj), ""), _NULLS_NAMED_MAX)
-        ):
-            raise invalid(self.kind, obj.metadata.name, found)
+        violations = list(
+            islice(disallowed_nulls(self.schema.root, applied, content_of(obj), ""), _NULL_ERRORS_MAX)
+        )
+        if violations:
+            raise invalid(self.kind, obj.metadata.name, violations)
 
     def read(self, obj: custom.CustomObject) -> custom.CustomObject:
-        """A stored object of this version, settled. It is copied only if the schema is not the same."""
+        """Returns a stored object of this version, normalized. It is copied only if it needs changes."""
         if obj.schemaHash == self.schema_hash and obj.kind == self.kind:
             return obj
         settled = copy_of(obj)
         self.adopt(settled)
         content = content_of(obj)
-        self.schema.read(content)
+        self.schema.normalize_stored(content)
         settled.content = encoded_content(content)
         settled.schemaHash = self.schema_hash
         return settled
 
-    def take(self, obj: custom.CustomObject) -> custom.CustomObject:
-        """Finishes a conversion to this version in place. As in Kubernetes, it prunes and sets no default."""
+    def finish_conversion(self, obj: custom.CustomObject) -> custom.CustomObject:
+        """Finishes a conversion to this version in place. As in Kubernetes, it only prunes."""
         if obj.schemaHash != self.schema_hash:
             content = content_of(obj)
             self.schema.prune(content)
@@ -164,17 +176,21 @@ class Version(Resource, CustomForm):
         self.adopt(obj)
         return obj
 
-    def serves(self, encoded: bytes) -> bool:
-        """Whether an encoded object is a settled one of this version. It decodes nothing."""
-        head, tail = self._marks
+    def can_serve_unchanged(self, encoded: bytes) -> bool:
+        """Whether a serialized object is in this version and normalized, and so can be served as it is.
+
+        It compares bytes instead of decoding the object.
+        """
+        head, tail = self._prefix_and_suffix
         if not encoded.endswith(tail):
             return False
+        # Skip the first field, the metadata: one byte of tag, its length, and its bytes.
         size, start = read_varint(encoded, 1)
         return encoded.startswith(head, start + size)
 
     @cached_property
-    def _marks(self) -> tuple[bytes, bytes]:
-        """The encoded fields before and after the content of such an object."""
+    def _prefix_and_suffix(self) -> tuple[bytes, bytes]:
+        """The serialized fields before and after the content in a normalized object of this version."""
         head = custom.CustomObject(apiVersion=self.api_version, kind=self.kind)
         tail = custom.CustomObject(
             plural=self.plural, namespaced=self.namespaced, schemaHash=self.schema_hash

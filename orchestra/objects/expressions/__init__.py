@@ -1,5 +1,8 @@
-"""The CEL expressions of admission: those of policies, and the match conditions of webhooks. Pure.
+"""The CEL expressions of admission: ValidatingAdmissionPolicies, and the `matchConditions` of webhooks.
 
-`compiling` makes programs of them, `evaluating` runs those on a request, and `type_checking` compares them
-with the kinds that a policy names. Source: k8s.io/apiserver/pkg/admission/plugin/{cel,policy/validating}.
+`variables` declares the variables that these expressions can use, `compiling` compiles them, `evaluating`
+runs them for a request, and `type_checking` checks them against the schemas of the kinds that a policy
+matches. The package does no I/O; `orchestra.store.objects.admission` supplies the requests.
+
+Source: k8s.io/apiserver/pkg/admission/plugin/{cel,policy/validating}.
 """

@@ -1,11 +1,12 @@
-"""Compiles the expressions of a policy, or the match conditions of a webhook.
+"""Compiles the CEL expressions of a ValidatingAdmissionPolicy, or the `matchConditions` of a webhook.
 
-The result is remembered by the texts. So the write that stores them and the requests that meet them share one
-compilation, and a change to anything else needs none.
+Validation calls `compile_all` when such an object is written, and admission calls `compile_cached` before it
+evaluates one. The results are cached by the expressions' texts. So both share one compilation, and changing
+any other field of the object causes no new one.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from orchestra.objects.cel import (
     BOOL,
@@ -13,60 +14,74 @@ from orchestra.objects.cel import (
     NULL,
     QUICK_COST,
     STRING,
+    CelType,
     CompileError,
     Environment,
     Program,
-    Type,
     patterns,
 )
-from orchestra.objects.expressions.variables import AUTHORIZERS, as_field, declared, variables_type
+from orchestra.objects.expressions.variables import (
+    AUTHORIZER_VARIABLES,
+    declare_variables,
+    variable_field_type,
+    variables_type,
+)
 from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
 
-# The expressions of one object together. The largest public policies have a tenth of this.
+if TYPE_CHECKING:
+    from orchestra.pb import admissionregistration
+
+# The total length of one object's expressions. The largest public policies have a tenth of this.
 CHARACTERS_MAX: Final = 256 << 10
-# Their patterns together. Most patterns have less than a hundred.
+# The total size of their regular expressions, in RE2 instructions. A typical one has fewer than a hundred.
 INSTRUCTIONS_MAX: Final = 2_000_000
-# An expression counts as so many characters more.
-_OVERHEAD: Final = 16
-# The size of all remembered sources. A character takes about a hundred bytes when it is compiled.
-_KEPT_MAX: Final = 2 * CHARACTERS_MAX
-_SMALLEST: Final = 256
+# Each expression counts as this many characters more than its length.
+_OVERHEAD_CHARACTERS: Final = 16
+# The total size of the cache, in characters of source. A character takes about a hundred bytes when compiled.
+_CACHE_SIZE_MAX: Final = 2 * CHARACTERS_MAX
+# Each policy or webhook counts as at least this many characters.
+_SIZE_MIN: Final = 256
 
 
 class Expression(NamedTuple):
-    """An expression with its program, or with the problem that keeps it from having one."""
+    """An expression with its program, or with its compile error in `problem`. A blank one has neither."""
 
     text: str
     program: Program | None = None
     problem: str = ""
 
 
-class Source(NamedTuple):
-    """The texts of a policy or a webhook. `messages` has one for each validation, which may be empty."""
+class ExpressionTexts(NamedTuple):
+    """The texts of all expressions of a policy or a webhook. It is the key of the cache."""
 
+    # The `matchConditions`. A webhook has only these.
     conditions: tuple[str, ...]
+    # Whether the policy has a `paramKind`, and so the variable `params`.
     has_params: bool = False
+    # The name and the expression of each of the policy's variables.
     variables: tuple[tuple[str, str], ...] = ()
     validations: tuple[str, ...] = ()
+    # The `messageExpression` of each validation, or "".
     messages: tuple[str, ...] = ()
+    # The `valueExpression` of each audit annotation.
     annotations: tuple[str, ...] = ()
 
     @property
     def size(self) -> int:
-        """The measure of CHARACTERS_MAX."""
+        """The number of characters that count toward CHARACTERS_MAX and toward the size of the cache."""
         variables = (text for _, text in self.variables)
         texts = (*self.conditions, *variables, *self.validations, *self.messages, *self.annotations)
-        return max(sum(len(text) + _OVERHEAD for text in texts), _SMALLEST)
+        return max(sum(len(text) + _OVERHEAD_CHARACTERS for text in texts), _SIZE_MIN)
 
 
-def conditions_source(conditions: Sequence[Any]) -> Source:
+def conditions_source(conditions: "Sequence[admissionregistration.MatchCondition]") -> ExpressionTexts:
     """Returns the source of a webhook's `matchConditions`."""
-    return Source(tuple(each.expression for each in conditions))
+    return ExpressionTexts(tuple(each.expression for each in conditions))
 
 
-def policy_source(spec: Any) -> Source:
+def policy_source(spec: "admissionregistration.ValidatingAdmissionPolicySpec") -> ExpressionTexts:
     """Returns the source of a policy's spec."""
-    return Source(
+    return ExpressionTexts(
         conditions_source(spec.matchConditions).conditions,
         spec.HasField("paramKind"),
         tuple((each.name, each.expression) for each in spec.variables),
@@ -76,49 +91,56 @@ def policy_source(spec: Any) -> Source:
     )
 
 
-class Compiled:
-    """The expressions of a Source, under the same names."""
+class AdmissionPrograms:
+    """The compiled expressions of a policy or a webhook. The lists correspond to those of ExpressionTexts."""
 
-    def __init__(self, source: Source) -> None:
-        known = declared(DYN if source.has_params else None)
-        self.conditions = [compile_one(each, known | AUTHORIZERS, BOOL) for each in source.conditions]
-        self.variables = list(compile_variables(source.variables, known))
-        self.by_name = {name: each for (name, _), each in zip(source.variables, self.variables, strict=True)}
-        self.messages = [compile_one(each, known, STRING) for each in source.messages]
-        known |= AUTHORIZERS
-        self.validations = [compile_one(each, known, BOOL) for each in source.validations]
-        self.annotations = [compile_one(each, known, STRING, NULL) for each in source.annotations]
+    def __init__(self, source: ExpressionTexts) -> None:
+        declarations = declare_variables(DYN if source.has_params else None)
+        self.conditions = [
+            compile_one(each, declarations | AUTHORIZER_VARIABLES, BOOL) for each in source.conditions
+        ]
+        self.variables = list(compile_variables(source.variables, declarations))
+        self.variables_by_name = {
+            name: each for (name, _), each in zip(source.variables, self.variables, strict=True)
+        }
+        # A messageExpression cannot use `authorizer`.
+        self.messages = [compile_one(each, declarations, STRING) for each in source.messages]
+        declarations |= AUTHORIZER_VARIABLES
+        self.validations = [compile_one(each, declarations, BOOL) for each in source.validations]
+        self.annotations = [compile_one(each, declarations, STRING, NULL) for each in source.annotations]
         every = (*self.conditions, *self.variables, *self.messages, *self.validations, *self.annotations)
-        # The variables that the expressions name. The others need no value.
-        self.names = {name for each in every if each.program for name in each.program.variables}
+        # The CEL variables that any expression uses. The caller need not supply values for the others.
+        self.used_variables = {name for each in every if each.program for name in each.program.variables}
 
 
-# With their sizes, the least recently used first. The loop and a thread may change it at the same time.
-_kept: Final[dict[Source, tuple[Compiled, int]]] = {}
+# The cache: each entry with its size, the least recently used first. The event loop and a thread may change
+# it at the same time.
+_cache: Final[dict[ExpressionTexts, tuple[AdmissionPrograms, int]]] = {}
 
 
-def compiled(source: Source) -> Compiled:
-    """Returns the programs of a source. Its size decides how long that takes the first time."""
-    if (found := _kept.pop(source, None)) is not None:
-        _kept[source] = found
-        return found[0]
-    made = Compiled(source)
-    _kept[source] = made, source.size
-    room = _KEPT_MAX
-    for each, (_, size) in reversed(_kept.copy().items()):
+def compile_cached(source: ExpressionTexts) -> AdmissionPrograms:
+    """Compiles the expressions, or returns them from the cache. The time to compile grows with their size."""
+    if (entry := _cache.pop(source, None)) is not None:
+        _cache[source] = entry
+        return entry[0]
+    programs = AdmissionPrograms(source)
+    _cache[source] = programs, source.size
+    room = _CACHE_SIZE_MAX
+    for key, (_, size) in reversed(_cache.copy().items()):
         if (room := room - size) < 0:
-            _kept.pop(each, None)
-    return made
+            _cache.pop(key, None)
+    return programs
 
 
-class TooMuch(Exception):
-    """The expressions of an object are over a limit together. The text says which."""
+class ExpressionsTooLarge(Exception):
+    """The expressions of an object together exceed a limit. The message names the limit."""
 
 
-def compile_all(obj: Any) -> dict[int, Compiled]:
-    """Returns the programs of a policy, or of each webhook of a configuration that has any, by its index.
+def compile_all(obj: Any) -> dict[int, AdmissionPrograms]:
+    """Compiles a policy or a webhook configuration, within the limits for one object.
 
-    Raises: TooMuch, TooSlowForInline.
+    The result's keys are the indexes of the webhooks that have conditions. For a policy, the only key is 0.
+    Raises: ExpressionsTooLarge, or TooSlowForInline if the caller must retry in a thread.
     """
     if hasattr(obj, "webhooks"):
         hooks = enumerate(each.matchConditions for each in obj.webhooks)
@@ -126,7 +148,7 @@ def compile_all(obj: Any) -> dict[int, Compiled]:
     else:
         sources = {0: policy_source(obj.spec)}
     if sum(each.size for each in sources.values()) > CHARACTERS_MAX:
-        raise TooMuch(f"its expressions may have at most {CHARACTERS_MAX} characters together")
+        raise ExpressionsTooLarge(f"its expressions may have at most {CHARACTERS_MAX} characters together")
     spent = 0
 
     def spend(instructions: int) -> None:
@@ -135,37 +157,48 @@ def compile_all(obj: Any) -> dict[int, Compiled]:
         if spent > QUICK_COST and IS_INLINE.get():
             raise TooSlowForInline
         if spent > INSTRUCTIONS_MAX:
-            raise TooMuch(f"its patterns may compile to at most {INSTRUCTIONS_MAX} instructions together")
+            raise ExpressionsTooLarge(
+                f"its patterns may compile to at most {INSTRUCTIONS_MAX} instructions together"
+            )
 
     with patterns.charged_to(spend):
-        return {index: compiled(each) for index, each in sources.items()}
+        return {index: compile_cached(each) for index, each in sources.items()}
 
 
-def compile_variables(variables: Sequence[tuple[str, str]], known: dict[str, Type]) -> Iterator[Expression]:
-    """Compiles a policy's variables, each of which sees the earlier ones, and adds them to `known`."""
-    fields: dict[str, Type] = {}
+def compile_variables(
+    variables: Sequence[tuple[str, str]], declarations: dict[str, CelType]
+) -> Iterator[Expression]:
+    """Compiles a policy's variables, and declares `variables` in `declarations` for later expressions.
+
+    Each variable can use the earlier ones. This is a generator, so it has no effect until it is consumed.
+    """
+    fields: dict[str, CelType] = {}
     if variables:
-        known["variables"] = variables_type(fields)
+        declarations["variables"] = variables_type(fields)
     for name, text in variables:
-        expression = compile_one(text, known | AUTHORIZERS)
-        fields[name] = DYN if expression.program is None else as_field(expression.program.result_type)
+        expression = compile_one(text, declarations | AUTHORIZER_VARIABLES)
+        fields[name] = (
+            DYN if expression.program is None else variable_field_type(expression.program.result_type)
+        )
         yield expression
 
 
-def compile_one(text: str, known: Mapping[str, Type], *results: Type) -> Expression:
-    """Compiles an expression that has to be of one of these types, if any. A blank one has no program."""
+def compile_one(text: str, declarations: Mapping[str, CelType], *result_types: CelType) -> Expression:
+    """Compiles one expression. If `result_types` are given, its type must be one of them."""
     if not text.strip():
         return Expression(text)
     try:
-        program = Environment(known).compile(text)
+        program = Environment(declarations).compile(text)
     except CompileError as error:
         return Expression(text, problem=f"compilation failed: {error}")
-    if results and program.result_type not in results:
-        names = " ".join(map(_name, results))
-        wanted = f"one of [{names}]" if len(results) > 1 else names
-        return Expression(text, problem=f"must evaluate to {wanted} but got {_name(program.result_type)}")
+    if result_types and program.result_type not in result_types:
+        names = " ".join(map(_type_name, result_types))
+        wanted = f"one of [{names}]" if len(result_types) > 1 else names
+        return Expression(
+            text, problem=f"must evaluate to {wanted} but got {_type_name(program.result_type)}"
+        )
     return Expression(text, program)
 
 
-def _name(of_type: Type) -> str:
+def _type_name(of_type: CelType) -> str:
     return "null_type" if of_type == NULL else str(of_type)

@@ -1,72 +1,92 @@
-"""Evaluates match conditions and a policy's expressions for one request."""
+"""Evaluates a webhook's match conditions, or a ValidatingAdmissionPolicy, for one admission request.
+
+`orchestra.store.objects.admission.expressions` calls it. It first tries an evaluation on the event loop with
+a small "inline budget" of CEL cost. After InlineBudgetExceeded, it repeats the evaluation in a thread with
+Kubernetes' full budgets. The error messages are Kubernetes'.
+"""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from orchestra.objects.cel import REQUEST_COST_MAX, Budget, EvalError, Lazy, OutOfBudget
-from orchestra.objects.expressions.compiling import Compiled, Expression
+from orchestra.objects.cel import REQUEST_COST_MAX, CostBudget, EvalError, Lazy, OutOfBudget
+from orchestra.objects.expressions.compiling import AdmissionPrograms, Expression
 
+if TYPE_CHECKING:
+    from orchestra.pb import admissionregistration
+
+# Kubernetes' limits: on the cost of all match conditions, on the result of a messageExpression, and on the
+# value of an audit annotation.
 _CONDITIONS_COST_MAX: Final = 2_500_000
 _MESSAGE_BYTES_MAX: Final = 5 << 10
 _ANNOTATION_CHARS_MAX: Final = 10 << 10
-# What an evaluation takes of a trial's budget beside its cost, which may be 0.
+# Each evaluation takes this much of the inline budget in addition to its CEL cost, which may be 0.
 _EVALUATION_COST: Final = 20
 
 
-class TooCostly(Exception):
-    """A trial has used up its budget, which says nothing about Kubernetes' budgets."""
+class InlineBudgetExceeded(Exception):
+    """The inline budget is used up. The expressions may still be within Kubernetes' budgets."""
 
 
-class Failure(NamedTuple):
-    """A validation that is false, or an error. `index` is the validation's, and 0 for any other error."""
+class PolicyFailure(NamedTuple):
+    """A validation that evaluated to false, or an error during evaluation."""
 
     message: str
+    # The index of the validation in the policy, or 0 if the error belongs to no validation.
     index_: int = 0
+    # The reason for the Status that denies the request.
     reason: str = "Invalid"
+    # True for an error, to which the failurePolicy applies. False for a validation that evaluated to false.
     is_error: bool = True
 
 
-class Verdict(NamedTuple):
-    """What a policy says of a request with one parameter. The failure policy is not applied yet."""
+class PolicyVerdict(NamedTuple):
+    """The result of a policy for one request and one parameter object, before the failurePolicy applies."""
 
-    failures: Sequence[Failure] = ()
-    # The keys and values of audit annotations, and the error of each annotation without a value.
+    failures: Sequence[PolicyFailure] = ()
+    # The key and value of each audit annotation.
     annotations: Sequence[tuple[str, str]] = ()
+    # The errors of the audit annotations that failed to evaluate.
     annotation_errors: Sequence[str] = ()
 
 
 class Evaluation:
-    """The expressions of one policy or webhook on the values of one request.
+    """Evaluates the expressions of one policy or webhook. `values` has the CEL variables of one request.
 
-    With `trial`, all of them share that small budget, and raise TooCostly beyond it.
+    With an `inline_budget`, all expressions share that budget, and exceeding it raises InlineBudgetExceeded.
     """
 
-    def __init__(self, compiled: Compiled, values: Mapping[str, Any], trial: Budget | None = None) -> None:
+    def __init__(
+        self,
+        compiled: AdmissionPrograms,
+        values: Mapping[str, Any],
+        inline_budget: CostBudget | None = None,
+    ) -> None:
         self._compiled = compiled
         self._values = dict(values)
-        self._trial = trial
-        self._budget = trial or Budget()
+        self._inline_budget = inline_budget
+        self._budget = inline_budget or CostBudget()
 
-    def _begin(self, cost: int) -> None:
-        self._budget = self._trial or Budget(cost)
+    def _reset_budget(self, cost: int) -> None:
+        """Starts a group of expressions with a new budget of this size, unless the inline budget applies."""
+        self._budget = self._inline_budget or CostBudget(cost)
 
-    def _value(self, expression: Expression) -> Any:
-        """Returns the expression's value, or the EvalError that says why it has none. Raises: OutOfBudget."""
+    def _evaluate(self, expression: Expression) -> Any:
+        """Returns the expression's value, or its EvalError without raising it. Raises: OutOfBudget."""
         if expression.program is None:
             return EvalError(f"compilation error: {expression.problem}")
-        if self._trial is not None:
-            self._trial.left = max(self._trial.left - _EVALUATION_COST, -1)
+        if self._inline_budget is not None:
+            self._inline_budget.cost_left = max(self._inline_budget.cost_left - _EVALUATION_COST, -1)
         try:
             return expression.program.evaluate(self._values, self._budget)
         except OutOfBudget:
-            if self._trial is not None:
-                raise TooCostly from None
+            if self._inline_budget is not None:
+                raise InlineBudgetExceeded from None
             raise
         except EvalError as error:
             return EvalError(f"expression '{expression.text}' resulted in error: {error}")
 
-    def _variable(self, name: str, expression: Expression) -> Any:
+    def _evaluate_variable(self, name: str, expression: Expression) -> Any:
         if expression.program is None:
             raise EvalError(f'composited variable "{name}" fails to compile: {expression.problem}')
         try:
@@ -75,15 +95,18 @@ class Evaluation:
             raise EvalError(f'composited variable "{name}" fails to evaluate: {error}') from None
 
     def match(self) -> bool | str:
-        """Returns whether all conditions hold, or the text of their errors. A false one outweighs errors."""
-        self._begin(_CONDITIONS_COST_MAX)
+        """Returns whether all match conditions hold, or their error messages as one string.
+
+        If any condition is false, the result is False even if others have errors.
+        """
+        self._reset_budget(_CONDITIONS_COST_MAX)
         # As in Kubernetes, conditions do not see the namespace.
         values = self._values
         errors = []
         self._values = values | {"namespaceObject": None}
         try:
             for condition in self._compiled.conditions:
-                value = self._value(condition)
+                value = self._evaluate(condition)
                 if value is False:
                     return False
                 if isinstance(value, EvalError):
@@ -93,52 +116,71 @@ class Evaluation:
         finally:
             self._values = values
         errors = list(dict.fromkeys(errors))
-        return f"[{', '.join(errors)}]" if len(errors) > 1 else errors[0] if errors else True
+        if not errors:
+            return True
+        return errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]"
 
-    def verdict(self, spec: Any) -> Verdict:
-        """Evaluates the whole policy, whose spec has the texts and reasons of its failures."""
-        if (matches := self.match()) is not True:
-            return Verdict([Failure(matches)] if matches else ())
+    def verdict(self, spec: "admissionregistration.ValidatingAdmissionPolicySpec") -> PolicyVerdict:
+        """Evaluates the whole policy. Its `spec` supplies the messages, reasons and annotation keys."""
+        matches = self.match()
+        if isinstance(matches, str):
+            return PolicyVerdict([PolicyFailure(matches)])
+        if not matches:
+            return PolicyVerdict()
         self._values["variables"] = Lazy(
-            {name: partial(self._variable, name, each) for name, each in self._compiled.by_name.items()}
+            {
+                name: partial(self._evaluate_variable, name, each)
+                for name, each in self._compiled.variables_by_name.items()
+            }
         )
         try:
-            return Verdict(self._failures(spec.validations), *self._annotations(spec.auditAnnotations))
+            return PolicyVerdict(
+                self._evaluate_validations(spec.validations),
+                *self._evaluate_annotations(spec.auditAnnotations),
+            )
         except OutOfBudget as error:
-            return Verdict([Failure(str(error))])
+            return PolicyVerdict([PolicyFailure(str(error))])
         finally:
             # The variables refer back to this object, and so would keep the request's objects alive.
             del self._values["variables"]
 
-    def _failures(self, validations: Sequence[Any]) -> list[Failure]:
-        self._begin(REQUEST_COST_MAX)
+    def _evaluate_validations(
+        self, validations: "Sequence[admissionregistration.Validation]"
+    ) -> list[PolicyFailure]:
+        self._reset_budget(REQUEST_COST_MAX)
         failures = []
-        for index, value in enumerate([self._value(each) for each in self._compiled.validations]):
+        # All validations are evaluated first, and the message expressions get the budget that is left.
+        for index, value in enumerate([self._evaluate(each) for each in self._compiled.validations]):
             if isinstance(value, EvalError):
-                failures.append(Failure(str(value), index))
+                failures.append(PolicyFailure(str(value), index))
             elif value is not True:
-                failures.append(self._failure(index, validations[index]))
+                failures.append(self._describe_failure(index, validations[index]))
         return failures
 
-    def _failure(self, index: int, validation: Any) -> Failure:
+    def _describe_failure(self, index: int, validation: "admissionregistration.Validation") -> PolicyFailure:
         try:
-            made = self._value(self._compiled.messages[index]) if validation.messageExpression else ""
+            computed = self._evaluate(self._compiled.messages[index]) if validation.messageExpression else ""
         except OutOfBudget as error:
-            return Failure(f"failed messageExpression: {error}", index)
-        made = made.strip() if isinstance(made, str) else ""
-        if len(made.encode(errors="replace")) > _MESSAGE_BYTES_MAX or "\n" in made:
-            made = ""
-        message = made or validation.message.strip() or f"failed expression: {validation.expression.strip()}"
-        return Failure(message, index, validation.reason or "Invalid", is_error=False)
+            return PolicyFailure(f"failed messageExpression: {error}", index)
+        computed = computed.strip() if isinstance(computed, str) else ""
+        if len(computed.encode(errors="replace")) > _MESSAGE_BYTES_MAX or "\n" in computed:
+            computed = ""
+        message = (
+            computed or validation.message.strip() or f"failed expression: {validation.expression.strip()}"
+        )
+        return PolicyFailure(message, index, validation.reason or "Invalid", is_error=False)
 
-    def _annotations(self, annotations: Sequence[Any]) -> tuple[list[tuple[str, str]], list[str]]:
-        self._begin(REQUEST_COST_MAX)
-        found = []
+    def _evaluate_annotations(
+        self, annotations: "Sequence[admissionregistration.AuditAnnotation]"
+    ) -> tuple[list[tuple[str, str]], list[str]]:
+        """Returns the keys and values of the audit annotations, and the errors of those that failed."""
+        self._reset_budget(REQUEST_COST_MAX)
+        pairs = []
         errors = []
         for annotation, expression in zip(annotations, self._compiled.annotations, strict=True):
-            value = self._value(expression)
+            value = self._evaluate(expression)
             if isinstance(value, EvalError):
                 errors.append(str(value))
             elif isinstance(value, str) and value.strip():
-                found.append((annotation.key, value.strip()[:_ANNOTATION_CHARS_MAX]))
-        return found, errors
+                pairs.append((annotation.key, value.strip()[:_ANNOTATION_CHARS_MAX]))
+        return pairs, errors

@@ -1,17 +1,20 @@
-"""Checks a policy's expressions against the schemas of the kinds that its rules name.
+"""Type-checks the CEL expressions of a ValidatingAdmissionPolicy against the kinds that it matches.
 
-A mistake is only a warning in the policy's status: at run time, objects have no static type.
+The controller in `admission_policy_status.py` writes the result to the policy's `status.typeChecking`. A type
+error is only a warning, because at run time `object` has no static type.
+
+A "form" (a `Resource`) is a kind in one API group and version.
 """
 
 from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Any, Final, cast
 
-from orchestra.objects.cel import DYN, Type, type_of_schema
+from orchestra.objects.cel import DYN, CelType, type_of_schema
 from orchestra.objects.codec.json_schema import schema_to_json
 from orchestra.objects.codec.schema import Field, Shape, schema_of
 from orchestra.objects.expressions.compiling import compile_one, compile_variables, policy_source
-from orchestra.objects.expressions.variables import AUTHORIZERS, declared
+from orchestra.objects.expressions.variables import AUTHORIZER_VARIABLES, declare_variables
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import admissionregistration as admission
@@ -20,54 +23,68 @@ from orchestra.pb import meta
 Json = Mapping[str, Any]
 
 _KINDS_MAX: Final = 10
-# The warnings of one policy together, so that its status can be stored.
+# The total length of one policy's warnings, so that its status stays small enough to store.
 _CHARACTERS_MAX: Final = 256 << 10
-# In a schema, this key has the message type whose fields are the properties.
+# Built-in kinds have protobuf messages instead of schemas. `{_MESSAGE: message_class}` is a placeholder for
+# the schema of a message, which `_expand_message` builds when an expression needs it.
 _MESSAGE: Final = "$message"
-_TEXT: Final = {"type": "string"}
+_STRING: Final = {"type": "string"}
 _TIME: Final = {"type": "string", "format": "date-time"}
-_ANY: Final = {"x-kubernetes-int-or-string": True}
-_SHAPES: Final[Mapping[Shape, Json]] = {
-    **dict.fromkeys((Shape.STRING, Shape.ENUM, Shape.DURATION), _TEXT),
+# Used for all other values, because this schema has the CEL type dyn.
+_DYN_SCHEMA: Final = {"x-kubernetes-int-or-string": True}
+_SCHEMA_BY_SHAPE: Final[Mapping[Shape, Json]] = {
+    **dict.fromkeys((Shape.STRING, Shape.ENUM, Shape.DURATION), _STRING),
     **dict.fromkeys((Shape.INT32, Shape.INT64), {"type": "integer"}),  # noqa: RUF024 - nothing changes it
     **dict.fromkeys((Shape.TIME, Shape.MICRO_TIME), _TIME),
     Shape.BOOL: {"type": "boolean"},
     Shape.BYTES: {"type": "string", "format": "byte"},
-    Shape.STRINGS: {"type": "array", "items": _TEXT},
+    Shape.STRINGS: {"type": "array", "items": _STRING},
 }
 
 
-def forms_to_check(spec: Any, kinds: Registry) -> tuple[list[Resource], Resource | None]:
-    """Returns ten of the forms that a policy's rules name without wildcards, and that of its parameters."""
-    found: dict[Resource, None] = {}
-    for named in spec.matchConstraints.resourceRules:
-        rule = named.ruleWithOperations.rule
+def forms_to_check(
+    spec: admission.ValidatingAdmissionPolicySpec, kinds: Registry
+) -> tuple[list[Resource], Resource | None]:
+    """Returns up to ten forms that a policy's rules name without wildcards, and the form of its paramKind."""
+    matched: dict[Resource, None] = {}
+    for named_rule in spec.matchConstraints.resourceRules:
+        rule = named_rule.ruleWithOperations.rule
         groups, versions, resources = map(set, (rule.apiGroups, rule.apiVersions, rule.resources))
-        found.update(
+        matched.update(
             (form, None)
             for form in kinds.resources()
             if form.plural in resources and form.group in groups and form.version in versions
         )
-        if len(found) >= _KINDS_MAX:
+        if len(matched) >= _KINDS_MAX:
             break
-    forms = sorted(islice(found, _KINDS_MAX), key=lambda form: (form.group, form.version, form.kind))
+    forms = sorted(islice(matched, _KINDS_MAX), key=lambda form: (form.group, form.version, form.kind))
     return forms, kinds.named(spec.paramKind.apiVersion, spec.paramKind.kind)
 
 
-def type_check(spec: Any, forms: Sequence[Resource], params: Resource | None) -> admission.TypeChecking:
-    """Returns the warnings of a policy's validations. With large schemas this takes long."""
+def type_check(
+    spec: admission.ValidatingAdmissionPolicySpec, forms: Sequence[Resource], params: Resource | None
+) -> admission.TypeChecking:
+    """Returns the type warnings for a policy's validations. This is slow if the schemas are large."""
     source = policy_source(spec)
-    params_type = _type_of(params) if params else DYN if source.has_params else None
+    params_type = DYN if source.has_params else None
+    if params is not None:
+        params_type = _type_of(params)
+    # For each form: its name in warnings, and the types of the CEL variables.
     environments = []
     for form in forms:
-        known = declared(params_type, _type_of(form))
-        list(compile_variables(source.variables, known))
-        environments.append((f"{form.group}/{form.version}, Kind={form.kind}", known | AUTHORIZERS))
+        declarations = declare_variables(params_type, _type_of(form))
+        # Consuming the generator adds `variables` to the declarations.
+        list(compile_variables(source.variables, declarations))
+        environments.append(
+            (f"{form.group}/{form.version}, Kind={form.kind}", declarations | AUTHORIZER_VARIABLES)
+        )
     checking = admission.TypeChecking()
-    room = _CHARACTERS_MAX
+    characters_left = _CHARACTERS_MAX
     for index, texts in enumerate(zip(source.validations, source.messages, strict=True)):
         for field, text in zip(("expression", "messageExpression"), texts, strict=True):
-            problems = ((name, compile_one(text, known).problem) for name, known in environments)
+            problems = (
+                (name, compile_one(text, declarations).problem) for name, declarations in environments
+            )
             warning = "\n".join(
                 f"{name}: {problem.removeprefix('compilation failed: ')}\n"
                 for name, problem in problems
@@ -75,37 +92,45 @@ def type_check(spec: Any, forms: Sequence[Resource], params: Resource | None) ->
             )
             if warning:
                 path = f"spec.validations[{index}].{field}"
-                checking.expressionWarnings.add(fieldRef=path, warning=warning[:room])
-                if (room := room - len(warning)) <= 0:
+                checking.expressionWarnings.add(fieldRef=path, warning=warning[:characters_left])
+                if (characters_left := characters_left - len(warning)) <= 0:
                     return checking
     return checking
 
 
-def _type_of(form: Resource) -> Type:
-    # The form of a custom kind is a Version of `objects.custom`.
+def _type_of(form: Resource) -> CelType:
+    # The form of a custom kind is a `CustomVersion` of `objects.custom`, which has the schema.
     is_built_in = form.stored.is_built_in
-    schema = _resolved({_MESSAGE: form.message}) if is_built_in else schema_to_json(cast("Any", form).props())
+    schema = (
+        _expand_message({_MESSAGE: form.message})
+        if is_built_in
+        else schema_to_json(cast("Any", form).props())
+    )
     properties = {
         **schema.get("properties", {}),
-        "apiVersion": _TEXT,
-        "kind": _TEXT,
+        "apiVersion": _STRING,
+        "kind": _STRING,
         "metadata": {_MESSAGE: meta.ObjectMeta},
     }
     whole = {"type": "object", "properties": properties}
-    return type_of_schema(whole, name=form.kind, resolve=_resolved) or DYN
+    return type_of_schema(whole, name=form.kind, resolve=_expand_message) or DYN
 
 
-def _resolved(schema: Json) -> Json:
+def _expand_message(schema: Json) -> Json:
     if _MESSAGE not in schema:
         return schema
     return {
         "type": "object",
-        "properties": {each.name: _schema(each) for each in schema_of(schema[_MESSAGE])},
+        "properties": {each.name: _field_schema(each) for each in schema_of(schema[_MESSAGE])},
     }
 
 
-def _schema(field: Field) -> Json:
-    value = _SHAPES.get(field.shape, _ANY) if field.schema is None else {_MESSAGE: field.schema.message_type}
+def _field_schema(field: Field) -> Json:
+    value = (
+        _SCHEMA_BY_SHAPE.get(field.shape, _DYN_SCHEMA)
+        if field.schema is None
+        else {_MESSAGE: field.schema.message_type}
+    )
     if field.is_map:
         return {"type": "object", "additionalProperties": value}
     return {"type": "array", "items": value} if field.is_list else value

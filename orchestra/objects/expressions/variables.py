@@ -1,4 +1,8 @@
-"""The variables that expressions of admission have, with their types."""
+"""Declares the CEL variables of admission policies and match conditions, with their types.
+
+`compiling.py` and `type_checking.py` use them. The types and field names are those that Kubernetes declares,
+including the spelling `UID` in a namespace's metadata.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -11,17 +15,18 @@ from orchestra.objects.cel import (
     RESOURCE_CHECK,
     STRING,
     TIMESTAMP,
-    Type,
+    CelType,
     list_of,
     map_of,
     object_type,
 )
 
-_TEXTS: Final = list_of(STRING)
+_STRING_LIST: Final = list_of(STRING)
 
 
-def _object(name: str, texts: str = "", /, **others: Type) -> Type:
-    return object_type(f"kubernetes.{name}", dict.fromkeys(texts.split(), STRING) | others)
+def _object(name: str, string_fields: str = "", /, **other_fields: CelType) -> CelType:
+    """Returns an object type. `string_fields` has the names of its string fields, separated by spaces."""
+    return object_type(f"kubernetes.{name}", dict.fromkeys(string_fields.split(), STRING) | other_fields)
 
 
 _KIND: Final = _object("GroupVersionKind", "group version kind")
@@ -33,7 +38,7 @@ _REQUEST: Final = _object(
     resource=_RESOURCE,
     requestKind=_KIND,
     requestResource=_RESOURCE,
-    userInfo=_object("UserInfo", "username uid", groups=_TEXTS, extra=map_of(STRING, _TEXTS)),
+    userInfo=_object("UserInfo", "username uid", groups=_STRING_LIST, extra=map_of(STRING, _STRING_LIST)),
     dryRun=BOOL,
     options=DYN,
 )
@@ -48,9 +53,9 @@ _NAMESPACE: Final = _object(
         deletionTimestamp=TIMESTAMP,
         deletionGracePeriodSeconds=INT,
         generation=INT,
-        finalizers=_TEXTS,
+        finalizers=_STRING_LIST,
     ),
-    spec=_object("NamespaceSpec", finalizers=_TEXTS),
+    spec=_object("NamespaceSpec", finalizers=_STRING_LIST),
     status=_object(
         "NamespaceStatus",
         "phase",
@@ -59,25 +64,32 @@ _NAMESPACE: Final = _object(
         ),
     ),
 )
-AUTHORIZERS: Final = {
+AUTHORIZER_VARIABLES: Final = {
     "authorizer": AUTHORIZER,
     "authorizer.requestResource": RESOURCE_CHECK,
 }
 
 
-def declared(params: Type | None, obj: Type = DYN) -> dict[str, Type]:
-    """Returns the variables that every expression has. `params` is None where there are no parameters."""
-    found = {"object": obj, "oldObject": obj, "request": _REQUEST, "namespaceObject": _NAMESPACE}
-    return found if params is None else found | {"params": params}
+def declare_variables(params: CelType | None, obj: CelType = DYN) -> dict[str, CelType]:
+    """Returns the variables that every expression has.
+
+    params: the type of the parameter object, or None if the policy has no `paramKind`.
+    obj: the type of `object` and `oldObject`.
+    """
+    variables = {"object": obj, "oldObject": obj, "request": _REQUEST, "namespaceObject": _NAMESPACE}
+    return variables if params is None else variables | {"params": params}
 
 
-def variables_type(fields: Mapping[str, Type]) -> Type:
-    """Returns the type of a policy's own `variables`. It sees the fields that are added later."""
+def variables_type(fields: Mapping[str, CelType]) -> CelType:
+    """Returns the type of a policy's `variables`. It reflects later additions to `fields`."""
     return object_type("kubernetes.variables", fields)
 
 
-def as_field(result: Type) -> Type:
-    """Returns the type that others see of a variable. Only primitives, lists and maps keep theirs."""
+def variable_field_type(result: CelType) -> CelType:
+    """Returns the type of `variables.<name>`, given the type of that variable's expression.
+
+    Only primitives, lists and maps keep their type. Everything else becomes dyn.
+    """
     if result.kind in ("list", "map"):
-        return Type(result.kind, params=tuple(map(as_field, result.params)))
-    return DYN if result.kind in ("object", "opaque", "type", "parameter") else Type(result.kind)
+        return CelType(result.kind, params=tuple(map(variable_field_type, result.params)))
+    return DYN if result.kind in ("object", "opaque", "type", "parameter") else CelType(result.kind)

@@ -1,66 +1,70 @@
-"""Finds the old value of a value in an update, and tells whether it is unchanged.
+"""Matches each value in an updated custom object with its old value, and detects whether it has changed.
 
-An unchanged value need not meet the rules that its schema got later. Kubernetes calls this ratcheting.
+Kubernetes calls this correlation. It supplies `oldSelf` to CEL rules, and it enables "ratcheting": an
+unchanged value need not satisfy constraints that were added to the schema after it was stored.
+`validating.py` and `rules.py` use it. A `node` is the compiled schema of a value.
 """
 
 from collections.abc import Iterable
 from itertools import repeat
 from typing import Any, Final
 
-from orchestra.objects.schemas.nodes import Node
-from orchestra.objects.schemas.values import identity
+from orchestra.objects.schemas.nodes import SchemaNode
+from orchestra.objects.schemas.values import hashable_key
 
-# Stands for the old value of what is new, or of an item that has no key to find it by.
+# The old value of a new value, or of a list item that has no key by which to find its old value.
 ABSENT: Final[Any] = object()
 
 
-def key_of(node: Node, item: Any) -> Any:
-    """What identifies an item in a list of the type map. node: the list's."""
+def list_map_key(node: SchemaNode, item: Any) -> Any:
+    """Returns the hashable key of an item in a list of the type `map`. `node` is the list's schema."""
     if type(item) is not dict:
         return ABSENT
-    return tuple([identity(item.get(key, ABSENT)) for key in node.list_keys])
+    return tuple([hashable_key(item.get(key, ABSENT)) for key in node.list_keys])
 
 
-def old_items(node: Node, items: list[Any], old: Any) -> Iterable[Any]:
-    """The old value of each item of a list. Only the items of a map have one."""
+def old_items(node: SchemaNode, items: list[Any], old: Any) -> Iterable[Any]:
+    """Returns the old value of each item of a list. Only items in lists of the type `map` have one."""
     if node.list_type != "map" or type(old) is not list:
         return repeat(ABSENT, len(items))
-    by_key = {key_of(node, item): item for item in reversed(old) if type(item) is dict}
-    return [by_key.get(key_of(node, item), ABSENT) for item in items]
+    by_key = {list_map_key(node, item): item for item in reversed(old) if type(item) is dict}
+    return [by_key.get(list_map_key(node, item), ABSENT) for item in items]
 
 
 def old_field(old: Any, key: str) -> Any:
-    """The old value of a field."""
+    """Returns the old value of a field, given the old value of its object."""
     return old.get(key, ABSENT) if type(old) is dict else ABSENT
 
 
-class Comparison:
-    """Compares the values of one update, each at most once."""
+class ChangeDetector:
+    """Compares new values with old ones during one update. It compares each object or list only once."""
 
-    __slots__ = ("_known",)
+    __slots__ = ("_results",)
 
     def __init__(self) -> None:
-        self._known: dict[tuple[int, int], bool] = {}
+        # By the `id()` of the new and of the old value.
+        self._results: dict[tuple[int, int], bool] = {}
 
-    def unchanged(self, node: Node, value: Any, old: Any) -> bool:
-        """Whether a value is as it was. As in Kubernetes, an object with an unknown field never is."""
-        kind = type(value)
-        if kind is not dict and kind is not list:
-            return bool(identity(value) == identity(old))
-        if type(old) is not kind or len(old) != len(value):
+    def is_unchanged(self, node: SchemaNode, value: Any, old: Any) -> bool:
+        """Whether a value equals its old value. As in Kubernetes, an unknown field counts as a change."""
+        value_type = type(value)
+        if value_type is not dict and value_type is not list:
+            return bool(hashable_key(value) == hashable_key(old))
+        if type(old) is not value_type or len(old) != len(value):
             return False
         pair = id(value), id(old)
-        if pair not in self._known:
-            self._known[pair] = self._same(node, value, old)
-        return self._known[pair]
+        if pair not in self._results:
+            self._results[pair] = self._compare_children(node, value, old)
+        return self._results[pair]
 
-    def _same(self, node: Node, value: Any, old: Any) -> bool:
+    def _compare_children(self, node: SchemaNode, value: Any, old: Any) -> bool:
         if type(value) is dict:
-            return all(
-                (child := node.child(key)) is not None and self.unchanged(child, item, old.get(key, ABSENT))
-                for key, item in value.items()
-            )
+            for key, item in value.items():
+                child = node.child(key)
+                if child is None or not self.is_unchanged(child, item, old.get(key, ABSENT)):
+                    return False
+            return True
         if node.list_type != "map" or node.items is None:
-            return bool(identity(value) == identity(old))
+            return bool(hashable_key(value) == hashable_key(old))
         pairs = zip(value, old_items(node, value, old), strict=True)
-        return all(self.unchanged(node.items, item, before) for item, before in pairs)
+        return all(self.is_unchanged(node.items, item, old_item) for item, old_item in pairs)

@@ -1,12 +1,16 @@
-"""Fills in the defaults of a schema."""
+"""Adds the `default` values of a custom resource's schema to an object, for `CustomSchema.default`.
+
+A `node` is the compiled schema of a value. The "weight" of a default is about the number of JSON values in it
+(see `values.weight`).
+"""
 
 from typing import Any, Final
 
-from orchestra.objects.schemas.nodes import Node
+from orchestra.objects.schemas.nodes import SchemaNode
 from orchestra.objects.schemas.values import normalized
 
-# What the defaults of one object may add, by values.weight(). A default in a list's items is added to each
-# item, and may itself be a list with items, so that a small schema could fill all memory.
+# The total weight of the defaults that one object may receive. A default in a list's items is added to every
+# item, and may itself be a list whose items get defaults, so a small schema could otherwise fill all memory.
 ADDED_MAX: Final = 50_000
 
 
@@ -15,18 +19,20 @@ class TooManyDefaults(Exception):
 
 
 class Defaulter:
-    """One walk over an object."""
+    """Adds the defaults to one object, in place."""
 
-    __slots__ = ("_visits", "added")
+    __slots__ = ("_spent", "added_weight")
 
     def __init__(self) -> None:
-        self.added = 0
-        self._visits = 0
+        self.added_weight = 0
+        # What counts toward ADDED_MAX: the added weight, plus a charge for scanning very large schemas.
+        self._spent = 0
 
-    def fill(self, node: Node, value: Any) -> None:
-        """Adds the defaults below a node to its value."""
+    def fill(self, node: SchemaNode, value: Any) -> None:
+        """Adds the defaults of the node's descendants to `value`. Raises: TooManyDefaults."""
         if type(value) is dict:
-            defaulted = node.defaulted
+            defaulted = node.properties_with_defaults
+            # Scanning many properties takes time even if it adds nothing.
             if len(defaulted) > 64:
                 self._spend(len(defaulted) // 8)
             for key, child in defaulted:
@@ -34,27 +40,28 @@ class Defaulter:
                 if item is None:
                     if child.default is None or (child.nullable and key in value):
                         continue
-                    item = value[key] = self._default(child)
+                    item = value[key] = self._copy_default(child)
                 if child.has_defaults:
                     self.fill(child, item)
-            if node.values is not None:
-                self._each(node.values, value, value.items())
+            if node.map_values is not None:
+                self._fill_elements(node.map_values, value, value.items())
         elif type(value) is list and node.items is not None:
-            self._each(node.items, value, enumerate(value))
+            self._fill_elements(node.items, value, enumerate(value))
 
-    def _each(self, node: Node, holder: Any, entries: Any) -> None:
+    def _fill_elements(self, node: SchemaNode, container: Any, entries: Any) -> None:
+        """Fills the values of a map or the items of a list. `entries` has (key or index, item)."""
         for key, item in entries:
             if item is None and not node.nullable and node.default is not None:
-                item = holder[key] = self._default(node)
+                item = container[key] = self._copy_default(node)
             if node.has_defaults:
                 self.fill(node, item)
 
-    def _default(self, node: Node) -> Any:
-        self.added += node.default_weight
+    def _copy_default(self, node: SchemaNode) -> Any:
+        self.added_weight += node.default_weight
         self._spend(node.default_weight)
         return normalized(node.default)
 
     def _spend(self, amount: int) -> None:
-        self._visits += amount
-        if self._visits > ADDED_MAX:
+        self._spent += amount
+        if self._spent > ADDED_MAX:
             raise TooManyDefaults

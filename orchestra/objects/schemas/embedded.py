@@ -1,4 +1,8 @@
-"""An object inside a custom object (x-kubernetes-embedded-resource): its apiVersion, kind and metadata."""
+"""Checks the apiVersion, kind and metadata of a Kubernetes object that is embedded in a custom resource.
+
+A schema marks such a value with `x-kubernetes-embedded-resource`, for example a template of a Pod. Pruning
+calls `read_metadata`, and validation calls `embedded_violations`.
+"""
 
 from typing import Any, Final
 
@@ -15,19 +19,23 @@ from orchestra.objects.validation.metadata import (
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta
 
-OWN_FIELDS: Final = frozenset(("apiVersion", "kind", "metadata"))
+# The fields that every Kubernetes object has, whether or not its schema lists them.
+RESOURCE_META_FIELDS: Final = frozenset(("apiVersion", "kind", "metadata"))
 
 
 def read_metadata(value: Any, *, strict: bool) -> tuple[dict[str, Any], tuple[FieldProblem, ...]]:
-    """Metadata without its unknown and malformed fields, and the mistakes. strict: as in decode()."""
+    """Returns metadata without its unknown and malformed fields, and the problems that were found.
+
+    strict: also report unknown fields as problems.
+    """
     decoded = decode(meta.ObjectMeta, {} if value is None else value, strict=strict)
     return {key: item for key, item in to_json(decoded.message).items() if item is not None}, decoded.problems
 
 
 def embedded_violations(value: dict[str, Any]) -> list[Violation]:
-    """What is wrong with the apiVersion, the kind and the metadata. Paths start inside the object."""
+    """Validates the apiVersion, kind and metadata. The paths are relative to the embedded object."""
     errors = FieldErrors()
-    for key, check in (("apiVersion", _api_version), ("kind", kind_name_problem)):
+    for key, check in (("apiVersion", _api_version_problem), ("kind", kind_name_problem)):
         if key not in value:
             errors.required(key)
         elif not isinstance(value[key], str):
@@ -39,16 +47,17 @@ def embedded_violations(value: dict[str, Any]) -> list[Violation]:
     if value.get("metadata"):
         decoded = decode(meta.ObjectMeta, value["metadata"], strict=False)
         errors.violations.extend(problem.violation("metadata") for problem in decoded.problems)
-        _metadata(errors, decoded.message)
+        _validate_metadata(errors, decoded.message)
     return errors.violations
 
 
-def _api_version(text: str) -> str | None:
+def _api_version_problem(text: str) -> str | None:
     return f"unexpected GroupVersion string: {text[:128]}" if text.count("/") > 1 else None
 
 
-def _metadata(errors: FieldErrors, metadata: meta.ObjectMeta) -> None:
+def _validate_metadata(errors: FieldErrors, metadata: meta.ObjectMeta) -> None:
     errors.check("metadata.name", metadata.name, names.path_segment)
+    # These are invalid as names, but fine as prefixes of names.
     if metadata.generateName not in (".", ".."):
         errors.check("metadata.generateName", metadata.generateName, names.path_segment)
     if metadata.namespace:

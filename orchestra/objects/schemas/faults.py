@@ -1,11 +1,16 @@
-"""What a walk finds wrong with values. Most faults are dropped again, so their messages are written last."""
+"""Validation errors of custom objects in an unformatted form ("faults"), and their conversion to Violations.
+
+`validating.py` and `rules.py` create faults. Many are discarded again, because another branch of an `anyOf`
+matches or because the value has not changed in an update. So paths and messages are formatted only at the
+end.
+"""
 
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, TYPE_INVALID
-from orchestra.objects.schemas.paths import Link, text_of
+from orchestra.objects.schemas.paths import PathLink, format_path
 from orchestra.objects.validation.causes import CombinatorViolation
 from orchestra.objects.validation.violations import format_value
 
@@ -14,12 +19,13 @@ FORBIDDEN: Final = "FieldValueForbidden"
 TOO_LONG: Final = "FieldValueTooLong"
 TOO_MANY: Final = "FieldValueTooMany"
 
-# Stands for the fault's path among the parts of a detail.
+# A placeholder in a fault's `detail`, which is replaced with the fault's path.
 PATH: Final = object()
-# The faults that are reported of one object.
+# The most faults that are reported for one object.
 FAULTS_MAX: Final = 200
-# After one of these, values may not have the types and sizes that rules in CEL count on.
-BLOCKING: Final = frozenset((NOT_SUPPORTED, REQUIRED, TOO_LONG, TOO_MANY, TYPE_INVALID))
+# After a fault with one of these reasons, CEL rules are not evaluated: they rely on the schema's types and
+# size limits.
+RULE_BLOCKING_REASONS: Final = frozenset((NOT_SUPPORTED, REQUIRED, TOO_LONG, TOO_MANY, TYPE_INVALID))
 
 _PHRASES: Final = {
     DUPLICATE: "Duplicate value",
@@ -31,51 +37,55 @@ _PHRASES: Final = {
     TOO_MANY: "Too many",
     TYPE_INVALID: "Invalid value",
 }
+# The most enum values that a message lists.
 _LISTED_MAX: Final = 100
 _DETAIL_LENGTH_MAX: Final = 5 * 1024
 
 
-class Fault(NamedTuple):
-    """One thing wrong with a value.
+class SchemaFault(NamedTuple):
+    """One validation error, not yet formatted."""
 
-    detail: for NOT_SUPPORTED the supported values. Else a text, or a tuple of its parts.
-    """
-
-    link: Link
+    # The path of the invalid value.
+    link: PathLink
+    # Kubernetes' cause type, such as FieldValueInvalid.
     reason: str
+    # The value to show in the message.
     value: Any = None
+    # For NOT_SUPPORTED, the supported values. Otherwise a text, or a tuple of parts to concatenate.
     detail: Any = ""
 
 
-class CombinatorFault(Fault):
+class CombinatorFault(SchemaFault):
     """A value fails `allOf`, `anyOf`, `oneOf` or `not`."""
 
     __slots__ = ()
 
 
-def violations_of(faults: Iterable[Fault]) -> list[Violation]:
-    """The faults in Kubernetes' words, each once."""
+def violations_of(faults: Iterable[SchemaFault]) -> list[Violation]:
+    """Formats faults with Kubernetes' wording, and removes duplicates."""
+    # Formatted values by their `id()`, because many faults can refer to the same large value.
     texts: dict[int, str] = {}
 
-    def said(value: Any) -> str:
+    def format_cached(value: Any) -> str:
         if id(value) not in texts:
             texts[id(value)] = format_value(value)
         return texts[id(value)]
 
     violations = []
-    # The list keeps each value alive, so that no other takes its id.
+    # The list keeps all values alive, so that no id is reused.
     for fault in list(faults):
         link, reason, value, detail = fault
-        path = text_of(link)
+        path = format_path(link)
         if reason == NOT_SUPPORTED:
             listed = (
-                said(one) if isinstance(one, str) else format_value(said(one)) for one in detail[:_LISTED_MAX]
+                format_cached(allowed) if isinstance(allowed, str) else format_value(format_cached(allowed))
+                for allowed in detail[:_LISTED_MAX]
             )
             detail = f"supported values: {', '.join(listed)}{', …' if len(detail) > _LISTED_MAX else ''}"
         elif isinstance(detail, tuple):
             detail = "".join(path if part is PATH else str(part)[:_DETAIL_LENGTH_MAX] for part in detail)
         has_value = reason not in (REQUIRED, FORBIDDEN, TOO_LONG)
-        parts = (_PHRASES[reason], said(value) if has_value else "", detail[:_DETAIL_LENGTH_MAX])
+        parts = (_PHRASES[reason], format_cached(value) if has_value else "", detail[:_DETAIL_LENGTH_MAX])
         violation_class = CombinatorViolation if isinstance(fault, CombinatorFault) else Violation
         violations.append(violation_class(path, ": ".join(filter(None, parts)), reason))
     return list(dict.fromkeys(violations))

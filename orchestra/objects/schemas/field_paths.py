@@ -1,30 +1,38 @@
-"""The paths by which a rule's fieldPath and a selectable field name a field: `.spec.ports['a.b']`."""
+"""Resolves a simple JSONPath such as `.spec.ports['a.b']` in the schema of a custom resource.
+
+Such paths are the `fieldPath` of a CEL validation rule, and the `jsonPath` of a selectable field.
+"""
 
 import re
 from typing import Final
 
 from orchestra.objects.codec.problems import MapKey, Path
-from orchestra.objects.schemas.nodes import Node
+from orchestra.objects.schemas.nodes import SchemaNode
 
+# One step: `.name` (group 1) or `['name']` (group 2).
 _STEP: Final = re.compile(r"\.([^.\[\]]++)|\['((?:[^'\\]|\\[abfnrtv'\\])*+)'\]")
 _ESCAPES: Final = dict(zip("abfnrtv'\\", "\a\b\f\n\r\t\v'\\", strict=True))
 
 
-def follow(node: Node, text: str, *, brackets: bool = True) -> tuple[Path, Node]:
-    """The steps of a path, and the node that they lead to. Raises: ValueError."""
+def resolve_field_path(node: SchemaNode, text: str, *, brackets: bool = True) -> tuple[Path, SchemaNode]:
+    """Returns the steps of a path that starts at the schema `node`, and the schema of the field at its end.
+
+    brackets: whether the syntax `['name']` is allowed.
+    Raises: ValueError if the path is malformed or the field does not exist.
+    """
     steps: list[str] = []
-    at = 0
-    while at < len(text):
-        if text[at] == "[" and not brackets:
+    offset = 0
+    while offset < len(text):
+        if text[offset] == "[" and not brackets:
             raise ValueError("array notation is not allowed")
-        found = _STEP.match(text, at)
-        if found is None:
-            raise ValueError(f"expected .name or ['name'] but got: {text[at : at + 64]}")
-        name = found[1] or re.sub(r"\\(.)", lambda escape: _ESCAPES[escape[1]], found[2])
+        match = _STEP.match(text, offset)
+        if match is None:
+            raise ValueError(f"expected .name or ['name'] but got: {text[offset : offset + 64]}")
+        name = match[1] or re.sub(r"\\(.)", lambda escape: _ESCAPES[escape[1]], match[2])
         child = node.child(name)
         if child is None:
             raise ValueError("does not refer to a valid field")
         steps.append(name if node.properties else MapKey(name))
         node = child
-        at = found.end()
+        offset = match.end()
     return tuple(steps), node

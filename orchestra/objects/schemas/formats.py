@@ -1,4 +1,8 @@
-"""The formats of strings that Kubernetes checks, with its leniencies. Each check takes linear time."""
+"""Checks strings against the `format` in a custom resource's schema, such as `date-time` or `ipv4`.
+
+The checks copy Kubernetes' behaviour, so several are more lenient than the standards. Each takes linear time.
+The entry point is `format_check`.
+"""
 
 import re
 import unicodedata
@@ -8,37 +12,38 @@ from ipaddress import IPv6Address
 from typing import Final
 
 
-def _matches(pattern: str, flags: int = 0) -> Callable[[str], object]:
-    """The check that a whole text matches. The pattern is compiled at its first use."""
+def _pattern_check(pattern: str, flags: int = 0) -> Callable[[str], object]:
+    """Returns a check that a whole string matches. The pattern is compiled at its first use."""
     return lambda text: re.fullmatch(pattern, text, re.ASCII | flags)
 
 
-def _uuid(third: str = "[0-9a-f]", fourth: str = "[0-9a-f]") -> Callable[[str], object]:
+def _uuid_check(version: str = "[0-9a-f]", variant: str = "[0-9a-f]") -> Callable[[str], object]:
+    """Returns the check of a UUID. The arguments are patterns for its version digit and its variant digit."""
     digits = "[0-9a-f]"
-    groups = (f"{digits}{{8}}", f"{digits}{{4}}", f"{third}{digits}{{3}}", f"{fourth}{digits}{{3}}")
-    return _matches("-?".join((*groups, f"{digits}{{12}}")), re.IGNORECASE)
+    groups = (f"{digits}{{8}}", f"{digits}{{4}}", f"{version}{digits}{{3}}", f"{variant}{digits}{{3}}")
+    return _pattern_check("-?".join((*groups, f"{digits}{{12}}")), re.IGNORECASE)
 
 
-def _date(text: str) -> bool:
-    found = re.fullmatch(r"(\d{4})-(\d\d)-(\d\d)", text, re.ASCII)
-    if found is None:
+def _is_date(text: str) -> bool:
+    match = re.fullmatch(r"(\d{4})-(\d\d)-(\d\d)", text, re.ASCII)
+    if match is None:
         return False
     try:
         # Python has no year 0, which is a leap year like 2000.
-        date(int(found[1]) or 2000, int(found[2]), int(found[3]))
+        date(int(match[1]) or 2000, int(match[2]), int(match[3]))
     except ValueError:
         return False
     return True
 
 
-def _date_time(text: str) -> bool:
+def _is_date_time(text: str) -> bool:
     day, _, rest = text.lower().partition("t")
     clock = r"(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:.\d++)?(?:z|[+-]\d\d:\d\d)"
-    return _date(day) and re.fullmatch(clock, rest.partition("t")[0], re.ASCII) is not None
+    return _is_date(day) and re.fullmatch(clock, rest.partition("t")[0], re.ASCII) is not None
 
 
-def _duration(text: str) -> bool:
-    """A duration of Go, or a text with an amount and a unit somewhere in it: `3 days`."""
+def _is_duration(text: str) -> bool:
+    """Accepts a Go duration, or any text that contains a number followed by a unit, such as `3 days`."""
     if re.fullmatch(r"[+-]?(?:0|(?:(?:\d++\.?\d*+|\.\d++)(?:ns|us|µs|μs|ms|s|m|h))++)", text, re.ASCII):
         return True
     short = "ns|us|µs|ms|s|m|h|hr|d|w|wk"
@@ -46,26 +51,28 @@ def _duration(text: str) -> bool:
     return re.search(rf"\d\s*+(?:(?:{short})(?![a-zµ])|{long})", text, re.ASCII | re.IGNORECASE) is not None
 
 
-def _ip_bits(text: str, *, zeros: bool) -> int:
-    """The bits of an address, or 0 if it is none. zeros: numbers may have leading zeros."""
-    if len(text) > 64 or "%" in text:
+def _ip_bits(text: str, *, allow_leading_zeros: bool) -> int:
+    """Returns 32 for an IPv4 address, 128 for an IPv6 address, and 0 for anything else."""
+    if len(text) > 64 or "%" in text or not (":" in text or "." in text):
         return 0
-    if zeros:
+    if allow_leading_zeros:
         text = re.sub(r"(?<![0-9A-Fa-f])0+(?=[0-9A-Fa-f])", "", text)
     try:
-        IPv6Address(text if ":" in text else f"::{text}" if "." in text else "")
+        # An IPv4 address is parsed as the end of an IPv6 address.
+        IPv6Address(text if ":" in text else f"::{text}")
     except ValueError:
         return 0
     return 128 if ":" in text else 32
 
 
-def _cidr(text: str) -> bool:
+def _is_cidr(text: str) -> bool:
     address, _, length = text.partition("/")
-    bits = _ip_bits(address, zeros=True)
+    bits = _ip_bits(address, allow_leading_zeros=True)
     return bits > 0 and re.fullmatch("[0-9]{1,8}", length) is not None and int(length) <= bits
 
 
-def _mac(text: str) -> bool:
+def _is_mac(text: str) -> bool:
+    """Accepts 6, 8 or 20 bytes, written as `00:00:5e:...`, `00-00-5e-...` or `0000.5e00...`."""
     if len(text) > 64:
         return False
     if re.fullmatch(r"(?i)[0-9a-f]{2}([:-])[0-9a-f]{2}(?:\1[0-9a-f]{2})+", text, re.ASCII):
@@ -74,21 +81,24 @@ def _mac(text: str) -> bool:
     return dotted is not None and (len(text) + 1) // 5 in (3, 4, 10)
 
 
-def _hostname(text: str) -> bool:
+def _is_hostname(text: str) -> bool:
     data = text.encode(errors="replace")
     if len(data) > 255 or any(len(part) > 63 for part in data.split(b".")):
         return False
-    # A letter of any script becomes `a`, and a symbol counts as a digit does.
-    shape = "".join({"L": "a", "S": "0"}.get(unicodedata.category(sign)[0], sign) for sign in text)
+    # Replace each Unicode letter with `a` and each symbol with `0`, so that ASCII patterns can check the
+    # rest.
+    shape = "".join(
+        {"L": "a", "S": "0"}.get(unicodedata.category(character)[0], character) for character in text
+    )
     *labels, last = shape.split(".")
     if not labels:
         return re.fullmatch("[a0-9]-?[a0-9]*", last) is not None
     label = "[a0-9](?:[-a0-9]*[a0-9])?"
-    return re.fullmatch("a{2,}", last) is not None and all(re.fullmatch(label, one) for one in labels)
+    return re.fullmatch("a{2,}", last) is not None and all(re.fullmatch(label, part) for part in labels)
 
 
-def _uri(text: str) -> bool:
-    """An absolute URI or an absolute path, as in an HTTP request."""
+def _is_uri(text: str) -> bool:
+    """Accepts an absolute URI or an absolute path, as Go's ParseRequestURI does."""
     if re.search(r"[\x00-\x1f\x7f]", text):
         return False
     scheme = re.match(r"[A-Za-z][A-Za-z0-9+.-]*+:", text)
@@ -97,11 +107,11 @@ def _uri(text: str) -> bool:
         return scheme is not None or text == "*"
     if scheme and rest.startswith("//"):
         user, _, host = rest[2:].partition("/")[0].rpartition("@")
-        sign = r"[-\w.~!$&'()*+,;=<>\"\x80-\U0010ffff]|%(?:25|[89A-Fa-f][0-9A-Fa-f])"
-        shape = rf"\[(?:{sign}|:)*+\](?::\d*+)?|(?!\[)(?:{sign}|[][:])*+"
+        host_character = r"[-\w.~!$&'()*+,;=<>\"\x80-\U0010ffff]|%(?:25|[89A-Fa-f][0-9A-Fa-f])"
+        host_pattern = rf"\[(?:{host_character}|:)*+\](?::\d*+)?|(?!\[)(?:{host_character}|[][:])*+"
         port = host.rpartition(":")[2] if ":" in host and not host.startswith("[") else ""
         if not (
-            re.fullmatch(shape, host, re.ASCII)
+            re.fullmatch(host_pattern, host, re.ASCII)
             and re.fullmatch("[0-9]*+", port)
             and re.fullmatch(r"[-\w.:~!$&'()*+,;=%@]*+", user, re.ASCII)
         ):
@@ -109,8 +119,8 @@ def _uri(text: str) -> bool:
     return re.search("%(?![0-9A-Fa-f]{2})", rest) is None
 
 
-def _email(text: str) -> bool:
-    """An address of RFC 5322, alone or after a name: `Ann <ann@example.com>`."""
+def _is_email(text: str) -> bool:
+    """Accepts an RFC 5322 address, alone or after a name: `Ann <ann@example.com>`."""
     atom = r"[^\x00-\x20\x7f()<>\[\]:;@\\,.\"]++"
     dotted = rf"{atom}(?:\.{atom})*+"
     quoted = r'"(?:[^"\\\x00-\x08\x0a-\x1f\x7f]|\\.)++"'
@@ -123,21 +133,21 @@ def _email(text: str) -> bool:
     )
 
 
-def _isbn10(text: str) -> bool:
+def _is_isbn10(text: str) -> bool:
     digits = re.sub(r"[\s-]+", "", text, flags=re.ASCII)
     if not re.fullmatch("[0-9]{9}[0-9X]", digits):
         return False
     return sum(place * "0123456789X".index(digit) for place, digit in enumerate(digits, 1)) % 11 == 0
 
 
-def _isbn13(text: str) -> bool:
+def _is_isbn13(text: str) -> bool:
     digits = re.sub(r"[\s-]+", "", text, flags=re.ASCII)
     if not re.fullmatch("[0-9]{13}", digits):
         return False
     return sum(int(digit) * (3 if place % 2 else 1) for place, digit in enumerate(digits)) % 10 == 0
 
 
-def _credit_card(text: str) -> bool:
+def _is_credit_card(text: str) -> bool:
     digits = re.sub("[^0-9]+", "", text)
     issuers = (
         r"4\d{12}(?:\d{3})?|5[1-5]\d{14}|6(?:011|5\d\d)\d{12}|3[47]\d{13}|3(?:0[0-5]|[68]\d)\d{11}"
@@ -145,44 +155,49 @@ def _credit_card(text: str) -> bool:
     )
     if not re.fullmatch(issuers, digits):
         return False
-    doubled = (int(digit) << place % 2 for place, digit in enumerate(reversed(digits)))
+    # The Luhn checksum doubles every second digit from the right.
+    doubled = (int(digit) * (2 if place % 2 else 1) for place, digit in enumerate(reversed(digits)))
     return sum(number // 10 + number % 10 for number in doubled) % 10 == 0
 
 
-def _base64(text: str) -> bool:
+def _is_base64(text: str) -> bool:
     return len(text) % 4 == 0 and re.fullmatch("[A-Za-z0-9+/]++={0,2}", text) is not None
 
 
-_SHADE: Final = r"\s*+(?:0|[1-9]\d?|1\d\d|2[0-4]\d|25[0-5])\s*+"
+# A number from 0 to 255.
+_RGB_COMPONENT: Final = r"\s*+(?:0|[1-9]\d?|1\d\d|2[0-4]\d|25[0-5])\s*+"
 
 _CHECKS: Final[dict[str, Callable[[str], object]]] = {
-    "bsonobjectid": _matches("[0-9a-fA-F]{24}"),
-    "byte": _base64,
-    "cidr": _cidr,
-    "creditcard": _credit_card,
-    "date": _date,
-    "datetime": _date_time,
-    "duration": _duration,
-    "email": _email,
-    "hexcolor": _matches("#?(?:[0-9a-fA-F]{3}){1,2}"),
-    "hostname": _hostname,
-    "ipv4": lambda text: "." in text and _ip_bits(text, zeros=True),
-    "ipv6": lambda text: _ip_bits(text, zeros=False) == 128,
-    "isbn": lambda text: _isbn10(text) or _isbn13(text),
-    "isbn10": _isbn10,
-    "isbn13": _isbn13,
-    "mac": _mac,
+    "bsonobjectid": _pattern_check("[0-9a-fA-F]{24}"),
+    "byte": _is_base64,
+    "cidr": _is_cidr,
+    "creditcard": _is_credit_card,
+    "date": _is_date,
+    "datetime": _is_date_time,
+    "duration": _is_duration,
+    "email": _is_email,
+    "hexcolor": _pattern_check("#?(?:[0-9a-fA-F]{3}){1,2}"),
+    "hostname": _is_hostname,
+    "ipv4": lambda text: "." in text and _ip_bits(text, allow_leading_zeros=True),
+    "ipv6": lambda text: _ip_bits(text, allow_leading_zeros=False) == 128,
+    "isbn": lambda text: _is_isbn10(text) or _is_isbn13(text),
+    "isbn10": _is_isbn10,
+    "isbn13": _is_isbn13,
+    "mac": _is_mac,
     "password": lambda text: True,
-    "rgbcolor": _matches(rf"rgb\({_SHADE},{_SHADE},{_SHADE}\)"),
-    "ssn": _matches(r"\d{3}[- ]\d\d[- ]\d{4}"),
-    "uri": _uri,
-    "uuid": _uuid(),
-    "uuid3": _uuid("3"),
-    "uuid4": _uuid("4", "[89ab]"),
-    "uuid5": _uuid("5", "[89ab]"),
+    "rgbcolor": _pattern_check(rf"rgb\({_RGB_COMPONENT},{_RGB_COMPONENT},{_RGB_COMPONENT}\)"),
+    "ssn": _pattern_check(r"\d{3}[- ]\d\d[- ]\d{4}"),
+    "uri": _is_uri,
+    "uuid": _uuid_check(),
+    "uuid3": _uuid_check("3"),
+    "uuid4": _uuid_check("4", "[89ab]"),
+    "uuid5": _uuid_check("5", "[89ab]"),
 }
 
 
 def format_check(name: str) -> Callable[[str], object] | None:
-    """The check of a format, whose result is true for a good text. None: Kubernetes ignores this format."""
+    """Returns a format's check, whose result is truthy for a valid string.
+
+    Returns None for an unknown format, which Kubernetes ignores. Dashes in the name do not matter.
+    """
     return _CHECKS.get(name.replace("-", "")) if len(name) < 32 else None

@@ -1,19 +1,27 @@
-"""A schema as a tree of small nodes without descriptions. Equal subtrees are one object, across all kinds."""
+"""Compiles the OpenAPI schema of a custom resource to a tree of compact nodes, one for each subschema.
+
+Pruning, defaulting and validation walk this tree instead of the protobuf message. To save memory, nodes have
+no descriptions, and equal subtrees are one shared object, even across kinds.
+"""
 
 from collections.abc import Mapping
 from hashlib import blake2b
 from sys import intern
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from weakref import WeakValueDictionary
 
 from orchestra.objects.codec.json_schema import value_of
-from orchestra.objects.schemas.values import identity, normalized, weight
+from orchestra.objects.schemas.values import hashable_key, normalized, weight
 from orchestra.pb import apiextensions
+
+if TYPE_CHECKING:
+    from orchestra.objects.schemas.programs import CompiledValidationRule
 
 Props: TypeAlias = apiextensions.JSONSchemaProps
 
-TYPES: Final[dict[str, tuple[type, ...]]] = {
+# For each OpenAPI type: the Python types of its values.
+PYTHON_TYPES: Final[dict[str, tuple[type, ...]]] = {
     "array": (list,),
     "boolean": (bool,),
     "integer": (int,),
@@ -21,22 +29,26 @@ TYPES: Final[dict[str, tuple[type, ...]]] = {
     "object": (dict,),
     "string": (str,),
 }
-_NO_PROPERTIES: Final[Mapping[str, "Node"]] = MappingProxyType({})
+_NO_PROPERTIES: Final[Mapping[str, "SchemaNode"]] = MappingProxyType({})
 
 
-class Rule(NamedTuple):
-    """An item of x-kubernetes-validations."""
+class ValidationRule(NamedTuple):
+    """A CEL validation rule: an item of `x-kubernetes-validations`."""
 
     rule: str
     message: str
     message_expression: str
     reason: str
     field_path: str
+    # None if the rule does not set it.
     optional_old_self: bool | None
 
 
-class Limits:
-    """The keywords that restrict a value beyond its type, by their names in OpenAPI. Most nodes have none."""
+class Constraints:
+    """The keywords that restrict a value beyond its type, with their OpenAPI names.
+
+    The class attributes are the defaults. Most nodes have no such keyword, and share NO_CONSTRAINTS.
+    """
 
     format = ""
     pattern = ""
@@ -52,112 +64,121 @@ class Limits:
     maxProperties: int | None = None
     minProperties: int | None = None
     enum: tuple[Any, ...] = ()
-    # The identity() of each value of the enum.
-    allowed: frozenset[Any] = frozenset()
-    allOf: tuple["Node", ...] = ()
-    anyOf: tuple["Node", ...] = ()
-    oneOf: tuple["Node", ...] = ()
-    negated: "Node | None" = None
+    # The `hashable_key` of each non-null value of the enum, for fast lookup.
+    enum_keys: frozenset[Any] = frozenset()
+    allOf: tuple["SchemaNode", ...] = ()
+    anyOf: tuple["SchemaNode", ...] = ()
+    oneOf: tuple["SchemaNode", ...] = ()
+    # The keyword `not`.
+    negated: "SchemaNode | None" = None
 
 
-NO_LIMITS: Final = Limits()
-_PLAIN_LIMITS: Final = frozenset(Limits.__dict__) & frozenset(Props.DESCRIPTOR.fields_by_name)
+NO_CONSTRAINTS: Final = Constraints()
+# The constraints that have the same name in the protobuf message.
+_PLAIN_CONSTRAINTS: Final = frozenset(Constraints.__dict__) & frozenset(Props.DESCRIPTOR.fields_by_name)
 
 
-class Node:
-    """The schema of one value. Callers only read it, because many places share it."""
+class SchemaNode:
+    """The compiled schema of one value. Do not modify it, because many schemas may share it."""
 
     __slots__ = (
         "__weakref__",
-        "accepted",
-        "additional",
+        "allows_additional",
+        "compiled_rules",
+        "constraints",
         "default",
         "default_weight",
-        "defaulted",
-        "embedded",
         "has_defaults",
         "has_rules",
         "int_or_string",
+        "is_embedded_resource",
         "items",
-        "limits",
         "list_keys",
         "list_type",
         "map_type",
+        "map_values",
         "nullable",
-        "preserves",
-        "programs",
+        "preserves_unknown",
         "properties",
+        "properties_with_defaults",
+        "python_types",
         "required",
         "rules",
         "type",
-        "values",
     )
 
     def __init__(self) -> None:
         # object, array, string, integer, number, boolean, or "" for any value.
         self.type = ""
-        # The Python types of its values; none stands for all.
-        self.accepted: tuple[type, ...] = ()
+        # The Python types that its values may have. Empty if any type is allowed.
+        self.python_types: tuple[type, ...] = ()
         self.nullable = False
         self.int_or_string = False
         # x-kubernetes-preserve-unknown-fields and x-kubernetes-embedded-resource.
-        self.preserves = False
-        self.embedded = False
+        self.preserves_unknown = False
+        self.is_embedded_resource = False
         self.properties = _NO_PROPERTIES
         self.required: tuple[str, ...] = ()
-        # additionalProperties: whether they are allowed, or None if it is absent; and their schema, if any.
-        self.additional: bool | None = None
-        self.values: Node | None = None
-        self.items: Node | None = None
-        # atomic, set or map; and the fields that identify an item of a map.
+        # Whether `additionalProperties` allows them, or None if that keyword is absent.
+        self.allows_additional: bool | None = None
+        # The schema in `additionalProperties`, if any. It makes the object a map.
+        self.map_values: SchemaNode | None = None
+        self.items: SchemaNode | None = None
+        # x-kubernetes-list-type: atomic, set or map.
         self.list_type = "atomic"
+        # x-kubernetes-list-map-keys: the fields that identify an item in a list of the type map.
         self.list_keys: tuple[str, ...] = ()
-        # granular or atomic.
+        # x-kubernetes-map-type: granular or atomic.
         self.map_type = "granular"
-        # None if it has no default. Callers copy it.
+        # None if it has no default. Copy it before adding it to an object.
         self.default: Any = None
+        # The size of the default, as `values.weight` measures it.
         self.default_weight = 0
-        # The properties that have a default or have one below them.
-        self.defaulted: tuple[tuple[str, Node], ...] = ()
-        # Whether a node below this one has a default, and whether this one or one below it has rules.
+        # The name and node of each property that has a default, or has a descendant with one.
+        self.properties_with_defaults: tuple[tuple[str, SchemaNode], ...] = ()
+        # Whether any descendant has a default. The node's own default does not count.
         self.has_defaults = False
+        # Whether this node or any descendant has rules.
         self.has_rules = False
-        self.limits = NO_LIMITS
-        self.rules: tuple[Rule, ...] = ()
-        # The rules, once a value has needed them.
-        self.programs: Any = None
+        self.constraints = NO_CONSTRAINTS
+        self.rules: tuple[ValidationRule, ...] = ()
+        # A cache that `programs.py` fills at first use. The key is whether the node is used as the root of an
+        # object, which changes the type of `self`.
+        self.compiled_rules: dict[bool, tuple[CompiledValidationRule, ...]] | None = None
 
-    def child(self, name: str) -> "Node | None":
-        """The schema of a property or of a map's value; None if there is none."""
-        return self.properties.get(name) or self.values
+    def child(self, name: str) -> "SchemaNode | None":
+        """Returns the schema of a property or of a map's value, or None if there is none."""
+        return self.properties.get(name) or self.map_values
 
 
-_SHARED: Final[WeakValueDictionary[bytes, Node]] = WeakValueDictionary()
+# All nodes that are in use, by the digest of their schemas.
+_NODES_BY_DIGEST: Final[WeakValueDictionary[bytes, SchemaNode]] = WeakValueDictionary()
 
 
 def digest(props: Props) -> bytes:
-    """A short name that only equal schemas share."""
+    """Returns a hash of a schema's content."""
     return blake2b(props.SerializeToString(deterministic=True), digest_size=16).digest()
 
 
-def compile_node(props: Props) -> Node:
-    """The node of a schema, in time that is linear in the part of it that no living node has."""
+def compile_node(props: Props) -> SchemaNode:
+    """Returns the node of a schema. Subschemas for which a node already exists are not compiled again."""
     key = digest(props)
-    node = _SHARED.get(key)
+    node = _NODES_BY_DIGEST.get(key)
     if node is None:
-        node = _SHARED[key] = _build(props)
+        node = _NODES_BY_DIGEST[key] = _build(props)
     return node
 
 
-def _build(props: Props) -> Node:
-    node = Node()
-    limits = dict[str, Any]()
+def _build(props: Props) -> SchemaNode:
+    node = SchemaNode()
+    constraints = dict[str, Any]()
     for field, value in props.ListFields():
         match field.name:
             case "description":
                 pass
             case "type":
-                node.type, node.accepted = intern(value), TYPES.get(value, ())
+                node.type = intern(value)
+                node.python_types = PYTHON_TYPES.get(value, ())
             case "properties":
                 node.properties = {intern(name): compile_node(value[name]) for name in sorted(value)}
             case "required":
@@ -165,20 +186,20 @@ def _build(props: Props) -> Node:
             case "items" if value.HasField("schema"):
                 node.items = compile_node(value.schema)
             case "additionalProperties":
-                node.values = compile_node(value.schema) if value.HasField("schema") else None
-                node.additional = value.allows or node.values is not None
+                node.map_values = compile_node(value.schema) if value.HasField("schema") else None
+                node.allows_additional = value.allows or node.map_values is not None
             case "default":
                 node.default = normalized(value_of(value))
                 node.default_weight = weight(node.default)
             case "nullable":
                 node.nullable = value
             case "xKubernetesPreserveUnknownFields":
-                node.preserves = value
+                node.preserves_unknown = value
             case "xKubernetesEmbeddedResource":
-                node.embedded = value
+                node.is_embedded_resource = value
             case "xKubernetesIntOrString":
                 node.int_or_string = True
-                node.accepted = (int, str)
+                node.python_types = (int, str)
             case "xKubernetesListType":
                 node.list_type = intern(value)
             case "xKubernetesListMapKeys":
@@ -186,43 +207,45 @@ def _build(props: Props) -> Node:
             case "xKubernetesMapType":
                 node.map_type = intern(value)
             case "xKubernetesValidations":
-                node.rules = tuple(map(_rule, value))
+                node.rules = tuple(map(_read_rule, value))
             case "enum":
-                limits["enum"] = tuple(normalized(value_of(one)) for one in value)
-                limits["allowed"] = frozenset(identity(one) for one in limits["enum"] if one is not None)
+                constraints["enum"] = tuple(normalized(value_of(item)) for item in value)
+                constraints["enum_keys"] = frozenset(
+                    hashable_key(item) for item in constraints["enum"] if item is not None
+                )
             case "allOf" | "anyOf" | "oneOf":
-                limits[field.name] = tuple(map(compile_node, value))
+                constraints[field.name] = tuple(map(compile_node, value))
             case "not":
-                limits["negated"] = compile_node(value)
-            case name if name in _PLAIN_LIMITS:
-                limits[name] = value
-    if limits:
-        node.limits = Limits()
-        vars(node.limits).update(limits)
-    _sum_up(node)
+                constraints["negated"] = compile_node(value)
+            case name if name in _PLAIN_CONSTRAINTS:
+                constraints[name] = value
+    if constraints:
+        node.constraints = Constraints()
+        vars(node.constraints).update(constraints)
+    _summarize_descendants(node)
     return node
 
 
-def _rule(given: apiextensions.ValidationRule) -> Rule:
-    return Rule(
-        given.rule,
-        given.message,
-        given.messageExpression,
-        given.reason,
-        given.fieldPath,
-        given.optionalOldSelf if given.HasField("optionalOldSelf") else None,
+def _read_rule(message: apiextensions.ValidationRule) -> ValidationRule:
+    return ValidationRule(
+        message.rule,
+        message.message,
+        message.messageExpression,
+        message.reason,
+        message.fieldPath,
+        message.optionalOldSelf if message.HasField("optionalOldSelf") else None,
     )
 
 
-def _sum_up(node: Node) -> None:
-    """Notes what the nodes below have, so that a walk can leave out the rest."""
+def _summarize_descendants(node: SchemaNode) -> None:
+    """Records which subtrees have rules or defaults, so that walks over an object can skip the others."""
     node.has_rules = bool(node.rules)
-    for child in (*node.properties.values(), node.values, node.items):
+    for child in (*node.properties.values(), node.map_values, node.items):
         if child is not None:
             node.has_rules |= child.has_rules
             node.has_defaults |= child.has_defaults or child.default is not None
     if node.has_defaults:
-        node.defaulted = tuple(
+        node.properties_with_defaults = tuple(
             (name, child)
             for name, child in node.properties.items()
             if child.has_defaults or child.default is not None

@@ -1,34 +1,39 @@
-"""The path of a value during a walk: a linked list, which is written out only on a fault."""
+"""The field paths in the errors of custom objects and of their schemas.
+
+While pruning or validation walks an object, the current path is a linked list (a PathLink). Extending it
+costs one tuple, and it is converted to text only for an error.
+"""
 
 from typing import Any, Final, TypeAlias
 
 from orchestra.objects.codec.problems import Path, render_path
 
-# The parent's link and the last step. None is the root.
-Link: TypeAlias = tuple[Any, str | int] | None
+# A path as (the parent's path, the last key or index). None is the path of the root.
+PathLink: TypeAlias = tuple[Any, str | int] | None
 
-# A longer key is cut in messages, because each fault below it would repeat it.
+# Longer keys are truncated in messages, because every error below such a key repeats it.
 _STEP_LENGTH_MAX: Final = 320
 
 
-def steps_of(link: Link) -> Path:
-    """The keys and indices from the root."""
+def path_steps(link: PathLink) -> Path:
+    """Returns the keys and indexes of a path, starting at the root."""
     steps: list[str | int] = []
     while link is not None:
         link, step = link
-        steps.append(_cut(step) if isinstance(step, str) else step)
+        steps.append(_truncate(step) if isinstance(step, str) else step)
     return tuple(reversed(steps))
 
 
-def text_of(link: Link) -> str:
-    """The path as Kubernetes writes it."""
-    return render_path(steps_of(link))
+def format_path(link: PathLink) -> str:
+    """Formats a path as Kubernetes does: `spec.ports[0].name`."""
+    return render_path(path_steps(link))
 
 
 def property_path(path: str, name: str) -> str:
-    """The path of a property's schema in a definition."""
-    return f"{path}.properties[{_cut(name)}]"
+    """Returns the path of a property's schema in a CustomResourceDefinition, given that of its parent."""
+    return f"{path}.properties[{_truncate(name)}]"
 
 
-def _cut(key: str) -> str:
+def _truncate(key: str) -> str:
+    # Keep the key's class: a subclass of str marks a map key, which is printed in brackets.
     return key if len(key) <= _STEP_LENGTH_MAX else type(key)(key[:_STEP_LENGTH_MAX] + "…")

@@ -1,4 +1,9 @@
-"""Compiles the rules of a node (x-kubernetes-validations), once."""
+"""Compiles the CEL validation rules (`x-kubernetes-validations`) of a custom resource's schema.
+
+`checks/costs.py` calls it when a definition is written, and `rules.py` when an object is validated. The
+result is cached in the `node`, which is the compiled schema of one value. Compilation is charged to the
+validation's budget in "steps" of about a microsecond each (see `work_limit.py`).
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -6,110 +11,123 @@ from typing import Any, Final, NamedTuple
 from orchestra.objects import cel
 from orchestra.objects.cel import patterns
 from orchestra.objects.codec.problems import Path
-from orchestra.objects.schemas.field_paths import follow
-from orchestra.objects.schemas.nodes import Node, Rule
-from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.schemas.field_paths import resolve_field_path
+from orchestra.objects.schemas.nodes import SchemaNode, ValidationRule
+from orchestra.objects.schemas.work_limit import ValidationBudget
 
 _STEPS_PER_EXPRESSION: Final = 100
 _STEPS_PER_CHARACTER: Final = 5
 
 
-class Compiled(NamedTuple):
-    """A rule with its programs. In the place of a program is a text if the expression cannot be used."""
+class CompiledValidationRule(NamedTuple):
+    """A rule with its compiled expressions."""
 
-    rule: Rule
+    rule: ValidationRule
+    # The compiled `rule`, or the error message if it does not compile.
     program: cel.Program | str
+    # The same for `messageExpression`. None if the rule has none, or if `program` is an error.
     message: cel.Program | str | None
-    # Where a fault is reported, below the node.
-    steps: Path
+    # The parsed `fieldPath`: where a failure is reported, relative to the node.
+    field_path_steps: Path
 
     @property
     def uses_old_self(self) -> bool:
-        """Whether it is a transition rule."""
+        """Whether it is a transition rule, which compares a value with its old value."""
         return not isinstance(self.program, str) and "oldSelf" in self.program.variables
 
 
-def self_type(node: Node, is_root: bool) -> cel.SchemaType | None:
-    """The type of `self` in a node's rules; None if CEL cannot see its values."""
-    return cel.type_of_schema({"node": node}, resource_root=is_root, resolve=_described)
+def self_type(node: SchemaNode, is_root: bool) -> cel.SchemaType | None:
+    """Returns the type of `self` in a node's rules, or None if the schema gives its values no CEL type."""
+    return cel.type_of_schema({"node": node}, resource_root=is_root, resolve=_expand_node)
 
 
-def compiled_rules(node: Node, is_root: bool, effort: Effort) -> tuple[Compiled, ...]:
-    """The rules of a node; none if it has no self_type(). is_root: the node is that of a whole object."""
-    known: dict[bool, tuple[Compiled, ...]] = node.programs or {}
-    if is_root not in known:
+def compiled_rules(
+    node: SchemaNode, is_root: bool, budget: ValidationBudget
+) -> tuple[CompiledValidationRule, ...]:
+    """Returns the compiled rules of a node, or no rules if it has no `self_type`.
+
+    is_root: the node is the schema of a whole object, so `self` also has apiVersion, kind and metadata.
+    """
+    cache: dict[bool, tuple[CompiledValidationRule, ...]] = node.compiled_rules or {}
+    if is_root not in cache:
         of_type = self_type(node, is_root)
-        effort.spend(_steps(node))
-        rules = tuple(_compile(node, rule, of_type, effort) for rule in node.rules) if of_type else ()
-        node.programs = known = {**known, is_root: rules}
-    return known[is_root]
+        budget.spend(_steps_for_node(node))
+        rules = tuple(_compile(node, rule, of_type, budget) for rule in node.rules) if of_type else ()
+        node.compiled_rules = cache = {**cache, is_root: rules}
+    return cache[is_root]
 
 
-def steps_to_compile(root: Node) -> int:
-    """The steps that the rules of a schema still need, so that too many are refused before the first."""
+def steps_to_compile(root: SchemaNode) -> int:
+    """Returns the steps needed for a schema's uncompiled rules, so that too many can be refused up front."""
     seen = {root}
     pending = [root]
     for node in pending:
-        below = {
-            each for each in (*node.properties.values(), node.values, node.items) if each and each.has_rules
-        }
+        children = (*node.properties.values(), node.map_values, node.items)
+        below = {child for child in children if child and child.has_rules}
         pending += below - seen
         seen |= below
-    return sum(_steps(node) for node in pending if not node.programs)
+    return sum(_steps_for_node(node) for node in pending if not node.compiled_rules)
 
 
-def _steps(node: Node) -> int:
+def _steps_for_node(node: SchemaNode) -> int:
     texts = (text for rule in node.rules for text in (rule.rule, rule.message_expression) if text)
     return sum(_STEPS_PER_EXPRESSION + _STEPS_PER_CHARACTER * len(text) for text in texts)
 
 
-def _compile(node: Node, rule: Rule, of_type: cel.Type, effort: Effort) -> Compiled:
+def _compile(
+    node: SchemaNode, rule: ValidationRule, of_type: cel.CelType, budget: ValidationBudget
+) -> CompiledValidationRule:
     old_type = cel.optional_of(of_type) if rule.optional_old_self else of_type
     environment = cel.Environment({"self": of_type, "oldSelf": old_type})
 
-    def program(expression: str, wanted: cel.Type, failed: str, mistyped: str) -> cel.Program | str:
+    def program(
+        expression: str, result_type: cel.CelType, error_prefix: str, type_error: str
+    ) -> cel.Program | str:
         try:
-            with patterns.charged_to(effort.compile):
+            with patterns.charged_to(budget.spend_on_pattern):
                 result = environment.compile(expression)
         except cel.CompileError as error:
-            return f"{failed}: {error}"
-        return result if result.result_type == wanted else mistyped
+            return f"{error_prefix}: {error}"
+        return result if result.result_type == result_type else type_error
 
     check = program(rule.rule, cel.BOOL, "compilation failed", "cel expression must evaluate to a bool")
     message = None
     if rule.message_expression and not isinstance(check, str):
-        failed = "messageExpression compilation failed"
+        error_prefix = "messageExpression compilation failed"
         message = program(
-            rule.message_expression, cel.STRING, failed, "messageExpression must evaluate to a string"
+            rule.message_expression, cel.STRING, error_prefix, "messageExpression must evaluate to a string"
         )
     try:
-        steps, _ = follow(node, rule.field_path)
+        steps, _ = resolve_field_path(node, rule.field_path)
     except ValueError:
-        # The check of the definition reports it.
+        # `checks/costs.py` reports an invalid fieldPath when the definition is written.
         steps = ()
-    return Compiled(rule, check, message, steps)
+    return CompiledValidationRule(rule, check, message, steps)
 
 
-def _described(schema: Mapping[str, Any]) -> Mapping[str, Any]:
-    """One level of a node as the JSON that CEL's types read. The levels below stay nodes."""
-    node: Node | None = schema.get("node")
+def _expand_node(schema: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Expands the placeholder `{"node": node}` to the JSON schema that `cel.type_of_schema` reads.
+
+    It expands one level: the children become placeholders again.
+    """
+    node: SchemaNode | None = schema.get("node")
     if node is None:
         return schema
-    texts = [one for one in node.limits.enum if isinstance(one, str)]
+    texts = [value for value in node.constraints.enum if isinstance(value, str)]
     return {
-        **vars(node.limits),
-        # Each estimate looks for the longest value.
-        "enum": texts and [max(texts, key=lambda text: len(text.encode(errors="replace")))],
+        **vars(node.constraints),
+        # The cost estimate only needs the longest value, and would search for it at every use.
+        "enum": [max(texts, key=lambda text: len(text.encode(errors="replace")))] if texts else [],
         "type": node.type,
         "nullable": node.nullable,
         "default": node.default,
         "required": node.required,
         "properties": {name: {"node": child} for name, child in node.properties.items()},
         "items": node.items and {"node": node.items},
-        "additionalProperties": {"node": node.values} if node.values else node.additional,
+        "additionalProperties": {"node": node.map_values} if node.map_values else node.allows_additional,
         "x-kubernetes-int-or-string": node.int_or_string,
-        "x-kubernetes-embedded-resource": node.embedded,
-        "x-kubernetes-preserve-unknown-fields": node.preserves,
+        "x-kubernetes-embedded-resource": node.is_embedded_resource,
+        "x-kubernetes-preserve-unknown-fields": node.preserves_unknown,
         "x-kubernetes-list-type": node.list_type,
         "x-kubernetes-list-map-keys": node.list_keys,
     }

@@ -1,111 +1,127 @@
-"""Removes from an object what its schema does not have, and the nulls that its schema does not allow."""
+"""Prunes a custom object: removes the fields that its schema does not declare, and disallowed nulls.
+
+It also normalizes numbers, and reports each unknown field with a suggestion. `CustomSchema.prune` calls it. A
+`node` is the compiled schema of a value, and a `link` is the value's path (see `paths.py`).
+"""
 
 from typing import Any, Final
 
 from orchestra.objects.codec.problems import PROBLEMS_MAX, TYPE_INVALID, UNKNOWN, FieldProblem, shown
 from orchestra.objects.codec.suggestions import DEPTH_MAX, nearest
-from orchestra.objects.schemas.embedded import OWN_FIELDS, read_metadata
-from orchestra.objects.schemas.nodes import Node
-from orchestra.objects.schemas.paths import Link, steps_of
-from orchestra.objects.schemas.values import number
+from orchestra.objects.schemas.embedded import RESOURCE_META_FIELDS, read_metadata
+from orchestra.objects.schemas.nodes import SchemaNode
+from orchestra.objects.schemas.paths import PathLink, path_steps
+from orchestra.objects.schemas.values import normalize_number
 
-# The names that one object's unknown fields are compared with, in all. Later ones get no suggestion.
+# The most property names that are searched for suggestions in one object. Later unknown fields get none.
 _COMPARED_MAX: Final = 2_000
-_NOTHING: Final = Node()
+# The schema of a value for which the definition has none. All fields inside such a value are unknown.
+_EMPTY_SCHEMA: Final = SchemaNode()
 
 
 class Pruner:
-    """One walk over an object. quiet: it reports nothing, as for an object that is already stored."""
+    """Prunes one object in place. With `quiet` it collects no `problems`, as for a stored object."""
 
-    __slots__ = ("_compared", "_quiet", "problems")
+    __slots__ = ("_names_compared", "_quiet", "problems")
 
     def __init__(self, *, quiet: bool) -> None:
         self.problems: list[FieldProblem] = []
         self._quiet = quiet
-        self._compared = 0
+        self._names_compared = 0
 
-    def fields(self, node: Node, value: dict[str, Any], link: Link, keeps: bool, whole: bool) -> None:
-        """Prunes an object. keeps: unknown fields stay. whole: it has an apiVersion, a kind and metadata."""
+    def prune_object(
+        self, node: SchemaNode, value: dict[str, Any], link: PathLink, keep_unknown: bool, is_resource: bool
+    ) -> None:
+        """Prunes a JSON object.
+
+        keep_unknown: unknown fields are preserved.
+        is_resource: it is a Kubernetes object, whose apiVersion, kind and metadata the schema does not prune.
+        """
         properties = node.properties
-        other = node.values
+        map_values = node.map_values
         dropped = []
         for key, item in value.items():
-            if whole and key in OWN_FIELDS:
+            if is_resource and key in RESOURCE_META_FIELDS:
                 continue
-            child = properties.get(key, other)
+            child = properties.get(key, map_values)
             if child is None:
-                if node.additional is not None:
-                    child = _NOTHING
-                elif keeps:
+                if node.allows_additional is not None:
+                    child = _EMPTY_SCHEMA
+                elif keep_unknown:
                     continue
                 else:
-                    self._unknown(node, key, link)
+                    self._report_unknown(node, key, link)
                     dropped.append(key)
                     continue
             kind = type(item)
             if kind is str:
                 continue
             if kind is dict:
-                self.fields(child, item, (link, key), child.preserves, child.embedded)
+                self.prune_object(
+                    child, item, (link, key), child.preserves_unknown, child.is_embedded_resource
+                )
             elif kind is list:
-                self.items(child, item, (link, key), child.preserves)
+                self.prune_list(child, item, (link, key), child.preserves_unknown)
             elif item is None:
-                if not child.nullable and child.default is None and child is not _NOTHING:
+                if not child.nullable and child.default is None and child is not _EMPTY_SCHEMA:
                     dropped.append(key)
             elif kind is int or kind is float:
-                value[key] = number(item)
+                value[key] = normalize_number(item)
         for key in dropped:
             del value[key]
-        if node.embedded and link is not None:
-            self._own_fields(value, link)
+        if node.is_embedded_resource and link is not None:
+            self._prune_resource_meta(value, link)
 
-    def items(self, node: Node, value: list[Any], link: Link, keeps: bool) -> None:
+    def prune_list(self, node: SchemaNode, value: list[Any], link: PathLink, keep_unknown: bool) -> None:
         """Prunes the items of a list."""
-        if keeps and node.items is None:
+        if keep_unknown and node.items is None:
             return
-        child = node.items or _NOTHING
-        keeps = keeps or child.preserves
+        child = node.items or _EMPTY_SCHEMA
+        keep_unknown = keep_unknown or child.preserves_unknown
         for index, item in enumerate(value):
             kind = type(item)
             if kind is dict:
-                self.fields(child, item, (link, index), keeps, child.embedded)
+                self.prune_object(child, item, (link, index), keep_unknown, child.is_embedded_resource)
             elif kind is list:
-                self.items(child, item, (link, index), keeps)
+                self.prune_list(child, item, (link, index), keep_unknown)
             elif kind is int or kind is float:
-                value[index] = number(item)
+                value[index] = normalize_number(item)
 
-    def _own_fields(self, value: dict[str, Any], link: Link) -> None:
+    def _prune_resource_meta(self, value: dict[str, Any], link: PathLink) -> None:
         """Prunes the apiVersion, the kind and the metadata of an embedded resource."""
         for key in ("apiVersion", "kind"):
             if not isinstance(value.get(key, ""), str):
                 self._add((link, key), f"expected a string, got {shown(value.pop(key))}", TYPE_INVALID)
         if "metadata" in value:
-            value["metadata"], problems = read_metadata(value["metadata"], strict=self._reports)
+            value["metadata"], problems = read_metadata(value["metadata"], strict=self._is_reporting)
             for problem in problems:
-                at: Link = (link, "metadata")
+                problem_link: PathLink = (link, "metadata")
                 for step in problem.path:
-                    at = (at, step)
-                self._add(at, problem.message, problem.reason)
+                    problem_link = (problem_link, step)
+                self._add(problem_link, problem.message, problem.reason)
 
     @property
-    def _reports(self) -> bool:
+    def _is_reporting(self) -> bool:
         return not self._quiet and len(self.problems) < PROBLEMS_MAX
 
-    def _add(self, link: Link, message: str, reason: str) -> None:
-        if self._reports:
-            self.problems.append(FieldProblem(steps_of(link), message, reason))
+    def _add(self, link: PathLink, message: str, reason: str) -> None:
+        if self._is_reporting:
+            self.problems.append(FieldProblem(path_steps(link), message, reason))
         elif not self._quiet and reason != UNKNOWN:
-            # Unknown fields must not crowd out a mistake that refuses the write.
-            self.problems[-1] = FieldProblem(steps_of(link), message, reason)
+            # The list is full. Unknown fields may be only warnings, so an error replaces the last entry.
+            self.problems[-1] = FieldProblem(path_steps(link), message, reason)
 
-    def _unknown(self, node: Node, key: str, link: Link) -> None:
-        if self._reports:
+    def _report_unknown(self, node: SchemaNode, key: str, link: PathLink) -> None:
+        if self._is_reporting:
             self._add((link, key), self._suggestion(node, str(key)), UNKNOWN)
 
-    def _suggestion(self, node: Node, key: str) -> str:
-        """The message for an unknown field, with a similar name or the place where the field belongs."""
-        if self._may_compare(len(node.properties)) and (similar := nearest(key, list(node.properties))):
-            return f'unknown field, did you mean "{similar}"?'
+    def _suggestion(self, node: SchemaNode, key: str) -> str:
+        """Returns the message for an unknown field. It suggests a similar name, or a deeper place for it."""
+        if self._may_compare(len(node.properties)):
+            similar = nearest(key, list(node.properties))
+            if similar:
+                return f'unknown field, did you mean "{similar}"?'
+        # Search breadth first for a property of this name. Each entry is a path prefix and its schema.
         level = [("", node)]
         for _ in range(DEPTH_MAX):
             if not self._may_compare(sum(len(parent.properties) for _, parent in level) // 8):
@@ -124,5 +140,6 @@ class Pruner:
         return "unknown field"
 
     def _may_compare(self, names: int) -> bool:
-        self._compared += names
-        return self._compared <= _COMPARED_MAX
+        """Counts names toward _COMPARED_MAX, and returns whether the search is still within that limit."""
+        self._names_compared += names
+        return self._names_compared <= _COMPARED_MAX

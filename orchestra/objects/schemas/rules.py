@@ -1,76 +1,91 @@
-"""Evaluates the rules in CEL (x-kubernetes-validations) on a value."""
+"""Evaluates the CEL validation rules (`x-kubernetes-validations`) of a schema on a custom object.
+
+`CustomSchema.validate` calls it after the other checks of the schema. A `node` is the compiled schema of a
+value, a `link` is the value's path, `old` is its value before the update (or ABSENT), and a "fault" is an
+error that is not formatted yet.
+
+Failures are "ratcheted" as in Kubernetes: if a value has not changed in an update, a failed rule is only a
+warning, unless the rule uses `oldSelf`. The messages are Kubernetes'.
+"""
 
 from typing import Any, Final, TypeAlias
 
 from orchestra.objects import cel
 from orchestra.objects.codec.problems import INVALID, REQUIRED, MapKey
-from orchestra.objects.schemas.correlation import ABSENT, Comparison, old_field, old_items
-from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, FORBIDDEN, Fault
-from orchestra.objects.schemas.nodes import Node, Rule
-from orchestra.objects.schemas.paths import Link
-from orchestra.objects.schemas.programs import Compiled, compiled_rules
-from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.schemas.correlation import ABSENT, ChangeDetector, old_field, old_items
+from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, FORBIDDEN, SchemaFault
+from orchestra.objects.schemas.nodes import SchemaNode, ValidationRule
+from orchestra.objects.schemas.paths import PathLink
+from orchestra.objects.schemas.programs import CompiledValidationRule, compiled_rules
+from orchestra.objects.schemas.work_limit import ValidationBudget
 
 _MESSAGE_BYTES_MAX: Final = 5 * 1024
 _NO_FURTHER: Final = "no further validation rules will be run"
 _STEPS_PER_RULE: Final = 4
 
-# The nearest value around a rule that has an old value, as its node, itself and the old one.
-_Correlated: TypeAlias = tuple[Node, Any, Any] | None
+# The (node, new value, old value) of the current value or of its nearest ancestor that has an old value. It
+# decides whether a failure is ratcheted. None if there is no such value below the root.
+_Correlated: TypeAlias = tuple[SchemaNode, Any, Any] | None
 
 
-class _Stop(Exception):
-    """No further rule is evaluated."""
+class _StopEvaluation(Exception):
+    """Ends the evaluation of all remaining rules."""
 
 
 class RuleRunner:
-    """One walk over a value that has the types of its schema."""
+    """Evaluates all rules on one value, which must already match the types in its schema."""
 
-    __slots__ = ("_comparison", "_effort", "excused", "faults")
+    __slots__ = ("_budget", "_comparison", "faults", "ratcheted")
 
-    def __init__(self, effort: Effort, comparison: Comparison) -> None:
-        self.faults: list[Fault] = []
-        # The faults of values that have not changed.
-        self.excused: list[Fault] = []
-        self._effort = effort
+    def __init__(self, budget: ValidationBudget, comparison: ChangeDetector) -> None:
+        self.faults: list[SchemaFault] = []
+        # The faults of values that have not changed, which are only warnings.
+        self.ratcheted: list[SchemaFault] = []
+        self._budget = budget
         self._comparison = comparison
 
-    def run(self, node: Node, value: Any, link: Link, old: Any = ABSENT) -> None:
-        """Evaluates the rules of a node and of all below it, until a bound on cost or faults is reached."""
+    def run(self, node: SchemaNode, value: Any, link: PathLink, old: Any = ABSENT) -> None:
+        """Evaluates the rules of a node and its descendants, up to the cost limit or FAULTS_MAX."""
         try:
             self._walk(node, value, link, old, None)
-        except _Stop:
+        except _StopEvaluation:
             return
 
-    def _walk(self, node: Node, value: Any, link: Link, old: Any, around: _Correlated) -> None:
-        if value is None or not node.accepted:
+    def _walk(self, node: SchemaNode, value: Any, link: PathLink, old: Any, correlated: _Correlated) -> None:
+        if value is None or not node.python_types:
             return
         if old is not ABSENT and link is not None:
-            around = node, value, old
+            correlated = node, value, old
         if node.rules:
-            # A rule that is skipped, or that is a constant, has no cost in CEL.
-            self._effort.spend(_STEPS_PER_RULE * len(node.rules))
-            for compiled in compiled_rules(node, link is None, self._effort):
-                self._evaluate(compiled, node, value, link, old, around)
+            # Charge each rule, because a skipped or constant rule takes time but has no CEL cost.
+            self._budget.spend(_STEPS_PER_RULE * len(node.rules))
+            for compiled in compiled_rules(node, link is None, self._budget):
+                self._evaluate(compiled, node, value, link, old, correlated)
         if type(value) is dict:
             properties = node.properties
-            other = node.values
+            map_values = node.map_values
             for key, item in value.items():
-                child = properties.get(key, other)
+                child = properties.get(key, map_values)
                 if child is not None and child.has_rules:
-                    at = (link, key if properties else MapKey(key))
-                    self._walk(child, item, at, old_field(old, key), around)
+                    child_link = (link, key if properties else MapKey(key))
+                    self._walk(child, item, child_link, old_field(old, key), correlated)
         elif type(value) is list and node.items is not None and node.items.has_rules:
-            for index, before in enumerate(old_items(node, value, old)):
-                self._walk(node.items, value[index], (link, index), before, around)
+            for index, old_item in enumerate(old_items(node, value, old)):
+                self._walk(node.items, value[index], (link, index), old_item, correlated)
 
     def _evaluate(
-        self, compiled: Compiled, node: Node, value: Any, link: Link, old: Any, around: _Correlated
+        self,
+        compiled: CompiledValidationRule,
+        node: SchemaNode,
+        value: Any,
+        link: PathLink,
+        old: Any,
+        correlated: _Correlated,
     ) -> None:
         rule = compiled.rule
         program = compiled.program
         if isinstance(program, str):
-            self._add(Fault(link, INVALID, node.type, f"rule compile error: {program}"))
+            self._add(SchemaFault(link, INVALID, node.type, f"rule compile error: {program}"))
             return
         values = {"self": value}
         has_old = old is not ABSENT and old is not None
@@ -81,63 +96,68 @@ class RuleRunner:
                 return
             values["oldSelf"] = old
         try:
-            if program.evaluate(values, self._effort.budget) is True:
+            if program.evaluate(values, self._budget.cel_budget) is True:
                 return
         except cel.EvalError as error:
-            self._failed(error, rule, node, link)
+            self._report_eval_error(error, rule, node, link)
             return
-        for step in compiled.steps:
+        for step in compiled.field_path_steps:
             link = (link, step)
         reason = rule.reason if rule.reason in (DUPLICATE, FORBIDDEN, REQUIRED) else INVALID
         message = self._message(compiled, values, node, link)
-        fault = Fault(link, reason, node.type, "" if reason == DUPLICATE else message)
-        if compiled.uses_old_self or around is None or not self._comparison.unchanged(*around):
+        fault = SchemaFault(link, reason, node.type, "" if reason == DUPLICATE else message)
+        if compiled.uses_old_self or correlated is None or not self._comparison.is_unchanged(*correlated):
             self._add(fault)
-        elif len(self.excused) < FAULTS_MAX:
-            self.excused.append(fault)
+        elif len(self.ratcheted) < FAULTS_MAX:
+            self.ratcheted.append(fault)
 
-    def _failed(self, error: cel.EvalError, rule: Rule, node: Node, link: Link) -> None:
-        """Reports a rule that has no value."""
+    def _report_eval_error(
+        self, error: cel.EvalError, rule: ValidationRule, node: SchemaNode, link: PathLink
+    ) -> None:
+        """Reports a rule whose evaluation ended with an error."""
         name = (rule.message or rule.rule).strip()
         if isinstance(error, cel.OutOfBudget):
-            self._stop(node, link, str(error))
+            self._report_and_stop(node, link, str(error))
         if isinstance(error, cel.CostLimitExceeded):
-            self._stop(
+            self._report_and_stop(
                 node, link, f"'{error}': {_NO_FURTHER} due to call cost exceeds limit for rule: {name}"
             )
         detail = f"{error} evaluating rule: {name}"
         if str(error).startswith("no such overload"):
             mismatch = "call arguments did not match a supported operator, function or macro signature"
             detail = f"'{error}': {mismatch} for rule: {name}"
-        self._add(Fault(link, INVALID, node.type, detail))
+        self._add(SchemaFault(link, INVALID, node.type, detail))
 
-    def _message(self, compiled: Compiled, values: dict[str, Any], node: Node, link: Link) -> str:
-        """The result of the messageExpression if that is one line, else the rule's message."""
+    def _message(
+        self, compiled: CompiledValidationRule, values: dict[str, Any], node: SchemaNode, link: PathLink
+    ) -> str:
+        """Returns the result of the messageExpression if it is one short line, else the rule's message."""
         rule = compiled.rule
         text = ""
         try:
             if isinstance(compiled.message, cel.Program):
-                result = compiled.message.evaluate(values, self._effort.budget)
+                result = compiled.message.evaluate(values, self._budget.cel_budget)
                 # An expression of type string can still return null, or any value that passed through dyn().
                 text = result.strip() if isinstance(result, str) else ""
         except cel.OutOfBudget:
             why = "messageExpression evaluation failed due to running out of cost budget"
-            self._stop(node, link, f"{why}, {_NO_FURTHER}")
+            self._report_and_stop(node, link, f"{why}, {_NO_FURTHER}")
         except cel.CostLimitExceeded:
             why = "due to call cost exceeds limit for messageExpression"
-            self._stop(node, link, f'{_NO_FURTHER} {why}: "{rule.message_expression}"')
+            self._report_and_stop(node, link, f'{_NO_FURTHER} {why}: "{rule.message_expression}"')
         except cel.EvalError:
             text = ""
         if text and "\n" not in text and len(text.encode(errors="replace")) <= _MESSAGE_BYTES_MAX:
             return text
         return rule.message.strip() or f"failed rule: {rule.rule.strip()}"
 
-    def _add(self, fault: Fault) -> None:
+    def _add(self, fault: SchemaFault) -> None:
         self.faults.append(fault)
         if len(self.faults) >= FAULTS_MAX:
-            raise _Stop
+            raise _StopEvaluation
 
-    def _stop(self, node: Node, link: Link, detail: str) -> None:
-        self._effort.ask_for_time()
-        self._add(Fault(link, INVALID, node.type, detail))
-        raise _Stop
+    def _report_and_stop(self, node: SchemaNode, link: PathLink, detail: str) -> None:
+        """Reports an exceeded cost limit and stops. On the event loop, it requests a retry in a thread."""
+        self._budget.raise_if_inline()
+        self._add(SchemaFault(link, INVALID, node.type, detail))
+        raise _StopEvaluation

@@ -1,92 +1,107 @@
-"""The limits of a number and of a string."""
+"""Checks the numbers and strings of a custom object against constraints such as `maximum` and `pattern`.
+
+`validating.py` calls it. A `link` is the value's path, and a "fault" is an error that is not formatted yet.
+The messages are Kubernetes'. Time is charged to the validation's budget in "steps" of about a microsecond.
+"""
 
 from collections.abc import Iterator
 from typing import Any, Final
 
 from orchestra.objects.cel import patterns
 from orchestra.objects.codec.problems import INVALID, TYPE_INVALID
-from orchestra.objects.schemas.faults import PATH, TOO_LONG, Fault
+from orchestra.objects.schemas.faults import PATH, TOO_LONG, SchemaFault
 from orchestra.objects.schemas.formats import format_check
-from orchestra.objects.schemas.nodes import Limits
-from orchestra.objects.schemas.paths import Link
-from orchestra.objects.schemas.values import EXACT_MAX
-from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.schemas.nodes import Constraints
+from orchestra.objects.schemas.paths import PathLink
+from orchestra.objects.schemas.values import EXACT_FLOAT_MAX
+from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.violations import format_value
 
-_PATTERNS_HELD_MAX: Final = 32
-# A search usually takes one instruction for each character, and at worst all of them.
+_PATTERNS_KEPT_MAX: Final = 32
+# A search usually executes one RE2 instruction per character, and at worst all of the pattern's instructions.
 _INSTRUCTIONS_PER_STEP: Final = 500
 
 
-class Matcher:
-    """Matches the patterns of one walk, and counts the most that this can take."""
+class PatternMatcher:
+    """Matches the regular expressions of one validation, and charges their worst-case time."""
 
-    __slots__ = ("_effort", "_seen")
+    __slots__ = ("_budget", "_compiled")
 
-    def __init__(self, effort: Effort) -> None:
-        self._effort = effort
-        self._seen: dict[str, patterns.Pattern] = {}
+    def __init__(self, budget: ValidationBudget) -> None:
+        self._budget = budget
+        self._compiled: dict[str, patterns.Pattern] = {}
 
     def matches(self, source: str, text: str) -> bool:
         """Whether a pattern matches anywhere in a text. Raises: PatternError."""
-        pattern = self._seen.get(source)
+        pattern = self._compiled.get(source)
         if pattern is None:
-            if len(self._seen) >= _PATTERNS_HELD_MAX:
-                self._seen.clear()
-            pattern = self._seen[source] = patterns.compiled(source, self._effort.compile)
-        self._effort.spend(3 + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
+            if len(self._compiled) >= _PATTERNS_KEPT_MAX:
+                self._compiled.clear()
+            pattern = self._compiled[source] = patterns.compile_pattern(source, self._budget.spend_on_pattern)
+        self._budget.spend(3 + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
         return pattern.search(text)
 
 
-def should(link: Link, value: Any, *what: Any) -> Fault:
-    """The fault `PATH in body should ...`."""
-    return Fault(link, INVALID, value, (PATH, " in body should ", *what))
+def should_fault(link: PathLink, value: Any, *requirement: Any) -> SchemaFault:
+    """Returns the fault `<path> in body should <requirement>`."""
+    return SchemaFault(link, INVALID, value, (PATH, " in body should ", *requirement))
 
 
-def wrong_type(link: Link, wanted: str, given: str) -> Fault:
-    """The fault of a value that has another type or format. given: its type, or the text itself."""
-    return Fault(
-        link, TYPE_INVALID, given, (PATH, " in body must be of type ", wanted, ": ", format_value(given))
+def wrong_type_fault(link: PathLink, expected: str, actual: str) -> SchemaFault:
+    """Returns the fault for a wrong type or format. `actual` is the type's name, or the malformed string."""
+    return SchemaFault(
+        link, TYPE_INVALID, actual, (PATH, " in body must be of type ", expected, ": ", format_value(actual))
     )
 
 
-def string_faults(limits: Limits, text: str, link: Link, matcher: Matcher) -> Iterator[Fault]:
-    """The first of length and pattern that a text breaks, and its format."""
-    if limits.maxLength is not None and len(text) > limits.maxLength:
-        unit = "byte" if limits.maxLength == 1 else "bytes"
-        yield Fault(link, TOO_LONG, text, f"may not be more than {limits.maxLength} {unit}")
-    elif limits.minLength is not None and len(text) < limits.minLength:
-        yield should(link, text, f"be at least {limits.minLength} chars long")
-    elif limits.pattern:
+def string_faults(
+    constraints: Constraints, text: str, link: PathLink, matcher: PatternMatcher
+) -> Iterator[SchemaFault]:
+    """Yields at most one fault for the length or the pattern, and one for the format."""
+    if constraints.maxLength is not None and len(text) > constraints.maxLength:
+        unit = "byte" if constraints.maxLength == 1 else "bytes"
+        yield SchemaFault(link, TOO_LONG, text, f"may not be more than {constraints.maxLength} {unit}")
+    elif constraints.minLength is not None and len(text) < constraints.minLength:
+        yield should_fault(link, text, f"be at least {constraints.minLength} chars long")
+    elif constraints.pattern:
         try:
-            if not matcher.matches(limits.pattern, text):
-                yield should(link, text, "match '", limits.pattern, "'")
+            if not matcher.matches(constraints.pattern, text):
+                yield should_fault(link, text, "match '", constraints.pattern, "'")
         except patterns.PatternError as problem:
-            yield should(link, text, "match '", limits.pattern, f", but pattern is invalid: {problem}'")
-    if limits.format and (check := format_check(limits.format)) and not check(text):
-        yield wrong_type(link, limits.format, text)
+            yield should_fault(
+                link, text, "match '", constraints.pattern, f", but pattern is invalid: {problem}'"
+            )
+    check = format_check(constraints.format) if constraints.format else None
+    if check is not None and not check(text):
+        yield wrong_type_fault(link, constraints.format, text)
 
 
-def number_faults(limits: Limits, value: float, link: Link) -> Iterator[Fault]:
-    """The bounds that a number breaks. As in Kubernetes, an integer is compared with their whole parts."""
-    cut = int if type(value) is int else float
-    if (factor := limits.multipleOf) is not None:
-        factor = cut(factor) if factor >= 1 else factor
+def number_faults(constraints: Constraints, value: float, link: PathLink) -> Iterator[SchemaFault]:
+    """Yields the faults of a number. As in Kubernetes, the bounds are truncated if it is an integer."""
+    convert = int if type(value) is int else float
+    if (factor := constraints.multipleOf) is not None:
+        factor = convert(factor) if factor >= 1 else factor
         if factor <= 0:
-            detail = ("factor MultipleOf declared for ", PATH, f" must be positive: {_text(factor)}")
-            yield Fault(link, INVALID, int(factor) if factor == int(factor) else factor, detail)
+            detail = ("factor MultipleOf declared for ", PATH, f" must be positive: {_format_bound(factor)}")
+            yield SchemaFault(link, INVALID, int(factor) if factor == int(factor) else factor, detail)
         elif not _is_multiple(value, factor):
-            yield should(link, value, f"be a multiple of {_text(factor)}")
-    if limits.minimum is not None:
-        least = cut(limits.minimum)
-        strictly = limits.exclusiveMinimum
-        if value < least or (strictly and value == least):
-            yield should(link, value, f"be greater than {'' if strictly else 'or equal to '}{_text(least)}")
-    if limits.maximum is not None:
-        most = cut(limits.maximum)
-        strictly = limits.exclusiveMaximum
-        if value > most or (strictly and value == most):
-            yield should(link, value, f"be less than {'' if strictly else 'or equal to '}{_text(most)}")
+            yield should_fault(link, value, f"be a multiple of {_format_bound(factor)}")
+    if constraints.minimum is not None:
+        minimum = convert(constraints.minimum)
+        is_exclusive = constraints.exclusiveMinimum
+        if value < minimum or (is_exclusive and value == minimum):
+            yield should_fault(
+                link,
+                value,
+                f"be greater than {'' if is_exclusive else 'or equal to '}{_format_bound(minimum)}",
+            )
+    if constraints.maximum is not None:
+        maximum = convert(constraints.maximum)
+        is_exclusive = constraints.exclusiveMaximum
+        if value > maximum or (is_exclusive and value == maximum):
+            yield should_fault(
+                link, value, f"be less than {'' if is_exclusive else 'or equal to '}{_format_bound(maximum)}"
+            )
 
 
 def _is_multiple(value: float, factor: float) -> bool:
@@ -94,8 +109,8 @@ def _is_multiple(value: float, factor: float) -> bool:
         return value % factor == 0
     times = value / factor if abs(value) < 1e308 else 1e308
     # The tolerance is Kubernetes': 0.3 is a multiple of 0.1.
-    return abs(times) <= EXACT_MAX and abs(times - round(times)) <= 2e-9 * abs(times)
+    return abs(times) <= EXACT_FLOAT_MAX and abs(times - round(times)) <= 2e-9 * abs(times)
 
 
-def _text(bound: float) -> str:
+def _format_bound(bound: float) -> str:
     return repr(bound).removesuffix(".0")

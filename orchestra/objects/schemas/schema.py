@@ -1,17 +1,22 @@
-"""The schema of one version of a custom kind, and what it does to a whole object."""
+"""The entry point of this package: prunes, defaults and validates whole custom objects by their schema.
+
+`orchestra.objects.custom.version` has one CustomSchema for each version of a CustomResourceDefinition, and
+the command line uses it to check manifests. "Rules" are the schema's CEL expressions, and a "fault" is an
+error that is not formatted yet.
+"""
 
 from typing import Any
 
 from orchestra.base.errors import TooLarge, Violation
 from orchestra.objects.codec import FieldProblem
-from orchestra.objects.schemas.correlation import ABSENT, Comparison, old_field
+from orchestra.objects.schemas.correlation import ABSENT, ChangeDetector, old_field
 from orchestra.objects.schemas.defaulting import ADDED_MAX, Defaulter, TooManyDefaults
-from orchestra.objects.schemas.faults import BLOCKING, FAULTS_MAX, FORBIDDEN, violations_of
-from orchestra.objects.schemas.nodes import Node, Props, compile_node
+from orchestra.objects.schemas.faults import FAULTS_MAX, FORBIDDEN, RULE_BLOCKING_REASONS, violations_of
+from orchestra.objects.schemas.nodes import Props, SchemaNode, compile_node
 from orchestra.objects.schemas.pruning import Pruner
 from orchestra.objects.schemas.rules import RuleRunner
 from orchestra.objects.schemas.validating import Validator
-from orchestra.objects.schemas.work_limit import STEPS_MAX, Effort, TooManySteps
+from orchestra.objects.schemas.work_limit import STEPS_MAX, TooManySteps, ValidationBudget
 
 _TOO_MANY_STEPS = Violation(
     "",
@@ -26,23 +31,24 @@ _RULES_SKIPPED = Violation(
 )
 
 
-class Schema:
-    """A version's openAPIV3Schema. It is compiled at its first use, and keeps no reference to the message.
+class CustomSchema:
+    """A version's openAPIV3Schema. It is compiled at first use, and keeps no reference to the message.
 
-    An object is a dict of plain JSON values, at most 64 levels deep. Its own apiVersion, kind and metadata
-    are never changed. They may be left out of it, except for validate(), because schemas and rules may
-    restrict apiVersion, kind, metadata.name and metadata.generateName.
+    An object is a dict of plain JSON values, at most 64 levels deep. Its top-level apiVersion, kind and
+    metadata are never changed, so callers may omit them. Only `validate` needs them, because a schema and its
+    rules may restrict apiVersion, kind, metadata.name and metadata.generateName.
     """
 
     __slots__ = ("_state",)
 
     def __init__(self, props: Props) -> None:
-        self._state: bytes | Node = props.SerializeToString()
+        # The serialized message until `root` replaces it with the compiled schema.
+        self._state: bytes | SchemaNode = props.SerializeToString()
 
     @property
-    def root(self) -> Node:
-        """The node of the whole object."""
-        # It is read once, because a thread may compile it at the same time.
+    def root(self) -> SchemaNode:
+        """The compiled schema of the whole object."""
+        # Read the attribute only once, because another thread may replace it at the same time.
         state = self._state
         if isinstance(state, bytes):
             state = self._state = compile_node(Props.FromString(state))
@@ -54,13 +60,14 @@ class Schema:
         return self.root.has_defaults
 
     def prune(self, obj: dict[str, Any]) -> list[FieldProblem]:
-        """Removes unknown fields and nulls that are not nullable, and makes integers of whole floats.
+        """Removes unknown fields and disallowed nulls in place, and converts floats such as 1.0 to integers.
 
-        Returns the unknown fields (reason FieldValueUnknown; the message suggests a name), and the malformed
-        fields of embedded resources, which are removed too and refuse a write (FieldValueTypeInvalid).
+        Returns the unknown fields (reason FieldValueUnknown, with a suggestion in the message), and malformed
+        fields of embedded resources (FieldValueTypeInvalid). The latter are removed too, but must fail a
+        write.
         """
         pruner = Pruner(quiet=False)
-        pruner.fields(self.root, obj, None, self.root.preserves, True)
+        pruner.prune_object(self.root, obj, None, self.root.preserves_unknown, is_resource=True)
         return pruner.problems
 
     def default(self, obj: dict[str, Any]) -> bool:
@@ -74,15 +81,15 @@ class Schema:
             raise TooLarge(
                 f"the defaults of the schema add more than {ADDED_MAX} values to the object"
             ) from None
-        return defaulter.added > 0
+        return defaulter.added_weight > 0
 
-    def read(self, obj: dict[str, Any]) -> None:
+    def normalize_stored(self, obj: dict[str, Any]) -> None:
         """Prunes and defaults a stored object, whose schema may have changed since. It never fails."""
-        Pruner(quiet=True).fields(self.root, obj, None, self.root.preserves, True)
+        Pruner(quiet=True).prune_object(self.root, obj, None, self.root.preserves_unknown, is_resource=True)
         try:
             self.default(obj)
         except TooLarge:
-            # The object must stay readable, so that it can be deleted. A write of it is refused.
+            # The object must stay readable, so that it can be deleted. Writing it will fail.
             return
 
     def validate(
@@ -93,61 +100,66 @@ class Schema:
         status_only: bool = False,
         warnings: list[str] | None = None,
     ) -> list[Violation]:
-        """Checks a pruned and defaulted object, also against the rules in CEL. Bound: FAULTS_MAX violations.
+        """Validates a pruned and defaulted object, including the CEL rules. Returns up to FAULTS_MAX errors.
 
-        old: the stored object, in an update. What has not changed since need not meet the schema.
-        status_only: the write is one of the status subresource.
-        warnings: gets the rules that unchanged values break.
+        old: the stored object, in an update. Unchanged values need not satisfy the schema ("ratcheting").
+        status_only: the write is to the status subresource.
+        warnings: the failed rules of unchanged values are appended to this list.
         """
-        check = _Validation(self.root, obj, ABSENT if old is None else old, status_only)
+        validation = _Validation(self.root, obj, ABSENT if old is None else old, status_only)
         try:
-            violations = check.against_schema()
+            violations = validation.check_schema()
             if self.root.has_rules:
-                is_blocked = any(one.reason in BLOCKING for one in violations)
-                violations += [_RULES_SKIPPED] if is_blocked else check.against_rules(warnings)
+                is_blocked = any(violation.reason in RULE_BLOCKING_REASONS for violation in violations)
+                violations += [_RULES_SKIPPED] if is_blocked else validation.check_rules(warnings)
         except TooManySteps:
             return [_TOO_MANY_STEPS]
         return violations[:FAULTS_MAX]
 
 
 class _Validation:
-    """The walks of one validate()."""
+    """The state of one call of `CustomSchema.validate`."""
 
-    __slots__ = ("_comparison", "_effort", "_obj", "_old", "_root", "_status_only")
+    __slots__ = ("_budget", "_comparison", "_obj", "_old", "_root", "_status_only")
 
-    def __init__(self, root: Node, obj: Any, old: Any, status_only: bool) -> None:
+    def __init__(self, root: SchemaNode, obj: Any, old: Any, status_only: bool) -> None:
         self._root = root
         self._obj = obj
         self._old = old
         self._status_only = status_only
-        self._effort = Effort()
-        self._comparison = Comparison()
+        self._budget = ValidationBudget()
+        self._comparison = ChangeDetector()
 
-    def against_schema(self) -> list[Violation]:
-        """The violations of all but the rules. Only an object that has some is compared with the old one."""
-        walk = self._walk(self._obj, ABSENT)
-        if not (walk.faults or walk.embedded or walk.duplicates):
+    def check_schema(self) -> list[Violation]:
+        """Checks everything except the CEL rules. Only an invalid object is compared with the old one."""
+        validator = self._run_validator(self._obj, ABSENT)
+        if not (validator.faults or validator.embedded_errors or validator.duplicates):
             return []
-        if self._old is not ABSENT and walk.faults:
-            walk = self._walk(self._obj, self._old)
-        # As in Kubernetes, one repeated item in the stored object excuses all.
-        if self._old is not ABSENT and walk.duplicates and self._walk(self._old, ABSENT).duplicates:
-            walk.duplicates.clear()
-        embedded = [] if self._status_only else walk.embedded
-        return [*violations_of(walk.faults), *embedded, *violations_of(walk.duplicates)]
+        if self._old is not ABSENT and validator.faults:
+            validator = self._run_validator(self._obj, self._old)
+        # As in Kubernetes, duplicate list items are allowed anywhere if the stored object already has any.
+        if (
+            self._old is not ABSENT
+            and validator.duplicates
+            and self._run_validator(self._old, ABSENT).duplicates
+        ):
+            validator.duplicates.clear()
+        embedded = [] if self._status_only else validator.embedded_errors
+        return [*violations_of(validator.faults), *embedded, *violations_of(validator.duplicates)]
 
-    def against_rules(self, warnings: list[str] | None) -> list[Violation]:
-        """The violations of the rules, which see the whole object also in a write of the status."""
-        runner = RuleRunner(self._effort, self._comparison)
+    def check_rules(self, warnings: list[str] | None) -> list[Violation]:
+        """Checks the CEL rules. They see the whole object, even in a write to the status subresource."""
+        runner = RuleRunner(self._budget, self._comparison)
         runner.run(self._root, self._obj, None, self._old)
-        if runner.excused and warnings is not None:
-            warnings += map(str, violations_of(runner.excused))
+        if runner.ratcheted and warnings is not None:
+            warnings += map(str, violations_of(runner.ratcheted))
         return violations_of(runner.faults) if runner.faults else []
 
-    def _walk(self, obj: dict[str, Any], old: Any) -> Validator:
-        walk = Validator(self._effort, self._comparison)
+    def _run_validator(self, obj: dict[str, Any], old: Any) -> Validator:
+        validator = Validator(self._budget, self._comparison)
         if not self._status_only:
-            walk.check(self._root, obj, None, old)
-        elif "status" in obj and (node := self._root.properties.get("status")):
-            walk.check(node, obj["status"], (None, "status"), old_field(old, "status"))
-        return walk
+            validator.check(self._root, obj, None, old)
+        elif "status" in obj and "status" in self._root.properties:
+            node = self._root.properties["status"]
+            validator.check(node, obj["status"], (None, "status"), old_field(old, "status"))
+        return validator

@@ -1,18 +1,46 @@
-"""Checks a value against all of its schema but the rules in CEL."""
+"""Validates a custom object against all keywords of its OpenAPI schema, except the CEL rules.
+
+`CustomSchema.validate` calls it. A `node` is the compiled schema of a value, a `link` is the value's path,
+`old` is its value before the update (or ABSENT), and a "fault" is an error that is not formatted yet. As in
+Kubernetes, the faults of a value that an update leaves unchanged are dropped ("ratcheting").
+
+Time is charged to the validation's budget with `_spend`, in "steps" of about a microsecond. The small numbers
+in those calls approximate the time of each operation.
+"""
 
 from typing import Any, Final
 
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, MapKey
-from orchestra.objects.schemas.correlation import ABSENT, Comparison, key_of, old_field, old_items
+from orchestra.objects.schemas.correlation import ABSENT, ChangeDetector, list_map_key, old_field, old_items
 from orchestra.objects.schemas.embedded import embedded_violations
-from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, PATH, TOO_MANY, CombinatorFault, Fault
+from orchestra.objects.schemas.faults import (
+    DUPLICATE,
+    FAULTS_MAX,
+    PATH,
+    TOO_MANY,
+    CombinatorFault,
+    SchemaFault,
+)
 from orchestra.objects.schemas.formats import format_check
-from orchestra.objects.schemas.nodes import NO_LIMITS, Limits, Node
-from orchestra.objects.schemas.paths import Link, text_of
-from orchestra.objects.schemas.scalars import Matcher, number_faults, should, string_faults, wrong_type
-from orchestra.objects.schemas.values import EXACT_MAX, INTEGER_MAX, INTEGER_MIN, identity, number, weight
-from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.schemas.nodes import NO_CONSTRAINTS, Constraints, SchemaNode
+from orchestra.objects.schemas.paths import PathLink, format_path
+from orchestra.objects.schemas.scalars import (
+    PatternMatcher,
+    number_faults,
+    should_fault,
+    string_faults,
+    wrong_type_fault,
+)
+from orchestra.objects.schemas.values import (
+    EXACT_FLOAT_MAX,
+    INTEGER_MAX,
+    INTEGER_MIN,
+    hashable_key,
+    normalize_number,
+    weight,
+)
+from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.causes import with_path_prefix
 
 _CHARACTERS_PER_STEP: Final = 32
@@ -29,102 +57,121 @@ _TYPE_NAMES: Final[dict[type, str]] = {
 
 
 class Validator:
-    """One walk over a value. Below allOf, anyOf, oneOf and not it looks at a value once for each schema."""
+    """Validates one value. Under allOf, anyOf, oneOf and not, it visits a value once for each subschema."""
 
     __slots__ = (
         "_comparison",
-        "_found",
+        "_fault_count",
         "_matcher",
         "_spend",
         "duplicates",
-        "embedded",
+        "embedded_errors",
         "faults",
     )
 
-    def __init__(self, effort: Effort, comparison: Comparison) -> None:
-        self.faults: list[Fault] = []
-        # Ratcheting does not apply to these two: repeated items of sets and maps, and embedded resources.
-        self.duplicates: list[Fault] = []
-        self.embedded: list[Violation] = []
+    def __init__(self, budget: ValidationBudget, comparison: ChangeDetector) -> None:
+        self.faults: list[SchemaFault] = []
+        # Two kinds of errors are kept apart, because they are not ratcheted value by value: duplicate items
+        # in lists of the types set and map, and errors in the apiVersion, kind or metadata of embedded
+        # resources.
+        self.duplicates: list[SchemaFault] = []
+        self.embedded_errors: list[Violation] = []
         self._comparison = comparison
-        # The number of faults, with those past FAULTS_MAX.
-        self._found = 0
-        self._spend = effort.spend
-        self._matcher = Matcher(effort)
+        # The number of faults, including those beyond FAULTS_MAX that `faults` does not hold.
+        self._fault_count = 0
+        self._spend = budget.spend
+        self._matcher = PatternMatcher(budget)
 
-    def check(self, node: Node, value: Any, link: Link, old: Any = ABSENT) -> None:
-        """Checks a value and all below it. Below the root, a value that equals the old one has no faults."""
-        before = self._found
+    def check(self, node: SchemaNode, value: Any, link: PathLink, old: Any = ABSENT) -> None:
+        """Checks a value and its descendants. Except at the root, an unchanged value's faults are dropped."""
+        count_before = self._fault_count
         kind = type(value)
         if kind is int and not INTEGER_MIN <= value <= INTEGER_MAX:
-            # JSON has a large float without a fraction, and Go's clients could not read it as an integer.
-            value = number(value)
+            # A whole number beyond 64 bits counts as a float, because Go clients cannot read it as an
+            # integer.
+            value = normalize_number(value)
             kind = float
-        if kind not in node.accepted and node.accepted:
-            self._other_type(node, value, link)
-        if node.limits is not NO_LIMITS:
-            self._limits(node.limits, value, link)
+        if kind not in node.python_types and node.python_types:
+            self._check_type_mismatch(node, value, link)
+        if node.constraints is not NO_CONSTRAINTS:
+            self._check_constraints(node.constraints, value, link)
         if kind is dict:
-            self._fields(node, value, link, old)
+            self._check_object(node, value, link, old)
         elif kind is list:
-            self._items(node, value, link, old)
+            self._check_list(node, value, link, old)
         if (
             old is not ABSENT
-            and self._found > before
+            and self._fault_count > count_before
             and link
-            and self._comparison.unchanged(node, value, old)
+            and self._comparison.is_unchanged(node, value, old)
         ):
-            self._forget(before)
+            self._drop_faults(count_before)
 
-    def _add(self, fault: Fault) -> None:
-        self._found += 1
+    def _add(self, fault: SchemaFault) -> None:
+        self._fault_count += 1
         if len(self.faults) < FAULTS_MAX:
             self.faults.append(fault)
 
-    def _forget(self, kept: int) -> None:
-        self._found = kept
-        del self.faults[kept:]
+    def _drop_faults(self, keep_count: int) -> None:
+        """Drops all faults after the first `keep_count`."""
+        self._fault_count = keep_count
+        del self.faults[keep_count:]
 
-    def _other_type(self, node: Node, value: Any, link: Link) -> None:
+    def _check_type_mismatch(self, node: SchemaNode, value: Any, link: PathLink) -> None:
+        """Reports a value of an unexpected Python type, unless it is an allowed null or a whole float."""
         kind = type(value)
-        is_whole = kind is float and value.is_integer() and abs(value) <= EXACT_MAX
-        if (value is None and node.nullable) or (is_whole and int in node.accepted):
+        is_whole = kind is float and value.is_integer() and abs(value) <= EXACT_FLOAT_MAX
+        if (value is None and node.nullable) or (is_whole and int in node.python_types):
             return
-        if value is not None and kind not in (str, list) and format_check(node.limits.format):
-            self._add(wrong_type(link, node.limits.format, {int: "int64", float: "float64"}.get(kind, "")))
+        if value is not None and kind not in (str, list) and format_check(node.constraints.format):
+            # If the schema has a format, Kubernetes' message names that, and the Go type of the value.
+            self._add(
+                wrong_type_fault(
+                    link, node.constraints.format, {int: "int64", float: "float64"}.get(kind, "")
+                )
+            )
         else:
             wanted = "integer,string" if node.int_or_string else node.type
-            self._add(wrong_type(link, wanted, _TYPE_NAMES.get(kind, kind.__name__)))
+            self._add(wrong_type_fault(link, wanted, _TYPE_NAMES.get(kind, kind.__name__)))
 
-    def _fields(self, node: Node, value: dict[str, Any], link: Link, old: Any) -> None:
+    def _check_object(self, node: SchemaNode, value: dict[str, Any], link: PathLink, old: Any) -> None:
         properties = node.properties
-        other = node.values
+        map_values = node.map_values
         self._spend(len(value))
-        if node.additional is False:
+        if node.allows_additional is False:
             for key in value:
-                self._add(Fault(link, INVALID, key, (PATH, ".", key, " in body is a forbidden property")))
-        elif properties or other is not None:
+                self._add(
+                    SchemaFault(link, INVALID, key, (PATH, ".", key, " in body is a forbidden property"))
+                )
+        elif properties or map_values is not None:
             for key, item in value.items():
-                child = properties.get(key, other)
+                child = properties.get(key, map_values)
                 if child is None:
                     continue
                 kind = type(item)
-                if (kind is str or kind is bool) and child.limits is NO_LIMITS and kind in child.accepted:
+                if (
+                    (kind is str or kind is bool)
+                    and child.constraints is NO_CONSTRAINTS
+                    and kind in child.python_types
+                ):
                     continue
-                # A request's own apiVersion and kind can always be corrected.
+                # The top-level apiVersion and kind are never ratcheted, because the client can always fix
+                # them.
                 is_new = old is ABSENT or (link is None and key in ("apiVersion", "kind"))
-                at = (link, key if child is not other else _Key(key))
-                self.check(child, item, at, ABSENT if is_new else old_field(old, key))
+                child_link = (link, key if child is not map_values else _DottedMapKey(key))
+                self.check(child, item, child_link, ABSENT if is_new else old_field(old, key))
         for key in node.required:
             if key not in value:
                 self._spend(1)
-                self._add(Fault((link, key), REQUIRED))
-        if node.embedded and link is not None and len(self.embedded) < FAULTS_MAX:
+                self._add(SchemaFault((link, key), REQUIRED))
+        if node.is_embedded_resource and link is not None and len(self.embedded_errors) < FAULTS_MAX:
             self._spend(20 + 4 * weight(value.get("metadata")))
             for violation in embedded_violations(value)[:FAULTS_MAX]:
-                self.embedded.append(with_path_prefix(f"{text_of(_bracketed(link))}.", violation))
+                self.embedded_errors.append(
+                    with_path_prefix(f"{format_path(_with_bracketed_keys(link))}.", violation)
+                )
 
-    def _items(self, node: Node, value: list[Any], link: Link, old: Any) -> None:
+    def _check_list(self, node: SchemaNode, value: list[Any], link: PathLink, old: Any) -> None:
         if (child := node.items) is None:
             return
         self._spend(len(value))
@@ -132,125 +179,157 @@ class Validator:
             for index, item in enumerate(value):
                 self.check(child, item, (link, index))
         else:
-            for index, before in enumerate(old_items(node, value, old)):
-                self.check(child, value[index], (link, index), before)
+            for index, old_item in enumerate(old_items(node, value, old)):
+                self.check(child, value[index], (link, index), old_item)
         if node.list_type != "atomic" and len(self.duplicates) < FAULTS_MAX:
-            self._unique(node, value, link)
+            self._check_unique(node, value, link)
 
-    def _unique(self, node: Node, items: list[Any], link: Link) -> None:
-        """Reports the second of each group of items that are equal, or have equal keys."""
+    def _check_unique(self, node: SchemaNode, items: list[Any], link: PathLink) -> None:
+        """Checks a list of the type set or map. It reports the second item of each group of duplicates."""
         is_map = node.list_type == "map"
         if is_map:
             self._spend(len(items) * (len(node.list_keys) // 8))
             for index, item in enumerate(items):
                 if item is not None and type(item) is not dict:
                     detail = "must be an object for an array of list-type map"
-                    self.duplicates.append(Fault((_bracketed(link), index), INVALID, item, detail))
+                    self.duplicates.append(
+                        SchemaFault((_with_bracketed_keys(link), index), INVALID, item, detail)
+                    )
                     return
         counts: dict[Any, int] = {}
         for index, item in enumerate(items):
-            key = key_of(node, item or {}) if is_map else identity(item)
+            key = list_map_key(node, item or {}) if is_map else hashable_key(item)
             counts[key] = count = counts.get(key, 0) + 1
             if count == 2 and len(self.duplicates) < FAULTS_MAX:
-                said = (
+                shown_value = (
                     {name: item[name] for name in node.list_keys if name in (item or ())} if is_map else item
                 )
-                self.duplicates.append(Fault((_bracketed(link), index), DUPLICATE, said))
+                self.duplicates.append(
+                    SchemaFault((_with_bracketed_keys(link), index), DUPLICATE, shown_value)
+                )
 
-    def _limits(self, limits: Limits, value: Any, link: Link) -> None:
+    def _check_constraints(self, constraints: Constraints, value: Any, link: PathLink) -> None:
         kind = type(value)
-        if value is not None and (limits.anyOf or limits.oneOf or limits.allOf or limits.negated):
-            self._alternatives(limits, value, link)
+        if value is not None and (
+            constraints.anyOf or constraints.oneOf or constraints.allOf or constraints.negated
+        ):
+            self._check_combinators(constraints, value, link)
         if kind is str:
-            if limits.format:
+            if constraints.format:
                 self._spend(5 + len(value) // _CHARACTERS_PER_STEP)
-            for fault in string_faults(limits, value, link, self._matcher):
+            for fault in string_faults(constraints, value, link, self._matcher):
                 self._add(fault)
         elif kind is int or kind is float:
-            for fault in number_faults(limits, value, link):
+            for fault in number_faults(constraints, value, link):
                 self._add(fault)
         elif kind is list:
-            self._size(len(value), limits.minItems, limits.maxItems, link, "items")
+            self._check_size(len(value), constraints.minItems, constraints.maxItems, link, "items")
         elif kind is dict:
-            self._size(len(value), limits.minProperties, limits.maxProperties, link, "properties")
-        if limits.enum:
-            key = identity(value)
+            self._check_size(
+                len(value), constraints.minProperties, constraints.maxProperties, link, "properties"
+            )
+        if constraints.enum:
+            key = hashable_key(value)
             if type(key) is tuple:
+                # The key of an object or a list holds its whole JSON text.
                 self._spend(len(key[0]) // 16)
-            if key not in limits.allowed:
-                self._add(Fault(link, NOT_SUPPORTED, value, limits.enum))
+            if key not in constraints.enum_keys:
+                self._add(SchemaFault(link, NOT_SUPPORTED, value, constraints.enum))
 
-    def _size(self, size: int, least: int | None, most: int | None, link: Link, what: str) -> None:
-        if least is not None and size < least:
-            self._add(should(link, size, f"have at least {least} {what}"))
-        if most is not None and size > most:
-            self._add(Fault(link, TOO_MANY, size, f"must have at most {most} item{'' if most == 1 else 's'}"))
+    def _check_size(
+        self, size: int, minimum: int | None, maximum: int | None, link: PathLink, noun: str
+    ) -> None:
+        if minimum is not None and size < minimum:
+            self._add(should_fault(link, size, f"have at least {minimum} {noun}"))
+        if maximum is not None and size > maximum:
+            self._add(
+                SchemaFault(
+                    link, TOO_MANY, size, f"must have at most {maximum} item{'' if maximum == 1 else 's'}"
+                )
+            )
 
-    def _alternatives(self, limits: Limits, value: Any, link: Link) -> None:
-        if limits.anyOf:
-            passed, nearest = self._try(limits.anyOf, value, link, enough=1)
+    def _check_combinators(self, constraints: Constraints, value: Any, link: PathLink) -> None:
+        if constraints.anyOf:
+            passed, closest_faults = self._try_alternatives(constraints.anyOf, value, link, enough=1)
             if not passed:
-                self._must(link, "validate at least one schema (anyOf)", nearest)
-        if limits.oneOf:
-            passed, nearest = self._try(limits.oneOf, value, link, enough=len(limits.oneOf))
+                self._add_combinator_fault(link, "validate at least one schema (anyOf)", closest_faults)
+        if constraints.oneOf:
+            passed, closest_faults = self._try_alternatives(
+                constraints.oneOf, value, link, enough=len(constraints.oneOf)
+            )
             if passed != 1:
                 count = f"{passed} valid alternatives" if passed else "none valid"
-                what = f"validate one and only one schema (oneOf). Found {count}"
-                self._must(link, what, [] if passed else nearest)
+                requirement = f"validate one and only one schema (oneOf). Found {count}"
+                self._add_combinator_fault(link, requirement, [] if passed else closest_faults)
         failed = 0
-        for node in limits.allOf:
-            before = self._found
+        for node in constraints.allOf:
+            count_before = self._fault_count
             self._spend(2)
             self.check(node, value, link)
-            failed += self._found > before
+            if self._fault_count > count_before:
+                failed += 1
         if failed:
-            none = ". None validated" if failed == len(limits.allOf) else ""
-            self._must(link, f"validate all the schemas (allOf){none}", [])
-        if limits.negated is not None and self._try((limits.negated,), value, link, enough=1)[0]:
-            self._must(link, "not validate the schema (not)", [])
+            suffix = ". None validated" if failed == len(constraints.allOf) else ""
+            self._add_combinator_fault(link, f"validate all the schemas (allOf){suffix}", [])
+        if (
+            constraints.negated is not None
+            and self._try_alternatives((constraints.negated,), value, link, enough=1)[0]
+        ):
+            self._add_combinator_fault(link, "not validate the schema (not)", [])
 
-    def _try(self, nodes: tuple[Node, ...], value: Any, link: Link, enough: int) -> tuple[int, list[Fault]]:
-        """Counts the schemas that a value meets, and returns its faults against the nearest other one."""
+    def _try_alternatives(
+        self, nodes: tuple[SchemaNode, ...], value: Any, link: PathLink, enough: int
+    ) -> tuple[int, list[SchemaFault]]:
+        """Checks a value against alternative schemas, and stops once `enough` of them match.
+
+        Returns the number that match, and the faults from the failing schema that describes most of the
+        value.
+        """
         passed = 0
-        nearest = []
-        most = -1
+        closest_faults = []
+        best_coverage = -1
         for node in nodes:
-            before = self._found
+            count_before = self._fault_count
             self._spend(3)
             self.check(node, value, link)
-            if self._found == before:
+            if self._fault_count == count_before:
                 passed += 1
-            elif (said := self._reach(node, value)) > most:
-                nearest = self.faults[before:]
-                most = said
-            self._forget(before)
+            else:
+                coverage = self._count_covered(node, value)
+                if coverage > best_coverage:
+                    closest_faults = self.faults[count_before:]
+                    best_coverage = coverage
+            self._drop_faults(count_before)
             if passed == enough:
                 break
-        return passed, nearest
+        return passed, closest_faults
 
-    def _reach(self, node: Node | None, value: Any) -> int:
-        """The number of values below this one that a schema says something of."""
+    def _count_covered(self, node: SchemaNode | None, value: Any) -> int:
+        """Returns the number of the value's descendants for which the schema has a subschema."""
         if node is None or type(value) not in (dict, list):
             return 0
         self._spend(len(value))
         if type(value) is list:
-            return sum(1 + self._reach(node.items, item) for item in value) if node.items else 0
-        known = node.properties
-        return sum(1 + self._reach(known[key], item) for key, item in value.items() if key in known)
+            return sum(1 + self._count_covered(node.items, item) for item in value) if node.items else 0
+        properties = node.properties
+        return sum(
+            1 + self._count_covered(properties[key], item) for key, item in value.items() if key in properties
+        )
 
-    def _must(self, link: Link, what: str, causes: list[Fault]) -> None:
-        for fault in (CombinatorFault(link, INVALID, "", ('"', PATH, '" must ', what)), *causes):
+    def _add_combinator_fault(self, link: PathLink, requirement: str, causes: list[SchemaFault]) -> None:
+        for fault in (CombinatorFault(link, INVALID, "", ('"', PATH, '" must ', requirement)), *causes):
             self._add(fault)
 
 
-class _Key(str):
-    """A map's key in a path. Kubernetes writes it after a dot in most faults, and else in brackets."""
+class _DottedMapKey(str):
+    """Marks a map's key in a path. Most of Kubernetes' errors print it as `.key`, but some as `[key]`."""
 
     __slots__ = ()
 
 
-def _bracketed(link: Link) -> Link:
+def _with_bracketed_keys(link: PathLink) -> PathLink:
+    """Returns the path with its map keys changed so that they are printed in brackets."""
     if link is None:
         return None
     parent, step = link
-    return _bracketed(parent), MapKey(step) if isinstance(step, _Key) else step
+    return _with_bracketed_keys(parent), MapKey(step) if isinstance(step, _DottedMapKey) else step

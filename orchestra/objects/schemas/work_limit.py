@@ -1,46 +1,53 @@
-"""Bounds the work of one validation."""
+"""Limits the CPU time of validating a custom object, or of checking the schemas of its definition.
+
+Time is counted in "steps" of about a microsecond. CEL rules have a separate budget, in Kubernetes' cost
+units.
+
+A write first validates "inline", on the event loop, where both budgets are small. Exceeding one there raises
+TooSlowForInline, and the write repeats the validation in a thread with the full budgets (see
+`orchestra.objects.inline_validation`).
+"""
 
 from typing import Final
 
 from orchestra.objects import cel
 from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
 
-# A step takes about a microsecond.
 STEPS_MAX: Final = 2_000_000
-_QUICK_STEPS: Final = 30_000
+_INLINE_STEPS_MAX: Final = 30_000
 
 
 class TooManySteps(Exception):
-    """A validation has exceeded its bound."""
+    """A validation has exceeded its full budget of steps."""
 
 
-class Effort:
-    """What one validation may still spend: steps of its own, and the cost of rules in CEL."""
+class ValidationBudget:
+    """The steps and the CEL cost that one validation may still spend."""
 
-    __slots__ = ("_is_hurried", "_left", "budget")
+    __slots__ = ("_is_inline", "_steps_left", "cel_budget")
 
     def __init__(self, steps: int = STEPS_MAX) -> None:
-        self._is_hurried = IS_INLINE.get()
-        self._left = _QUICK_STEPS if self._is_hurried else steps
-        self.budget = cel.Budget(cel.QUICK_COST if self._is_hurried else cel.REQUEST_COST_MAX)
+        self._is_inline = IS_INLINE.get()
+        self._steps_left = _INLINE_STEPS_MAX if self._is_inline else steps
+        self.cel_budget = cel.CostBudget(cel.QUICK_COST if self._is_inline else cel.REQUEST_COST_MAX)
 
     def spend(self, steps: int) -> None:
-        """Counts work, before it is done. Raises: TooSlowForInline, TooManySteps."""
-        self._left -= steps
-        if self._left < 0:
-            self.ask_for_time()
+        """Charges steps. Call it before doing the work. Raises: TooSlowForInline, TooManySteps."""
+        self._steps_left -= steps
+        if self._steps_left < 0:
+            self.raise_if_inline()
             raise TooManySteps
 
-    def expect(self, steps: int) -> None:
-        """Gives up at once if so many steps are not left. Raises: TooSlowForInline, TooManySteps."""
-        if steps > self._left:
+    def require(self, steps: int) -> None:
+        """Fails like `spend` if fewer steps are left, but otherwise charges nothing."""
+        if steps > self._steps_left:
             self.spend(steps)
 
-    def compile(self, instructions: int) -> None:
-        """Counts the compiling of a pattern. Raises: TooSlowForInline, TooManySteps."""
+    def spend_on_pattern(self, instructions: int) -> None:
+        """Charges for compiling a regular expression with this many RE2 instructions. Raises like `spend`."""
         self.spend(10 + instructions // 2)
 
-    def ask_for_time(self) -> None:
-        """Raises TooSlowForInline inside run_inline(), where no bound is final."""
-        if self._is_hurried:
+    def raise_if_inline(self) -> None:
+        """Raises TooSlowForInline on the event loop, where an exceeded budget means a retry in a thread."""
+        if self._is_inline:
             raise TooSlowForInline

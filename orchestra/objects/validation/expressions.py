@@ -5,7 +5,7 @@ It is a separate module because loading CEL is slow. `webhooks.validate_expressi
 
 from collections.abc import Sequence
 
-from orchestra.objects.expressions.compiling import Expression, TooMuch, compile_all
+from orchestra.objects.expressions.compiling import Expression, ExpressionsTooLarge, compile_all
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.validation.violations import FieldErrors
 
@@ -15,7 +15,7 @@ def validate_cel_expressions(errors: FieldErrors, obj: ApiObject) -> None:
     is_policy = not hasattr(obj, "webhooks")
     try:
         programs = compile_all(obj)
-    except TooMuch as error:
+    except ExpressionsTooLarge as error:
         # The object as a whole exceeds a limit on compilation.
         errors.forbidden("spec" if is_policy else "webhooks", f"{error}: split it up")
         return

@@ -3,7 +3,7 @@
 `DefinedKinds.run` watches the CRDs, so the registry normally lags only by moments. Code that must not see any
 lag calls `catch_up` first: API discovery, a request for an unknown kind, and controllers that need all kinds.
 
-A `Definition` is the parsed form of an established CRD, with an object for each of its versions.
+A `CustomDefinition` is the parsed form of an established CRD, with an object for each of its versions.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from orchestra.store.objects.guarded_store import GuardedStore, as_api_errors
 from orchestra.store.objects.lists.lister import newest_revision
 
 if TYPE_CHECKING:
-    from orchestra.objects.custom import Definition
+    from orchestra.objects.custom import CustomDefinition
     from orchestra.pb import apiextensions
 
 log = get_logger("definitions")
@@ -52,7 +52,7 @@ class DefinitionState(NamedTuple):
     # The mod revision of the CRD's key. 0 stands for a CRD that has not been seen.
     revision: int
     # None unless the CRD has the condition Established.
-    definition: "Definition | None" = None
+    definition: "CustomDefinition | None" = None
     # Whether the CRD has a deletionTimestamp.
     is_deleted: bool = False
 
@@ -74,7 +74,7 @@ class DefinedKinds:
         # Established definitions that the registry refused, because another kind already has their names.
         # This only happens if a user has forged a CRD's status. They are retried whenever a definition is
         # removed.
-        self._refused: dict[bytes, Definition] = {}
+        self._refused: dict[bytes, CustomDefinition] = {}
         # All changes up to this revision have been applied.
         self._revision = 0
         self._lock = asyncio.Lock()
@@ -197,7 +197,7 @@ class DefinedKinds:
                 old.retire()
         release_memory_soon()
 
-    def _register(self, key: bytes, definition: "Definition") -> None:
+    def _register(self, key: bytes, definition: "CustomDefinition") -> None:
         try:
             self._kinds.add(definition)
         except AlreadyExists as error:
@@ -215,18 +215,18 @@ class DefinedKinds:
                 self._register(other, refused)
 
 
-def _decode_definition(kv: KeyValue, before: "Definition | None") -> DefinitionState:
+def _decode_definition(kv: KeyValue, before: "CustomDefinition | None") -> DefinitionState:
     """Decodes a stored CRD. The previous definition, `before`, is reused if the spec and names are unchanged.
 
     Raises: UnreadableObject, BadRequest.
     """
-    from orchestra.objects.custom import Definition
+    from orchestra.objects.custom import CustomDefinition
     from orchestra.objects.definition_status import ESTABLISHED, is_condition_true
 
     stored = ObjectDecoder().decode(CUSTOM_RESOURCE_DEFINITION, kv)
     if not is_condition_true(stored, ESTABLISHED):
         return DefinitionState(kv.mod_revision)
-    definition = before if before is not None and before.describes(stored) else Definition(stored)
+    definition = before if before is not None and before.describes(stored) else CustomDefinition(stored)
     if definition_key(definition.kind) != kv.key:
         raise BadRequest(f'"{stored.metadata.name}" has the accepted plural "{definition.kind.plural}"')
     return DefinitionState(kv.mod_revision, definition, stored.metadata.HasField("deletionTimestamp"))

@@ -2,8 +2,8 @@
 
 Built-in kinds have `spec.replicas`. A custom object keeps its replicas at paths that its
 CustomResourceDefinition declares for each version. For a custom object, the parameter `form` is therefore
-that version (an `orchestra.objects.custom.Version`), and `form.scale` has the paths. Built-in kinds ignore
-it.
+that version (an `orchestra.objects.custom.CustomVersion`), and `form.scale` has the paths. Built-in
+kinds ignore it.
 """
 
 from typing import Any, Final

@@ -9,7 +9,7 @@ from orchestra.api.rest.formats import Type
 from orchestra.api.rest.openapi.custom import Json, Publisher, Steps, as_it_is
 from orchestra.objects.codec import Field, Schema, Shape, schema_of, type_meta
 from orchestra.objects.codec.encode import served_zero
-from orchestra.objects.custom import Version
+from orchestra.objects.custom import CustomVersion
 from orchestra.objects.docs.schemas import SCHEMA_DOCS
 from orchestra.objects.generic.docs import choices, field_doc, message_doc
 from orchestra.objects.kinds.resources import Resource
@@ -83,7 +83,7 @@ def _name(schema: Schema) -> str:
     return f"{_PACKAGES.get(package) or package.replace('orchestra.', 'io.k8s.api.', 1)}.{schema.name}"
 
 
-def _custom_name(form: Version, kind: str) -> str:
+def _custom_name(form: CustomVersion, kind: str) -> str:
     return ".".join((*reversed(form.group.split(".")), form.version, kind))
 
 
@@ -96,7 +96,7 @@ class Definitions:
     def __init__(self, major: int, encode: Callable[[Json], Steps] = as_it_is) -> None:
         self.major = major
         self._encode = encode
-        self._custom: dict[Version, None] = {}
+        self._custom: dict[CustomVersion, None] = {}
         # By name: a finished definition, or a message and the resource whose documentation describes it.
         self._wanted: dict[str, Json | tuple[Schema, Resource | None]] = {}
         self._types: dict[Schema, tuple[str, str]] = {}
@@ -111,7 +111,7 @@ class Definitions:
 
     def of_type(self, type_: Type, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a kind."""
-        if isinstance(resource, Version):
+        if isinstance(resource, CustomVersion):
             if type_.api_version == resource.api_version:
                 self._custom[resource] = None
                 return self._reference(_custom_name(resource, resource.kind))
@@ -122,7 +122,7 @@ class Definitions:
 
     def of_list(self, type_: Type, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a list of a kind."""
-        if isinstance(resource, Version):
+        if isinstance(resource, CustomVersion):
             self._custom[resource] = None
             return self._reference(_custom_name(resource, resource.list_kind))
         definition = self._list(type_, resource, f"{type_.kind}List")

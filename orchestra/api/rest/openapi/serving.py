@@ -25,7 +25,7 @@ from orchestra.api.rest.openapi.operations import paths, root_of
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import NotAcceptable, no_such_path
 from orchestra.base.steps import Steps, finish
-from orchestra.objects.custom import Version
+from orchestra.objects.custom import CustomVersion
 from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.resources import Resource
 
@@ -224,7 +224,7 @@ def _fingerprint(routes: Sequence[Route]) -> str:
             [each.jsonPath for each in form.spec.selectableFields],
         )
         for route in routes
-        if isinstance(form := route.resource, Version)
+        if isinstance(form := route.resource, CustomVersion)
     ]
     return hashlib.sha256(repr((__version__, made_from)).encode()).hexdigest().upper() if made_from else ""
 

@@ -24,7 +24,7 @@ from orchestra.control.edge.route_table import (
     rank_rule,
 )
 from orchestra.control.edge.tls_secrets import CheckedCertificate
-from orchestra.objects.cel.patterns import PatternError, compiled
+from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.copying import copy_of
 from orchestra.objects.network.exposing import is_made_by_up
 from orchestra.objects.network.https import asked_issuer, is_in_domain
@@ -228,7 +228,7 @@ class _Translator:
             match = routes.Match(type=routes.Match.EXACT, value=text)
         elif is_pattern(ingress_path, self._settings):
             try:
-                compiled(text, self._count_instructions)
+                compile_pattern(text, self._count_instructions)
             except PatternError as error:
                 self._warn("InvalidPath", f'The path "{text[:64]}" answers 503: {error}')
                 return None

@@ -1,1 +1,8 @@
-"""Turns an expression into a function: parse, check types, check literals, estimate the cost, plan."""
+"""Compiles a CEL expression to a Python function. `Environment.compile` calls the stages in this order:
+
+1. `parser` builds the syntax tree of `tree`, with the help of `chains` for very long expressions.
+2. `checker` infers and checks the types.
+3. `literals` finds errors in constants, such as an invalid regular expression.
+4. `estimator` computes the worst-case cost.
+5. `planner` turns the tree into nested closures.
+"""

@@ -1,7 +1,9 @@
-"""Finds where long chains can be cut, such as `a + b + c`, `a.f().g()` and `a ? b : c ? d : e`.
+"""Finds where a CEL expression with long chains of operators can be cut into pieces for parsing.
 
-The library's parser counts each link of a chain as a level, and stops at 32. So it gets such an expression in
-pieces, each of which is a whole expression.
+A "chain" is a sequence such as `a + b + c`, `a.f().g()` or `a ? b : c ? d : e`, and each of its operators is
+a "link". The parser of cel-cpp counts each link as a level of nesting, and refuses more than 32 levels, far
+fewer than Kubernetes allows. `parser.py` then parses the expression in "pieces", which are complete
+subexpressions, and joins their trees.
 """
 
 import re
@@ -14,7 +16,9 @@ from orchestra.base.records import dataclass
 # The start and the end of a piece in the expression.
 Span = tuple[int, int]
 
-_LINKS_OF_PIECE: Final = 6
+# A chain is cut after this many links.
+_LINKS_PER_PIECE: Final = 6
+# One token: a comment, an operand (raw string, string, number or name), or an operator or bracket.
 _TOKEN: Final = re.compile(
     r"""(?P<comment>//[^\n]*+)
     |(?P<operand>
@@ -24,72 +28,79 @@ _TOKEN: Final = re.compile(
     |[<>=!]=|&&|\|\||in|\S""",
     re.VERBOSE | re.DOTALL,
 )
-_SIGNED: Final = re.compile(r"-\s*+\.?\d\w*+(?<![uU])")
-# From the weakest operators to the strongest. The library does not count those of level 0.
+# A negative number literal. An unsigned literal cannot have a sign.
+_NEGATIVE_NUMBER: Final = re.compile(r"-\s*+\.?\d\w*+(?<![uU])")
+# The precedence level of each operator, from the lowest. Those of level 0 form no left-associative chains
+# that cel-cpp counts. Chains of `?:` are tracked separately.
 _LEVELS: Final = {
     operator: level
     for level, operators in enumerate((", ? : && ||", "< <= > >= == != in", "+ -", "* / %", "."))
     for operator in operators.split()
 }
-_MEMBER: Final = _LEVELS["."]
+_MEMBER_LEVEL: Final = _LEVELS["."]
 
 
 @dataclass(slots=True)
 class _Brackets:
-    """What is open between a pair of brackets."""
+    """The state of the scan inside one pair of brackets, or at the top level."""
 
-    # By level: the start of the current chain, and its links so far.
+    # For each precedence level: [the start offset of the current chain, its number of links so far].
     chains: dict[int, list[int]] = field(default_factory=dict)
-    # The start of each `else` of the current chain of conditions.
+    # The start offset of each `else` branch in the current chain of `?:`.
     branches: list[int] = field(default_factory=list)
+    # Whether a `?` still lacks its `:`. Any other `:` separates a key and a value in a map literal.
     awaits_else: bool = False
 
-    def begin(self, at: int, levels: int) -> None:
-        """An operand starts here. It is the first one of each chain that has none yet."""
-        for level in range(1, levels + 1):
-            self.chains.setdefault(level, [at, 0])
+    def add_operand(self, offset: int, max_level: int) -> None:
+        """Records an operand. It starts a chain at each level up to `max_level` that has none yet."""
+        for level in range(1, max_level + 1):
+            self.chains.setdefault(level, [offset, 0])
 
-    def link(self, operator: str, at: int) -> Iterator[Span]:
-        """Takes an operator that follows an operand."""
+    def add_operator(self, operator: str, offset: int) -> Iterator[Span]:
+        """Records a binary operator, which ends all chains of higher precedence. Yields finished pieces."""
         level = _LEVELS[operator]
-        self.chains = {each: chain for each, chain in self.chains.items() if each <= level}
+        self.chains = {
+            chain_level: chain for chain_level, chain in self.chains.items() if chain_level <= level
+        }
         if chain := self.chains.get(level):
             chain[1] += 1
-            if chain[1] % _LINKS_OF_PIECE == 0:
-                yield chain[0], at
+            if chain[1] % _LINKS_PER_PIECE == 0:
+                yield chain[0], offset
         elif operator == "?":
             self.awaits_else = True
         elif operator == ":" and self.awaits_else:
             self.awaits_else = False
-            self.branches.append(at + 1)
+            self.branches.append(offset + 1)
         elif operator in (",", ":"):
-            yield from self.end(at)
+            yield from self.end(offset)
 
-    def end(self, at: int) -> Iterator[Span]:
-        """An expression ends here."""
-        yield from ((start, at) for start in self.branches[_LINKS_OF_PIECE::_LINKS_OF_PIECE])
+    def end(self, offset: int) -> Iterator[Span]:
+        """Records the end of an expression, and yields the pieces of its chain of `?:`."""
+        yield from ((start, offset) for start in self.branches[_LINKS_PER_PIECE::_LINKS_PER_PIECE])
         self.branches = []
 
 
-def pieces(text: str) -> Iterator[Span]:
-    """The pieces of an expression. Two of them are apart, or one is within the other."""
-    open_ = [_Brackets()]
+def find_pieces(text: str) -> Iterator[Span]:
+    """Yields the pieces of an expression. Any two are disjoint, or one contains the other."""
+    bracket_stack = [_Brackets()]
     follows_operand = False
-    for found in _TOKEN.finditer(text):
-        token = found[0]
-        at = found.start()
-        inner = open_[-1]
-        if found["comment"]:
+    for match in _TOKEN.finditer(text):
+        token = match[0]
+        offset = match.start()
+        inner = bracket_stack[-1]
+        if match["comment"]:
             continue
-        if token in (")", "]", "}") and len(open_) > 1:
-            yield from open_.pop().end(at)
+        if token in (")", "]", "}") and len(bracket_stack) > 1:
+            yield from bracket_stack.pop().end(offset)
         elif follows_operand and token in _LEVELS:
-            yield from inner.link(token, at)
+            yield from inner.add_operator(token, offset)
         elif token != "?":
-            # A sign belongs to a number, and otherwise applies to a whole chain of members.
-            is_unary = token == "!" or (token == "-" and not _SIGNED.match(text, at))
-            inner.begin(at, _MEMBER - is_unary)
+            # A `?` that follows no operand belongs to the syntax of optionals, as in `a.?b`, and is skipped.
+            # A minus sign before a number is part of the literal. Any other unary operator applies to a whole
+            # chain of member accesses, which therefore starts after it.
+            is_unary = token == "!" or (token == "-" and not _NEGATIVE_NUMBER.match(text, offset))
+            inner.add_operand(offset, _MEMBER_LEVEL - 1 if is_unary else _MEMBER_LEVEL)
             if token in ("(", "[", "{"):
-                open_.append(_Brackets())
-        follows_operand = bool(found["operand"]) or token in (")", "]", "}")
-    yield from open_[0].end(len(text))
+                bracket_stack.append(_Brackets())
+        follows_operand = bool(match["operand"]) or token in (")", "]", "}")
+    yield from bracket_stack[0].end(len(text))

@@ -1,4 +1,8 @@
-"""Gives each node of a tree its type and the overloads that it may call, by the specification's rules.
+"""The type checker of CEL: annotates each node of a syntax tree with its type and its possible overloads.
+
+`Environment.compile` calls `check` after parsing. Generic functions and empty literals have type variables
+(types of the kind "parameter"), which are inferred by unification. A "fold" is the loop to which a macro such
+as `all` or `map` expands; `tree.py` describes the kinds of nodes.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/doc/langdef.md#gradual-type-checking
 """
@@ -7,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from orchestra.objects.cel import types
-from orchestra.objects.cel.compiler.tree import Node
+from orchestra.objects.cel.compiler.tree import ExprNode
 from orchestra.objects.cel.errors import CompileError, Issue
 from orchestra.objects.cel.library import FUNCTIONS, TYPE_NAMES
 from orchestra.objects.cel.library.overloads import Overload
@@ -17,18 +21,19 @@ from orchestra.objects.cel.types import (
     ERROR,
     INT,
     OPTIONAL_NAME,
-    Type,
+    CelType,
     list_of,
     map_of,
     optional_of,
 )
 from orchestra.objects.cel.values import TypeValue, Uint
 
-# Each `map(x, {x: x})` doubles a type. These two bound the size of a type, and the work on all of them.
-_TYPE_PARTS_MAX: Final = 256
+# Each `map(x, {x: x})` doubles the size of a type. These limit the size of one type, and the total number of
+# inference steps for an expression.
+_TYPE_SIZE_MAX: Final = 256
 _STEPS_MAX: Final = 200_000
 
-_LITERALS: Final = {
+_LITERAL_TYPES: Final = {
     bool: BOOL,
     int: INT,
     Uint: types.UINT,
@@ -37,66 +42,69 @@ _LITERALS: Final = {
     bytes: types.BYTES,
     type(None): types.NULL,
 }
-_OPEN: Final = ("dyn", "error")
-_NULLABLE: Final = ("null", "object", "opaque", "duration", "timestamp")
+# The kinds of types that are compatible with every type, and those that are compatible with null.
+_WILDCARD_KINDS: Final = ("dyn", "error")
+_NULLABLE_KINDS: Final = ("null", "object", "opaque", "duration", "timestamp")
 
 
-def check(tree: Node, variables: Mapping[str, Type]) -> list[Issue]:
-    """Annotates a tree, and returns its mistakes. Raises: CompileError if its types grow too large."""
+def check(tree: ExprNode, variables: Mapping[str, CelType]) -> list[Issue]:
+    """Annotates a tree, and returns its type errors. Raises: CompileError if its types grow too large."""
     checker = _Checker(variables)
     checker.check(tree)
     for node in tree.walk():
-        node.type = checker.bindings.resolved(node.type, final=True)
+        node.type = checker.bindings.substitute(node.type, final=True)
     return checker.issues
 
 
-def mismatch(node: Node, expected: Type, found: Type) -> Issue:
-    """The issue of a node that has the wrong type."""
+def type_mismatch(node: ExprNode, expected: CelType, found: CelType) -> Issue:
+    """Returns the issue for a node that has the wrong type."""
     return node.offset, f"expected type '{expected}' but found '{found}'"
 
 
 class _Bindings:
-    """What the type parameters of one expression are known to be."""
+    """The types that have been inferred for the type variables of one expression."""
 
     def __init__(self) -> None:
-        self._bound: dict[str, Type] = {}
-        self._undo: list[tuple[str, Type | None]] = []
-        self._made = 0
+        # The type of each variable, by the variable's name.
+        self._bound: dict[str, CelType] = {}
+        # The bindings that the current `unify` has changed: the name, and the previous type or None.
+        self._undo: list[tuple[str, CelType | None]] = []
+        self._variable_count = 0
         self._steps = 0
 
-    def fresh(self) -> Type:
-        self._made += 1
-        return Type("parameter", f"_var{self._made}")
+    def new_variable(self) -> CelType:
+        self._variable_count += 1
+        return CelType("parameter", f"_var{self._variable_count}")
 
-    def instance(self, declared: Type, renamed: dict[str, Type]) -> Type:
-        """A declared type with parameters of its own, for one call."""
+    def instantiate(self, declared: CelType, renamed: dict[str, CelType]) -> CelType:
+        """Copies a type from a signature with new type variables. `renamed` collects them for one call."""
         if declared.kind == "parameter":
-            return renamed.get(declared.name) or renamed.setdefault(declared.name, self.fresh())
+            return renamed.get(declared.name) or renamed.setdefault(declared.name, self.new_variable())
         if not declared.is_generic:
             return declared
-        return Type(
-            declared.kind, declared.name, tuple(self.instance(one, renamed) for one in declared.params)
+        return CelType(
+            declared.kind, declared.name, tuple(self.instantiate(param, renamed) for param in declared.params)
         )
 
-    def resolved(self, found: Type, *, final: bool = False) -> Type:
-        """A type without the parameters that are bound. Finally, the others are dyn."""
+    def substitute(self, of_type: CelType, *, final: bool = False) -> CelType:
+        """Substitutes the bound type variables in a type. With `final`, unbound ones become dyn."""
         self._steps += 1
-        if found.is_generic:
-            if found.kind != "parameter":
-                params = tuple(self.resolved(one, final=final) for one in found.params)
-                found = Type(found.kind, found.name, params)
-            elif found.name in self._bound:
-                return self.resolved(self._bound[found.name], final=final)
+        if of_type.is_generic:
+            if of_type.kind != "parameter":
+                params = tuple(self.substitute(param, final=final) for param in of_type.params)
+                of_type = CelType(of_type.kind, of_type.name, params)
+            elif of_type.name in self._bound:
+                return self.substitute(self._bound[of_type.name], final=final)
             elif final:
                 return DYN
-        if found.parts > _TYPE_PARTS_MAX or self._steps > _STEPS_MAX:
+        if of_type.size > _TYPE_SIZE_MAX or self._steps > _STEPS_MAX:
             raise CompileError("expression is too complex: its types are too large")
-        return found
+        return of_type
 
-    def unify(self, given: Sequence[Type], wanted: Sequence[Type]) -> bool:
-        """Whether each type fits its partner. Parameters are bound only if all do."""
+    def unify(self, actual: Sequence[CelType], expected: Sequence[CelType]) -> bool:
+        """Returns whether the types match pairwise. It keeps new bindings only if all pairs match."""
         self._undo.clear()
-        if all(map(self._fits, given, wanted)):
+        if all(map(self._fits, actual, expected)):
             return True
         for name, before in reversed(self._undo):
             if before is None:
@@ -105,214 +113,248 @@ class _Bindings:
                 self._bound[name] = before
         return False
 
-    def _fits(self, given: Type, wanted: Type) -> bool:
-        if given is wanted:
+    def _fits(self, actual: CelType, expected: CelType) -> bool:
+        """Returns whether two types are compatible, and binds type variables to make them so."""
+        if actual is expected:
             return True
-        if wanted.kind == "parameter":
-            if self._bind(wanted, given):
+        if expected.kind == "parameter":
+            if self._bind(expected, actual):
                 return True
-            if wanted.name in self._bound:
+            if expected.name in self._bound:
                 return False
-        if given.kind == "parameter":
-            return self._bind(given, wanted)
-        if given.kind in _OPEN or wanted.kind in _OPEN:
+        if actual.kind == "parameter":
+            return self._bind(actual, expected)
+        if actual.kind in _WILDCARD_KINDS or expected.kind in _WILDCARD_KINDS:
             return True
-        if given.kind == "null" or wanted.kind == "null":
-            return given.kind in _NULLABLE and wanted.kind in _NULLABLE
-        if given.name != wanted.name:
+        if actual.kind == "null" or expected.kind == "null":
+            return actual.kind in _NULLABLE_KINDS and expected.kind in _NULLABLE_KINDS
+        if actual.name != expected.name:
             return False
-        self._steps += len(given.params)
-        return given.kind == "type" or all(map(self._fits, given.params, wanted.params))
+        self._steps += len(actual.params)
+        return actual.kind == "type" or all(map(self._fits, actual.params, expected.params))
 
-    def _bind(self, parameter: Type, found: Type) -> bool:
-        before = self._bound.get(parameter.name)
-        if found in (parameter, before):
+    def _bind(self, parameter: CelType, of_type: CelType) -> bool:
+        """Binds a type variable, or widens its binding. Returns False if the type conflicts with it."""
+        previous = self._bound.get(parameter.name)
+        if of_type in (parameter, previous):
             return True
-        if before is not None:
-            if not self._fits(found, before):
+        if previous is not None:
+            if not self._fits(of_type, previous):
                 return False
-            found = _more_general(found, before)
-        if self._occurs(parameter, found):
-            return before is not None
-        self._undo.append((parameter.name, before))
-        self._bound[parameter.name] = found
+            of_type = _more_general(of_type, previous)
+        if self._occurs(parameter, of_type):
+            return previous is not None
+        self._undo.append((parameter.name, previous))
+        self._bound[parameter.name] = of_type
         return True
 
-    def _occurs(self, parameter: Type, inside: Type) -> bool:
+    def _occurs(self, parameter: CelType, inside: CelType) -> bool:
+        """The occurs check: whether `inside` contains the variable, so that binding it would be circular."""
         if not inside.is_generic:
             return False
-        self.resolved(inside)
+        # Called only to enforce the limits on size and steps.
+        self.substitute(inside)
         if inside.kind != "parameter":
-            return any(self._occurs(parameter, one) for one in inside.params)
+            return any(self._occurs(parameter, param) for param in inside.params)
         return inside == parameter or self._occurs(parameter, self._bound.get(inside.name, DYN))
 
 
-def _more_general(one: Type, other: Type) -> Type:
-    return one if _says_no_more(one, other) else other
+def _more_general(left: CelType, right: CelType) -> CelType:
+    return left if _is_at_least_as_general(left, right) else right
 
 
-def _says_no_more(one: Type, other: Type) -> bool:
-    if one.kind in ("dyn", "parameter"):
+def _is_at_least_as_general(left: CelType, right: CelType) -> bool:
+    if left.kind in ("dyn", "parameter"):
         return True
-    return one.name == other.name and (
-        one.kind == "type" or all(map(_says_no_more, one.params, other.params))
+    return left.name == right.name and (
+        left.kind == "type" or all(map(_is_at_least_as_general, left.params, right.params))
     )
 
 
-def _dotted(node: Node) -> str:
-    """`a.b.c` as one name, or "" if the node is something else."""
+def _dotted_name(node: ExprNode) -> str:
+    """Returns the name `a.b.c` for a chain of field selections on an identifier, and otherwise ""."""
     if node.kind == "select":
-        return (prefix := _dotted(node.args[0])) and f"{prefix}.{node.name}"
+        prefix = _dotted_name(node.args[0])
+        return f"{prefix}.{node.name}" if prefix else ""
     return node.name if node.kind == "ident" else ""
 
 
 class _Checker:
-    def __init__(self, variables: Mapping[str, Type]) -> None:
+    def __init__(self, variables: Mapping[str, CelType]) -> None:
         self.bindings = _Bindings()
         self.issues: list[Issue] = []
         self._variables = variables
-        self._locals: dict[str, Type] = {}
+        # The variables of the enclosing folds.
+        self._locals: dict[str, CelType] = {}
 
-    def check(self, node: Node) -> Type:
+    def check(self, node: ExprNode) -> CelType:
+        """Sets and returns the type of a node, after checking its children."""
         match node.kind:
             case "const":
-                found = _LITERALS[type(node.value)]
+                node_type = _LITERAL_TYPES[type(node.value)]
             case "ident":
-                found = self._locals.get(node.name) or self._named(node, node.name) or self._undeclared(node)
+                node_type = (
+                    self._locals.get(node.name)
+                    or self._resolve_name(node, node.name)
+                    or self._report_undeclared(node)
+                )
             case "select":
-                found = self._named(node, _dotted(node)) or self._field(node, node.name)
+                node_type = self._resolve_name(node, _dotted_name(node)) or self._check_field(node, node.name)
             case "has":
-                self._field(node, node.name)
-                found = BOOL
+                self._check_field(node, node.name)
+                node_type = BOOL
             case "call":
-                found = self._call(node)
+                node_type = self._check_call(node)
             case "list":
-                found = list_of(self._joined(node, range(len(node.args))))
+                node_type = list_of(self._check_elements(node, range(len(node.args))))
             case "map":
-                found = map_of(*(self._joined(node, range(first, len(node.args), 2)) for first in (0, 1)))
+                node_type = map_of(
+                    *(self._check_elements(node, range(first, len(node.args), 2)) for first in (0, 1))
+                )
             case "fold":
-                found = self._fold(node)
+                node_type = self._check_fold(node)
             case _:
-                found = self._undeclared(node)
-        node.type = self.bindings.resolved(found)
+                node_type = self._report_undeclared(node)
+        node.type = self.bindings.substitute(node_type)
         return node.type
 
-    def _undeclared(self, node: Node) -> Type:
+    def _report_undeclared(self, node: ExprNode) -> CelType:
         self.issues.append((node.offset, f"undeclared reference to '{node.name}' (in container '')"))
         return ERROR
 
-    def _named(self, node: Node, name: str) -> Type | None:
-        """Makes the node the variable or the type of that name, if there is one."""
+    def _resolve_name(self, node: ExprNode, name: str) -> CelType | None:
+        """If `name` is a declared variable or a type, makes the node refer to it, and returns its type."""
         if name in self._variables:
             node.kind = "ident"
             node.name = name
             node.args = []
             return self._variables[name]
         if name in TYPE_NAMES:
-            node.kind, node.name, node.value, node.args = "const", name, TypeValue(name), []
-            return Type("type", params=(TYPE_NAMES[name],))
+            node.kind = "const"
+            node.name = name
+            node.value = TypeValue(name)
+            node.args = []
+            return CelType("type", params=(TYPE_NAMES[name],))
         return None
 
-    def _field(self, node: Node, name: str, *, optional: bool = False) -> Type:
+    def _check_field(self, node: ExprNode, name: str, *, optional: bool = False) -> CelType:
+        """Checks a field selection, and returns the field's type. `optional` is for `a.?b`."""
         operand = self.check(node.args[0])
         if operand.name == OPTIONAL_NAME:
             operand = operand.params[0]
             optional = True
-        found = DYN
+        field_type = DYN
         if operand.kind == "map":
-            found = operand.params[1]
+            field_type = operand.params[1]
         elif operand.kind == "object":
-            found = operand.field(name) or ERROR
-            if found is ERROR:
+            field_type = operand.field(name) or ERROR
+            if field_type is ERROR:
                 self.issues.append((node.offset, f"undefined field '{name}'"))
         elif operand.kind == "parameter":
             self.bindings.unify([DYN], [operand])
-        elif operand.kind not in _OPEN:
+        elif operand.kind not in _WILDCARD_KINDS:
             self.issues.append((node.offset, f"type '{operand}' does not support field selection"))
-        return optional_of(found) if optional else found
+        return optional_of(field_type) if optional else field_type
 
-    def _call(self, node: Node) -> Type:
+    def _check_call(self, node: ExprNode) -> CelType:
+        # The `value` of a call node is whether it is a method call.
         if node.name == "_?._":
             self.check(node.args[1])
-            return self._field(node, node.args[1].value, optional=True)
-        if node.value and (qualified := f"{_dotted(node.args[0])}.{node.name}") in FUNCTIONS:
-            node.name = qualified
-            node.value = False
-            node.args = node.args[1:]
-        given = [self.check(one) for one in node.args]
+            return self._check_field(node, node.args[1].value, optional=True)
+        if node.value:
+            # `sets.contains(a, b)` is parsed as a method of `sets`, but is a function with a dotted name.
+            qualified = f"{_dotted_name(node.args[0])}.{node.name}"
+            if qualified in FUNCTIONS:
+                node.name = qualified
+                node.value = False
+                node.args = node.args[1:]
+        argument_types = [self.check(argument) for argument in node.args]
         if node.name in ("_&&_", "_||_"):
-            fitting = [self._expect(one, BOOL) for one in node.args]
+            fitting = [self._expect(argument, BOOL) for argument in node.args]
             return BOOL if all(fitting) else ERROR
         if node.name not in FUNCTIONS:
-            return self._undeclared(node)
-        result: Type | None = None
+            return self._report_undeclared(node)
+        result: CelType | None = None
         matching: list[Overload] = []
         for overload in FUNCTIONS[node.name]:
-            if overload.is_method == node.value and (found := self._result(overload, given)):
+            overload_result = (
+                self._result_type(overload, argument_types) if overload.is_method == node.value else None
+            )
+            if overload_result is not None:
                 matching.append(overload)
-                result = found if result is None or result == found else DYN
+                result = overload_result if result is None or result == overload_result else DYN
         node.overloads = tuple(matching)
         if result is None:
-            names = [str(self.bindings.resolved(one, final=True)) for one in given]
-            applied = f"{names.pop(0)}." if node.value else ""
+            names = [str(self.bindings.substitute(argument, final=True)) for argument in argument_types]
+            receiver = f"{names.pop(0)}." if node.value else ""
             message = (
-                f"found no matching overload for '{node.name}' applied to '{applied}({', '.join(names)})'"
+                f"found no matching overload for '{node.name}' applied to '{receiver}({', '.join(names)})'"
             )
             self.issues.append((node.offset, message))
         return result or ERROR
 
-    def _result(self, overload: Overload, given: Sequence[Type]) -> Type | None:
-        if len(overload.params) != len(given):
+    def _result_type(self, overload: Overload, argument_types: Sequence[CelType]) -> CelType | None:
+        """Returns the result type of an overload for these argument types, or None if they do not match."""
+        if len(overload.params) != len(argument_types):
             return None
-        renamed: dict[str, Type] = {}
-        if not self.bindings.unify(given, [self.bindings.instance(one, renamed) for one in overload.params]):
+        renamed: dict[str, CelType] = {}
+        if not self.bindings.unify(
+            argument_types, [self.bindings.instantiate(param, renamed) for param in overload.params]
+        ):
             return None
-        return self.bindings.resolved(self.bindings.instance(overload.result, renamed))
+        return self.bindings.substitute(self.bindings.instantiate(overload.result, renamed))
 
-    def _expect(self, node: Node, wanted: Type) -> bool:
+    def _expect(self, node: ExprNode, wanted: CelType) -> bool:
         fits = self.bindings.unify([wanted], [node.type])
         if not fits:
-            self.issues.append(mismatch(node, wanted, node.type))
+            self.issues.append(type_mismatch(node, wanted, node.type))
         return fits
 
-    def _joined(self, literal: Node, positions: range) -> Type:
-        """The type of a literal's items, keys or values."""
-        joined: Type | None = None
+    def _check_elements(self, literal: ExprNode, positions: range) -> CelType:
+        """Checks the elements at `positions` of a list or map literal, and returns their common type."""
+        common_type: CelType | None = None
         for position in positions:
-            found = self.check(item := literal.args[position])
+            item = literal.args[position]
+            item_type = self.check(item)
+            # `literal.value` has the positions of optional elements, as in `[?x]`.
             if position in literal.value:
-                if found.name == OPTIONAL_NAME:
-                    found = found.params[0]
-                elif found.kind != "dyn":
-                    self.issues.append(mismatch(item, optional_of(found), found))
-            if joined is not None:
-                found = _more_general(joined, found) if self.bindings.unify([joined], [found]) else DYN
-            joined = found
-        return joined or self.bindings.fresh()
+                if item_type.name == OPTIONAL_NAME:
+                    item_type = item_type.params[0]
+                elif item_type.kind != "dyn":
+                    self.issues.append(type_mismatch(item, optional_of(item_type), item_type))
+            if common_type is not None:
+                item_type = (
+                    _more_general(common_type, item_type)
+                    if self.bindings.unify([common_type], [item_type])
+                    else DYN
+                )
+            common_type = item_type
+        return common_type or self.bindings.new_variable()
 
-    def _fold(self, node: Node) -> Type:
+    def _check_fold(self, node: ExprNode) -> CelType:
         source, start, condition, step, result = node.args
-        ranged = self.check(source)
-        accumulated = self.check(start)
-        if ranged.kind == "list":
-            looping = (INT, *ranged.params)[-len(node.value) :]
-        elif ranged.kind == "map":
-            looping = ranged.params
-        elif ranged.kind in (*_OPEN, "parameter"):
-            self.bindings.unify([DYN], [ranged])
-            looping = (DYN, DYN)
+        range_type = self.check(source)
+        accumulator_type = self.check(start)
+        if range_type.kind == "list":
+            # A loop with one variable gets the item, and a loop with two gets the index and the item.
+            variable_types = (INT, *range_type.params)[-len(node.value) :]
+        elif range_type.kind == "map":
+            variable_types = range_type.params
+        elif range_type.kind in (*_WILDCARD_KINDS, "parameter"):
+            self.bindings.unify([DYN], [range_type])
+            variable_types = (DYN, DYN)
         else:
             must = "(must be list, map, or dynamic)"
-            message = f"expression of type '{ranged}' cannot be range of a comprehension {must}"
+            message = f"expression of type '{range_type}' cannot be range of a comprehension {must}"
             self.issues.append((source.offset, message))
-            looping = (ERROR, ERROR)
+            variable_types = (ERROR, ERROR)
         outer = self._locals
-        with_accumulator = {**outer, node.name: accumulated}
-        self._locals = {**with_accumulator, **dict(zip(node.value, looping, strict=False))}
+        with_accumulator = {**outer, node.name: accumulator_type}
+        self._locals = {**with_accumulator, **dict(zip(node.value, variable_types, strict=False))}
         self.check(condition)
         self.check(step)
-        self._expect(step, accumulated)
+        self._expect(step, accumulator_type)
         self._locals = with_accumulator
-        found = self.check(result)
+        result_type = self.check(result)
         self._locals = outer
-        return found
+        return result_type

@@ -1,7 +1,9 @@
-"""The most that an expression can cost, as Kubernetes estimates it.
+"""Estimates the worst-case cost of a type-checked CEL expression, exactly as Kubernetes does.
 
-A definition that Kubernetes accepts must be accepted here, so the numbers are Kubernetes' also where they are
-too low.
+A CustomResourceDefinition is refused if the estimates of its rules are too high (`schemas/checks/costs.py`).
+Every definition that Kubernetes accepts must be accepted here, so the formulas and constants are those of
+Kubernetes and cel-go, even where they underestimate. A "fold" is the loop to which a macro such as `all`
+expands; `tree.py` describes the kinds of nodes.
 
 Source: https://kubernetes.io/docs/reference/using-api/cel/#resource-constraints
 """
@@ -10,26 +12,26 @@ from math import ceil
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.objects.cel.compiler.tree import UNUSED, Node
+from orchestra.objects.cel.compiler.tree import UNUSED_VARIABLE, ExprNode
 from orchestra.objects.cel.library.costs import (
     CHECK_COST,
     LIST_COST,
     MAP_COST,
     pattern_cost,
-    reading,
+    scan_cost_of,
     selector_cost,
 )
 from orchestra.objects.cel.library.overloads import Overload
 from orchestra.objects.cel.schema_types import SchemaType
-from orchestra.objects.cel.types import OPTIONAL_NAME, Type
+from orchestra.objects.cel.types import OPTIONAL_NAME, CelType
 
 UNBOUNDED: Final = 2**64 - 1
 
-_SCALARS: Final = ("bool", "double", "duration", "int", "timestamp", "uint")
-_TEXTS: Final = ("string", "bytes")
+_SCALAR_KINDS: Final = ("bool", "double", "duration", "int", "timestamp", "uint")
+_STRING_KINDS: Final = ("string", "bytes")
 _ORDERINGS: Final = ("_<_", "_<=_", "_>_", "_>=_")
-# What comparing two values of a library costs with ==.
-_EQUALITIES: Final = {
+# The cost of `==` for the types of Kubernetes' libraries.
+_EQUALITY_COSTS: Final = {
     "net.IP": 1,
     "net.CIDR": 1,
     "kubernetes.Quantity": 1,
@@ -40,13 +42,13 @@ _EQUALITIES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class _Size:
-    """How many bytes, items or entries a value can have."""
+    """The minimum and maximum size of a value, in bytes, items or entries. `|` is the range covering both."""
 
-    least: int
-    most: int
+    min_size: int
+    max_size: int
 
     def __or__(self, other: "_Size") -> "_Size":
-        return _Size(min(self.least, other.least), max(self.most, other.most))
+        return _Size(min(self.min_size, other.min_size), max(self.max_size, other.max_size))
 
 
 _ONE: Final = _Size(1, 1)
@@ -54,9 +56,10 @@ _UNKNOWN: Final = _Size(0, UNBOUNDED)
 
 
 @dataclass(frozen=True, slots=True)
-class _Entries:
-    """The sizes of what a literal list or map holds."""
+class _EntrySizes:
+    """The sizes of the keys and values in a list or map literal. The keys of a list are its indexes."""
 
+    # "list" or "map".
     kind: str
     key: _Size
     value: _Size
@@ -64,78 +67,91 @@ class _Entries:
 
 @dataclass(frozen=True, slots=True)
 class _Estimate:
-    """What is known of a node."""
+    """The estimate for one node of the tree."""
 
+    # The cost of evaluating the node, including its children.
     cost: int = 0
+    # The size of its value, or None if that is unknown.
     size: _Size | None = None
-    # The steps to the value in the schema. The first one stands for its root, whatever it is called.
+    # The path to the value in the schema: a variable's name, then field names or `@items`, `@indices`,
+    # `@keys` and `@values`. Whatever the variable is, the rest of the path is looked up in the root type.
     path: tuple[str, ...] = ()
-    entries: _Entries | None = None
+    # The sizes of the value's elements, if it derives from a literal.
+    entries: _EntrySizes | None = None
 
     @property
     def bounds(self) -> _Size:
         return self.size or _UNKNOWN
 
     @property
-    def most(self) -> int:
-        return self.bounds.most
+    def max_size(self) -> int:
+        return self.bounds.max_size
 
 
-def estimate(tree: Node, root: Type | None) -> int:
-    """The cost of a checked tree, at most UNBOUNDED. `root` is the type whose schema bounds the values."""
+def estimate(tree: ExprNode, root: CelType | None) -> int:
+    """Returns the cost of a checked tree, at most UNBOUNDED. The schema of `root` limits all sizes."""
     return _Estimator(root).estimate(tree).cost
 
 
-def _up_to(most: int) -> _Size:
-    return _Size(0, min(most, UNBOUNDED))
+def _up_to(max_size: int) -> _Size:
+    return _Size(0, min(max_size, UNBOUNDED))
 
 
-def _either(one: _Entries | None, other: _Entries | None) -> _Entries | None:
-    return _Entries(one.kind, one.key | other.key, one.value | other.value) if one and other else None
+def _merge_entries(left: _EntrySizes | None, right: _EntrySizes | None) -> _EntrySizes | None:
+    return _EntrySizes(left.kind, left.key | right.key, left.value | right.value) if left and right else None
 
 
-def _spanning(parts: list[_Estimate]) -> _Size:
+def _covering_size(parts: list[_Estimate]) -> _Size:
+    """Returns the smallest range of sizes that covers all parts."""
     return _Size(
-        min((one.bounds.least for one in parts), default=0), max((one.most for one in parts), default=0)
+        min((part.bounds.min_size for part in parts), default=0),
+        max((part.max_size for part in parts), default=0),
     )
 
 
-def _is_scalar(found: Type) -> bool:
-    return _is_scalar(found.params[0]) if found.name == OPTIONAL_NAME else found.kind in _SCALARS
+def _is_scalar(of_type: CelType) -> bool:
+    return _is_scalar(of_type.params[0]) if of_type.name == OPTIONAL_NAME else of_type.kind in _SCALAR_KINDS
 
 
 class _Estimator:
-    def __init__(self, root: Type | None) -> None:
+    def __init__(self, root: CelType | None) -> None:
         self._root = root
+        # The variables of the enclosing folds.
         self._locals: dict[str, _Estimate] = {}
 
-    def estimate(self, node: Node) -> _Estimate:
-        found = self._fold(node) if node.kind == "fold" else self._plain(node)
-        size = found.size or self._stated(found.path) or (_ONE if _is_scalar(node.type) else None)
+    def estimate(self, node: ExprNode) -> _Estimate:
+        estimate = self._estimate_fold(node) if node.kind == "fold" else self._estimate_node(node)
+        size = (
+            estimate.size
+            or self._size_from_schema(estimate.path)
+            or (_ONE if _is_scalar(node.type) else None)
+        )
         if size is None and node.kind == "ident" and node.name in self._locals:
             size = self._locals[node.name].size
-        return _Estimate(min(found.cost, UNBOUNDED), size, found.path, found.entries)
+        return _Estimate(min(estimate.cost, UNBOUNDED), size, estimate.path, estimate.entries)
 
-    def _stated(self, path: tuple[str, ...]) -> _Size | None:
-        """The size that the schema gives the value at a path."""
-        found = self._root if path else None
+    def _size_from_schema(self, path: tuple[str, ...]) -> _Size | None:
+        """Returns the schema's size limit for the value at a path, or None if there is no such path."""
+        of_type = self._root if path else None
         for step in path[1:]:
-            if found is None:
+            if of_type is None:
                 break
             if step in ("@items", "@values"):
-                found = found.params[-1] if found.params else None
+                of_type = of_type.params[-1] if of_type.params else None
             elif step == "@keys":
-                found = found.params[0] if found.kind == "map" else None
+                of_type = of_type.params[0] if of_type.kind == "map" else None
             else:
-                found = found.field(step)
-        if found is None:
+                of_type = of_type.field(step)
+        if of_type is None:
             return None
-        return _up_to(found.max_size if isinstance(found, SchemaType) else 0)
+        return _up_to(of_type.max_size if isinstance(of_type, SchemaType) else 0)
 
-    def _plain(self, node: Node) -> _Estimate:
-        parts = [self.estimate(one) for one in node.args]
-        cost = sum(one.cost for one in parts)
+    def _estimate_node(self, node: ExprNode) -> _Estimate:
+        """Estimates any node other than a fold."""
+        parts = [self.estimate(child) for child in node.args]
+        cost = sum(child.cost for child in parts)
         match node.kind:
+            # A constant with a name is a type, such as `int`, and is estimated like an identifier.
             case "const" if not node.name:
                 length = len(node.value) if isinstance(node.value, str | bytes) else 1
                 return _Estimate(0, _Size(length, length))
@@ -149,48 +165,51 @@ class _Estimator:
             case "has":
                 return _Estimate(cost)
             case "select":
-                selecting = node.args[0].type.kind in ("map", "object")
-                return _Estimate(cost + selecting, None, (*parts[0].path, node.name))
+                select_cost = 1 if node.args[0].type.kind in ("map", "object") else 0
+                return _Estimate(cost + select_cost, None, (*parts[0].path, node.name))
             case "list":
-                entries = _Entries("list", _ONE, _spanning(parts))
+                entries = _EntrySizes("list", _ONE, _covering_size(parts))
                 return _Estimate(cost + LIST_COST, _Size(len(parts), len(parts)), (), entries)
             case "map":
-                entries = _Entries("map", _spanning(parts[::2]), _spanning(parts[1::2]))
+                entries = _EntrySizes("map", _covering_size(parts[::2]), _covering_size(parts[1::2]))
                 return _Estimate(cost + MAP_COST, _Size(len(parts) // 2, len(parts) // 2), (), entries)
-        return self._call(node, parts, cost)
+        return self._estimate_call(node, parts, cost)
 
-    def _fold(self, node: Node) -> _Estimate:
+    def _estimate_fold(self, node: ExprNode) -> _Estimate:
         source, start, condition, step, result = node.args
-        ranged = self.estimate(source)
-        first = self.estimate(start)
+        range_estimate = self.estimate(source)
+        start_estimate = self.estimate(start)
         outer = self._locals
-        self._locals = {**outer, node.name: first}
-        last = self.estimate(result)
-        cost = ranged.cost + first.cost + last.cost
-        if node.value == (UNUSED,):
+        self._locals = {**outer, node.name: start_estimate}
+        result_estimate = self.estimate(result)
+        cost = range_estimate.cost + start_estimate.cost + result_estimate.cost
+        if node.value == (UNUSED_VARIABLE,):
+            # This fold has no loop. It only binds a value to a name, as in `optMap`.
             self._locals = outer
             if node.name == "@target":
-                # cel-go's optMap does not name its receiver. It has two copies in place of the two names.
-                cost = 2 * first.cost + last.cost - 2
-            return _Estimate(cost, last.size, (), last.entries)
-        entries = ranged.entries
+                # cel-go's `optMap` does not bind its receiver to a name. It evaluates the receiver twice, in
+                # place of the two uses of the name here, which cost 1 each.
+                cost = 2 * start_estimate.cost + result_estimate.cost - 2
+            return _Estimate(cost, result_estimate.size, (), result_estimate.entries)
+        entries = range_estimate.entries
         is_list = (entries.kind if entries else source.type.kind) == "list"
         key = _Estimate(
-            0, entries.key if entries else None, (*ranged.path, "@indices" if is_list else "@keys")
+            0, entries.key if entries else None, (*range_estimate.path, "@indices" if is_list else "@keys")
         )
         value = _Estimate(
-            0, entries.value if entries else None, (*ranged.path, "@items" if is_list else "@values")
+            0, entries.value if entries else None, (*range_estimate.path, "@items" if is_list else "@values")
         )
-        looping = (value,) if is_list and len(node.value) == 1 else (key, value)
-        self._locals.update(zip(node.value, looping, strict=False))
-        stepped = self.estimate(step)
-        cost += ranged.most * (self.estimate(condition).cost + stepped.cost)
+        variable_estimates = (value,) if is_list and len(node.value) == 1 else (key, value)
+        self._locals.update(zip(node.value, variable_estimates, strict=False))
+        step_estimate = self.estimate(step)
+        cost += range_estimate.max_size * (self.estimate(condition).cost + step_estimate.cost)
         self._locals = outer
         if start.kind == "const":
-            return _Estimate(cost, first.size)
-        return _Estimate(cost, ranged.bounds, (), stepped.entries)
+            return _Estimate(cost, start_estimate.size)
+        return _Estimate(cost, range_estimate.bounds, (), step_estimate.entries)
 
-    def _call(self, node: Node, parts: list[_Estimate], cost: int) -> _Estimate:
+    def _estimate_call(self, node: ExprNode, parts: list[_Estimate], cost: int) -> _Estimate:
+        """Estimates a call. `parts` are the estimates of its arguments, and `cost` is the sum of theirs."""
         match node.name:
             case "_&&_" | "_||_":
                 return _Estimate(cost)
@@ -199,10 +218,13 @@ class _Estimator:
             case "dyn":
                 return _Estimate(cost + 1, parts[0].size, (), parts[0].entries)
             case "_?_:_":
-                condition, one, other = parts
-                entries = _either(one.entries, other.entries)
+                condition, if_true, if_false = parts
+                entries = _merge_entries(if_true.entries, if_false.entries)
                 return _Estimate(
-                    condition.cost + max(one.cost, other.cost), one.bounds | other.bounds, (), entries
+                    condition.cost + max(if_true.cost, if_false.cost),
+                    if_true.bounds | if_false.bounds,
+                    (),
+                    entries,
                 )
             case "_[_]" if node.args[0].type.name != OPTIONAL_NAME:
                 container = parts[0]
@@ -210,95 +232,113 @@ class _Estimator:
                 return _Estimate(
                     cost + 1, container.entries.value if container.entries else None, (*container.path, step)
                 )
-        calls = [self._overload(node, overload, parts) for overload in node.overloads]
+        calls = [self._estimate_overload(node, overload, parts) for overload in node.overloads]
         sizes = [_Estimate(0, size) for _, size in calls if size]
-        entries = _either(parts[0].entries, parts[1].entries) if node.name == "_+_" else None
+        entries = _merge_entries(parts[0].entries, parts[1].entries) if node.name == "_+_" else None
         return _Estimate(
-            cost + max(own for own, _ in calls), _spanning(sizes) if sizes else None, (), entries
+            cost + max(call_cost for call_cost, _ in calls),
+            _covering_size(sizes) if sizes else None,
+            (),
+            entries,
         )
 
-    def _overload(self, node: Node, overload: Overload, parts: list[_Estimate]) -> tuple[int, _Size | None]:
-        """What a call costs without its arguments, and the size of its result if that is known."""
+    def _estimate_overload(
+        self, node: ExprNode, overload: Overload, parts: list[_Estimate]
+    ) -> tuple[int, _Size | None]:
+        """Returns the cost of a call without its arguments, and the size of its result if that is known."""
         if not parts:
             return 1, None
         kind = overload.params[0].kind
         first = parts[0]
         last = parts[-1]
         match node.name:
-            case "_+_" if kind in (*_TEXTS, "list"):
-                size = _Size(first.bounds.least + last.bounds.least, min(first.most + last.most, UNBOUNDED))
-                return 1 if kind == "list" else reading(size.most), size
-            case "_==_" if (left := node.args[0].type) == node.args[1].type and left.name in _EQUALITIES:
-                return _EQUALITIES[left.name], None
+            case "_+_" if kind in (*_STRING_KINDS, "list"):
+                size = _Size(
+                    first.bounds.min_size + last.bounds.min_size,
+                    min(first.max_size + last.max_size, UNBOUNDED),
+                )
+                return 1 if kind == "list" else scan_cost_of(size.max_size), size
+            case "_==_" if (
+                node.args[0].type == node.args[1].type and node.args[0].type.name in _EQUALITY_COSTS
+            ):
+                return _EQUALITY_COSTS[node.args[0].type.name], None
             case "_==_" if node.args[0].type.name == node.args[1].type.name == "kubernetes.URL":
-                return reading((last.size or _ONE).most), None
-            case name if name in ("_==_", "_!=_") or (name in _ORDERINGS and kind in _TEXTS):
-                return reading(min(first.most, last.most)), None
+                return scan_cost_of((last.size or _ONE).max_size), None
+            case name if name in ("_==_", "_!=_") or (name in _ORDERINGS and kind in _STRING_KINDS):
+                return scan_cost_of(min(first.max_size, last.max_size)), None
             case "@in" if overload.params[1].kind == "list":
-                return last.most, None
+                return last.max_size, None
             case "isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf":
                 if not node.args[0].type.params:
-                    return reading(first.most), None
-                is_text = node.args[0].type.params[0].kind in _TEXTS
-                return first.most * (1 + (reading(self._item_size(first)) if is_text else 0)), None
+                    return scan_cost_of(first.max_size), None
+                is_text = node.args[0].type.params[0].kind in _STRING_KINDS
+                return first.max_size * (1 + (scan_cost_of(self._item_size(first)) if is_text else 0)), None
             case "sets.contains" | "sets.intersects" | "sets.equivalent":
-                return 1 + first.most * last.most * (2 if node.name == "sets.equivalent" else 1), None
+                return 1 + first.max_size * last.max_size * (2 if node.name == "sets.equivalent" else 1), None
             case "join":
-                length = first.most * self._item_size(first) if node.args[0].type.params else 0
-                size = _up_to(length + (last.most * max(first.most - 1, 0) if len(parts) > 1 else 0))
-                return reading(size.most), size
-        return _of_text(node, overload, parts) or (1, None)
+                length = first.max_size * self._item_size(first) if node.args[0].type.params else 0
+                size = _up_to(length + (last.max_size * max(first.max_size - 1, 0) if len(parts) > 1 else 0))
+                return scan_cost_of(size.max_size), size
+        return _estimate_string_function(node, overload, parts) or (1, None)
 
     def _item_size(self, items: _Estimate) -> int:
-        return ((self._stated((*items.path, "@items")) if items.path else None) or _UNKNOWN).most
+        """Returns the maximum size of one item of a list."""
+        size = self._size_from_schema((*items.path, "@items")) if items.path else None
+        return (size or _UNKNOWN).max_size
 
 
-def _of_text(node: Node, overload: Overload, parts: list[_Estimate]) -> tuple[int, _Size | None] | None:
+def _estimate_string_function(
+    node: ExprNode, overload: Overload, parts: list[_Estimate]
+) -> tuple[int, _Size | None] | None:
+    """Returns the cost and result size of a function on strings, or None if it has no special formula."""
     kind = overload.params[0].kind
     first = parts[0]
     last = parts[-1]
-    once = reading(first.most)
+    scan_cost = scan_cost_of(first.max_size)
     match node.name:
         case "url" | "lowerAscii" | "upperAscii" | "substring" | "trim":
-            return once, first.bounds
+            return scan_cost, first.bounds
         case "format" | "cidr" | "isIP" | "isCIDR" | "quantity" | "isQuantity" | "semver" | "isSemver":
-            return once, None
+            return scan_cost, None
         case "ip" if kind == "string":
-            return once, None
+            return scan_cost, None
         case "bytes" if kind == "string":
-            return once, _up_to(first.most * 4)
+            return scan_cost, _up_to(first.max_size * 4)
         case "string" if kind == "bytes":
-            return once, _up_to(first.most)
+            return scan_cost, _up_to(first.max_size)
         case "strings.quote":
-            return once, _up_to(first.most * 2 + 2)
+            return scan_cost, _up_to(first.max_size * 2 + 2)
         case "ip.isCanonical":
-            return reading(2 * first.most), None
+            return scan_cost_of(2 * first.max_size), None
         case "startsWith" | "endsWith":
-            return reading(last.most), None
+            return scan_cost_of(last.max_size), None
         case "contains":
-            return once * reading(last.most), None
+            return scan_cost * scan_cost_of(last.max_size), None
         case "matches" if overload.is_method:
-            return pattern_cost(first.most, last.most), None
+            return pattern_cost(first.max_size, last.max_size), None
         case "find" | "findAll":
-            return pattern_cost(first.most, parts[1].most), _up_to(first.most)
+            return pattern_cost(first.max_size, parts[1].max_size), _up_to(first.max_size)
         case "split":
-            limit = node.args[2].value if len(parts) > 2 and node.args[2].kind == "const" else first.most
-            return reading(2 * first.most), _up_to(limit % (UNBOUNDED + 1))
+            limit = node.args[2].value if len(parts) > 2 and node.args[2].kind == "const" else first.max_size
+            # A negative limit wraps around, as in Go's conversion to uint64.
+            return scan_cost_of(2 * first.max_size), _up_to(limit % (UNBOUNDED + 1))
         case "replace":
-            shortest = parts[1].bounds.least
-            longest = parts[2].most
+            shortest = parts[1].bounds.min_size
+            longest = parts[2].max_size
             if shortest == 0:
-                length = (first.most + 1) * longest + first.most
+                length = (first.max_size + 1) * longest + first.max_size
             else:
-                length = first.most if longest <= shortest else ceil(first.most / shortest) * longest
-            return reading(2 * first.most), _up_to(length)
+                length = first.max_size if longest <= shortest else ceil(first.max_size / shortest) * longest
+            return scan_cost_of(2 * first.max_size), _up_to(length)
         case "containsIP" | "containsCIDR":
-            parsing = reading(last.most) if overload.params[1].kind == "string" else 0
-            return parsing + (4 if node.name == "containsIP" else 7), None
+            parse_cost = scan_cost_of(last.max_size) if overload.params[1].kind == "string" else 0
+            # Kubernetes' costs for comparing addresses of up to 16 bytes.
+            return parse_cost + (4 if node.name == "containsIP" else 7), None
         case "validate":
-            return reading(last.most) * 32, None
+            # Kubernetes assumes a regular expression of 128 characters, at a cost of 0.25 each.
+            return scan_cost_of(last.max_size) * 32, None
         case "fieldSelector" | "labelSelector":
-            return selector_cost(last.most), None
+            return selector_cost(last.max_size), None
         case "check":
             return CHECK_COST, None
     return None

@@ -1,4 +1,11 @@
-"""Parses with Google's cel-cpp, which also expands the macros. It hands over its tree as protobuf.
+"""Parses a CEL expression to a syntax tree (`tree.py`), for `Environment.compile`.
+
+"The library" here is Google's cel-cpp, which does the parsing and expands macros. It returns its tree as a
+serialized protobuf message. No Python package has the classes for that message, so this module decodes the
+wire format itself; the numbers in the code are the field numbers of syntax.proto.
+
+The library refuses more than 32 levels of nesting, and counts each operator of `a + b + c` as a level. Such
+an expression is parsed in "pieces": subexpressions that `chains.py` chooses, and whose trees are then joined.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/proto/cel/expr/syntax.proto
 """
@@ -10,8 +17,8 @@ from itertools import islice
 from typing import Any, Final
 
 from orchestra.base.varint import read_varint
-from orchestra.objects.cel.compiler.chains import Span, pieces
-from orchestra.objects.cel.compiler.tree import Node
+from orchestra.objects.cel.compiler.chains import Span, find_pieces
+from orchestra.objects.cel.compiler.tree import ExprNode
 from orchestra.objects.cel.errors import CompileError
 from orchestra.objects.cel.values import Uint, utf8
 
@@ -19,31 +26,33 @@ LENGTH_MAX: Final = 100_000
 NODES_MAX: Final = 5_000
 # The library stops at 32 levels, but counts neither macros nor the first operand of an operator.
 DEPTH_MAX: Final = 100
-# The library's second parser words its errors as cel-go does. It is slow, so it sees short expressions only.
+# The library has a fast parser, and a slow one whose error messages match cel-go's. After a syntax error, an
+# expression up to this length is parsed again with the slow one.
 _REWORDED_LENGTH_MAX: Final = 256
 _ERROR_LENGTH_MAX: Final = 4096
 
 _EXTENSIONS: Final = "extensions: [{name: optional, version: latest}, {name: two-var-comprehensions}]"
 _PIECES_MAX: Final = 128
-# Stands for a piece in the text around it.
-_PIECE: Final = "_"
+# The identifier that replaces a piece while the text around it is parsed.
+_PLACEHOLDER: Final = "_"
 _TOO_DEEP: Final = (
     f"expression recursion limit exceeded: an expression may have 32 levels of brackets and {DEPTH_MAX} "
     "levels in all, of which each operator of a chain other than && and || is one"
 )
 
+# A decoded protobuf message: the values of each field, by field number. Nested messages are still bytes.
 Fields = dict[int, list[Any]]
 
 
-def parse(text: str) -> Node:
-    """The tree of an expression. Raises: CompileError."""
+def parse(text: str) -> ExprNode:
+    """Returns the syntax tree of an expression. Raises: CompileError."""
     if len(text) > LENGTH_MAX:
         raise CompileError(f"expression code point size exceeds limit: size: {len(text)}, limit {LENGTH_MAX}")
     text = utf8(text).decode()
     try:
         return _Reader(text, []).read((0, len(text)), 0)
     except _TooDeep:
-        spans = list(islice(pieces(text), _PIECES_MAX + 1))
+        spans = list(islice(find_pieces(text), _PIECES_MAX + 1))
         if len(spans) > _PIECES_MAX:
             raise CompileError(_TOO_DEEP) from None
     return _Reader(text, spans).read((0, len(text)), 0)
@@ -55,6 +64,7 @@ class _TooDeep(CompileError):
 
 @cache
 def _library(*, quick: bool) -> Any:
+    """Returns the library's environment, with the fast parser or the slow one."""
     try:
         from cel_expr_python import cel
     except ImportError as missing:
@@ -66,149 +76,177 @@ def _library(*, quick: bool) -> Any:
     return cel.NewEnv(config=config, options=cel.Options(enable_pratt_parser=quick))
 
 
-def _parsed(text: str, start: int) -> Fields:
-    """The library's tree of a piece that begins at `start`. Raises: CompileError."""
+def _parse_with_library(text: str, start: int) -> Fields:
+    """Parses `text[start:]` with the library, and returns the ParsedExpr message. Raises: CompileError."""
     try:
         packed = _library(quick=True).compile(text[start:], disable_check=True).serialize()
     except RuntimeError as error:
         if "recursion limit" in str(error).partition("\n")[0]:
             raise _TooDeep(_TOO_DEEP) from None
         if start:
-            # The message is to name the line and the column in the whole expression.
-            _parsed(_blank(text[:start]) + text[start:], 0)
-        raise CompileError(_reworded(text, str(error))) from None
-    parsed = _fields(_fields(packed)[2][0])
-    # The positions take about ten bytes a node.
+            # Fail again with blanks in front, so that the error has the line and column in the whole text.
+            _parse_with_library(_blank_out(text[:start]) + text[start:], 0)
+        raise CompileError(_syntax_error_message(text, str(error))) from None
+    # Field 2 of the google.protobuf.Any is the ParsedExpr.
+    parsed = _decode_fields(_decode_fields(packed)[2][0])
+    # Refuse a huge tree before decoding it. Field 3, source_info, takes about ten bytes for each node, and
+    # some for each line.
     if len(parsed[3][0]) > NODES_MAX * 10 + 4 * text.count("\n"):
-        raise _too_large()
+        raise _too_large_error()
     return parsed
 
 
-def _blank(text: str) -> str:
+def _blank_out(text: str) -> str:
+    """Replaces all characters except line breaks with spaces."""
     return "\n".join(" " * len(line) for line in text.split("\n"))
 
 
-def _reworded(text: str, said: str) -> str:
+def _syntax_error_message(text: str, message: str) -> str:
+    """Returns a syntax error in cel-go's wording if possible, and without the library's status code."""
     if len(text) <= _REWORDED_LENGTH_MAX:
         try:
             _library(quick=False).compile(text, disable_check=True)
         except RuntimeError as error:
-            said = str(error) if str(error).startswith("INVALID_ARGUMENT") else said
-    return re.sub(r"^[A-Z_]+: | \[[A-Z_]+\]$", "", said[:_ERROR_LENGTH_MAX])
+            message = str(error) if str(error).startswith("INVALID_ARGUMENT") else message
+    return re.sub(r"^[A-Z_]+: | \[[A-Z_]+\]$", "", message[:_ERROR_LENGTH_MAX])
 
 
-def _too_large() -> CompileError:
+def _too_large_error() -> CompileError:
     return CompileError(f"expression is too large: it may have {NODES_MAX} operators, names and literals")
 
 
-def _fields(data: bytes) -> Fields:
-    """The values of a message by field number. No package has these messages for Python."""
-    found: Fields = {}
-    at = 0
+def _decode_fields(data: bytes) -> Fields:
+    """Decodes one level of a protobuf message whose field numbers are all below 16."""
+    fields: Fields = {}
+    offset = 0
     end = len(data)
-    while at < end:
-        tag = data[at]
+    while offset < end:
+        tag = data[offset]
+        wire_type = tag & 7
         value: Any
-        if tag & 7 == 1:
-            value, at = struct.unpack_from("<d", data, at + 1)[0], at + 9
+        if wire_type == 1:  # 64 bits: a double
+            value = struct.unpack_from("<d", data, offset + 1)[0]
+            offset += 9
         else:
-            value, at = read_varint(data, at + 1)
-            if tag & 7 == 2:
-                value, at = data[at : at + value], at + value
-        found.setdefault(tag >> 3, []).append(value)
-    return found
+            value, offset = read_varint(data, offset + 1)
+            if wire_type == 2:  # length-delimited
+                length = value
+                value = data[offset : offset + length]
+                offset += length
+        fields.setdefault(tag >> 3, []).append(value)
+    return fields
 
 
-def _text(fields: Fields, number: int) -> str:
+def _string_field(fields: Fields, number: int) -> str:
     return str(fields[number][0], "utf-8", "replace") if number in fields else ""
 
 
-def _constant(fields: Fields) -> Any:
+def _decode_constant(fields: Fields) -> Any:
+    """Returns the value of a Constant message, which has exactly one field."""
     ((number, (value,)),) = fields.items()
     match number:
-        case 1:
+        case 1:  # null_value
             return None
-        case 2:
+        case 2:  # bool_value
             return bool(value)
-        case 3:
+        case 3:  # int64_value, in two's complement
             return value - (value >> 63 << 64)
-        case 4:
+        case 4:  # uint64_value
             return Uint(value)
-        case 6:
-            return _text(fields, 6)
+        case 6:  # string_value
+            return _string_field(fields, 6)
+    # double_value or bytes_value
     return value
 
 
 class _Reader:
-    """Makes one tree of the pieces of an expression."""
+    """Parses an expression piece by piece, and joins the results into one tree."""
 
     def __init__(self, text: str, spans: list[Span]) -> None:
         self._text = text
+        # By start offset, and each piece before the pieces that it contains.
         self._spans = sorted(spans, key=lambda span: (span[0], -span[1]))
-        self._count = 0
-        # Of the current piece: the offset of each node, and the end of each piece in it by its start.
+        self._node_count = 0
+        # For the piece that is being decoded: the offset of each node in the whole text, by the node's id.
         self._offsets: dict[int, int] = {}
-        self._inner: dict[int, int] = {}
+        # For the same piece: the end offset of each piece directly inside it, by its start offset.
+        self._inner_pieces: dict[int, int] = {}
 
-    def read(self, span: Span, depth: int) -> Node:
-        (start, end), inner = span, {}
+    def read(self, span: Span, depth: int) -> ExprNode:
+        """Returns the tree of one piece, whose root is at `depth` in the whole tree."""
+        start, end = span
+        inner = {}
+        # Replace each inner piece with a placeholder of the same length, so that all offsets stay the same.
         text = self._text[:start]
-        done = start
-        for first, last in self._spans:
-            if done <= first and last <= end and (first, last) != span:
-                text += self._text[done:first] + _PIECE + _blank(self._text[first + 1 : last])
-                inner[first] = done = last
-        parsed = _parsed(text + self._text[done:end], start)
-        entries = map(_fields, _fields(parsed[3][0]).get(4, ()))
-        outer = self._offsets, self._inner
-        self._offsets = {each[1][0]: start + each.get(2, (0,))[0] for each in entries}
-        self._inner = inner
-        tree = self.node(parsed[2][0], depth)
-        self._offsets, self._inner = outer
+        copied_until = start
+        for inner_start, inner_end in self._spans:
+            if copied_until <= inner_start and inner_end <= end and (inner_start, inner_end) != span:
+                placeholder = _PLACEHOLDER + _blank_out(self._text[inner_start + 1 : inner_end])
+                text += self._text[copied_until:inner_start] + placeholder
+                inner[inner_start] = inner_end
+                copied_until = inner_end
+        parsed = _parse_with_library(text + self._text[copied_until:end], start)
+        # source_info.positions is a map from a node's id (field 1) to its offset (field 2).
+        positions = map(_decode_fields, _decode_fields(parsed[3][0]).get(4, ()))
+        outer = self._offsets, self._inner_pieces
+        self._offsets = {entry[1][0]: start + entry.get(2, (0,))[0] for entry in positions}
+        self._inner_pieces = inner
+        tree = self.decode_node(parsed[2][0], depth)
+        self._offsets, self._inner_pieces = outer
         return tree
 
-    def node(self, data: bytes, depth: int) -> Node:
-        self._count += 1
-        if self._count > NODES_MAX:
-            raise _too_large()
+    def decode_node(self, data: bytes, depth: int) -> ExprNode:
+        """Decodes an Expr message, which has an id (field 2) and one field for its kind."""
+        self._node_count += 1
+        if self._node_count > NODES_MAX:
+            raise _too_large_error()
         if depth > DEPTH_MAX:
             raise CompileError(_TOO_DEEP)
-        outer = _fields(data)
+        outer = _decode_fields(data)
         offset = min(self._offsets.get(outer.pop(2)[0], 0), len(self._text))
         ((number, (body,)),) = outer.items()
-        fields = _fields(body)
+        fields = _decode_fields(body)
 
-        def below(*numbers: int, among: Fields = fields) -> list[Node]:
-            return [self.node(each, depth + 1) for one in numbers for each in among.get(one, ())]
+        def children(*numbers: int, among: Fields = fields) -> list[ExprNode]:
+            """Decodes the subexpressions in the fields with these numbers."""
+            return [self.decode_node(child, depth + 1) for field in numbers for child in among.get(field, ())]
 
         match number:
-            case 3:
-                return Node("const", offset, value=_constant(fields))
-            case 4 if offset in self._inner and _text(fields, 1) == _PIECE:
-                return self.read((offset, self._inner[offset]), depth)
-            case 4:
-                return Node("ident", offset, _text(fields, 1).removeprefix("."))
-            case 5:
-                return Node("has" if 3 in fields else "select", offset, _text(fields, 2), args=below(1))
-            case 6:
-                return Node("call", offset, _text(fields, 2).removeprefix("."), 1 in fields, below(1, 3))
-            case 7:
-                return Node("list", offset, value=_packed(fields.get(2, (b"",))[0]), args=below(1))
-            case 8 if 1 in fields:
-                return Node("message", offset, _text(fields, 1))
-            case 8:
-                entries = [_fields(entry) for entry in fields.get(2, ())]
+            case 3:  # const_expr
+                return ExprNode("const", offset, value=_decode_constant(fields))
+            case 4 if offset in self._inner_pieces and _string_field(fields, 1) == _PLACEHOLDER:
+                return self.read((offset, self._inner_pieces[offset]), depth)
+            case 4:  # ident_expr: 1 name
+                return ExprNode("ident", offset, _string_field(fields, 1).removeprefix("."))
+            case 5:  # select_expr: 1 operand, 2 field, 3 test_only
+                return ExprNode(
+                    "has" if 3 in fields else "select", offset, _string_field(fields, 2), args=children(1)
+                )
+            case 6:  # call_expr: 1 target, 2 function, 3 args
+                return ExprNode(
+                    "call", offset, _string_field(fields, 2).removeprefix("."), 1 in fields, children(1, 3)
+                )
+            case 7:  # list_expr: 1 elements, 2 optional_indices
+                return ExprNode(
+                    "list", offset, value=_decode_packed_varints(fields.get(2, (b"",))[0]), args=children(1)
+                )
+            case 8 if 1 in fields:  # struct_expr: 1 message_name
+                return ExprNode("message", offset, _string_field(fields, 1))
+            case 8:  # struct_expr: 2 entries, each with 3 map_key, 4 value, 5 optional_entry
+                entries = [_decode_fields(entry) for entry in fields.get(2, ())]
                 optional = {2 * at + 1 for at, entry in enumerate(entries) if 5 in entry}
-                parts = [part for entry in entries for part in below(3, 4, among=entry)]
-                return Node("map", offset, value=optional, args=parts)
-        variables = tuple(_text(fields, one) for one in (1, 8) if one in fields)
-        return Node("fold", offset, _text(fields, 3), variables, below(2, 4, 5, 6, 7))
+                parts = [part for entry in entries for part in children(3, 4, among=entry)]
+                return ExprNode("map", offset, value=optional, args=parts)
+        # comprehension_expr: 1 iter_var, 8 iter_var2, 3 accu_var, 2 iter_range, 4 accu_init, 5
+        # loop_condition, 6 loop_step, 7 result
+        variables = tuple(_string_field(fields, field) for field in (1, 8) if field in fields)
+        return ExprNode("fold", offset, _string_field(fields, 3), variables, children(2, 4, 5, 6, 7))
 
 
-def _packed(data: bytes) -> set[int]:
+def _decode_packed_varints(data: bytes) -> set[int]:
     numbers = set()
-    at = 0
-    while at < len(data):
-        number, at = read_varint(data, at)
+    offset = 0
+    while offset < len(data):
+        number, offset = read_varint(data, offset)
         numbers.add(number)
     return numbers

@@ -1,55 +1,65 @@
-"""Turns a checked tree into nested functions.
+"""Turns the type-checked syntax tree of a CEL expression into nested closures that evaluate it.
 
-The fixed costs of nodes are added up beforehand, and charged once for each branch that is
-taken and each round of a loop.
+This is the last stage of `Environment.compile`. Each node becomes a "step": a function that takes the state
+of the evaluation (`run`) and returns the node's value. Variables live in numbered "slots" of the run. A
+"fold" is the loop to which a macro such as `all` or `map` expands; `tree.py` describes the kinds of nodes.
+
+For speed, the fixed costs of the nodes are summed up at compile time. They are charged once for each branch
+that is taken, and once for each iteration of a loop. `budget.py` explains "cost" and "work".
 """
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from orchestra.objects.cel.budget import Exhausted, Run
-from orchestra.objects.cel.compiler.tree import ACCUMULATOR, UNUSED, Node
-from orchestra.objects.cel.errors import EvalError, no_overload
+from orchestra.objects.cel.budget import EvalLimitReached, EvalRun
+from orchestra.objects.cel.compiler.tree import ACCUMULATOR, UNUSED_VARIABLE, ExprNode
+from orchestra.objects.cel.errors import EvalError, no_overload_error
 from orchestra.objects.cel.library import dispatcher
 from orchestra.objects.cel.library.costs import LIST_COST, MAP_COST
-from orchestra.objects.cel.library.operators import element, insert
-from orchestra.objects.cel.types import Type
+from orchestra.objects.cel.library.operators import get_element, insert
+from orchestra.objects.cel.types import CelType
 from orchestra.objects.cel.values import ABSENT, NONE, Optional, kind_of
 
-Step = Callable[[Run], Any]
-# Constants, has() and && cost nothing, so each round of a loop is work in proportion to its nodes.
+Step = Callable[[EvalRun], Any]
+# Constants, has() and && have no cost, so each iteration of a loop is also charged work: one unit for this
+# many nodes in its body.
 _NODES_PER_WORK: Final = 8
 
 
 class _Planned(NamedTuple):
+    """A step, and the fixed cost of its nodes that the parent has yet to charge."""
+
     step: Step
     cost: int
 
 
-class Plan(NamedTuple):
-    """A function of a Run. Its first slots hold `variables` in order, and `locals` further ones follow."""
+class ExecutionPlan(NamedTuple):
+    """A compiled expression, and the slots that its EvalRun needs."""
 
     run: Step
-    variables: dict[str, Type]
-    locals: int
+    # The declared variables that the expression uses. Their values go into the first slots, in this order.
+    variables: dict[str, CelType]
+    # The number of slots after those, for the variables of folds.
+    local_slot_count: int
 
 
-def plan(tree: Node, declared: Mapping[str, Type]) -> Plan:
-    """The plan of a checked tree."""
+def plan(tree: ExprNode, declared: Mapping[str, CelType]) -> ExecutionPlan:
+    """Compiles a type-checked tree. `declared` has the types of the environment's variables."""
     planner = _Planner()
-    step = _charged(planner.plan(tree))
-    return Plan(step, {name: declared[name] for name in planner.variables}, planner.locals)
+    step = _with_charge(planner.plan(tree))
+    return ExecutionPlan(step, {name: declared[name] for name in planner.variables}, planner.local_slot_count)
 
 
-def _charged(planned: _Planned) -> Step:
+def _with_charge(planned: _Planned) -> Step:
+    """Returns a step that charges the fixed cost, and then runs the planned step."""
     step, cost = planned
     if not cost:
         return step
 
-    def charged(run: Run) -> Any:
-        run.left -= cost
-        if run.left < 0:
-            raise Exhausted
+    def charged(run: EvalRun) -> Any:
+        run.cost_left -= cost
+        if run.cost_left < 0:
+            raise EvalLimitReached
         return step(run)
 
     return charged
@@ -61,42 +71,44 @@ def _constant(value: Any, cost: int = 0) -> _Planned:
 
 class _Planner:
     def __init__(self) -> None:
+        # The slot of each declared variable that the expression uses.
         self.variables: dict[str, int] = {}
-        self.locals = 0
-        # The slots of the loops' variables count from the end.
+        self.local_slot_count = 0
+        # The slots of the enclosing folds' variables. They are negative, and so count from the end, because
+        # the number of declared variables in use is not known yet.
         self._scope: dict[str, int] = {}
 
-    def plan(self, node: Node) -> _Planned:
+    def plan(self, node: ExprNode) -> _Planned:
         if node.kind == "const":
             return _constant(node.value)
         if node.kind == "ident":
-            return _Planned(self._variable(node.name), 1)
+            return _Planned(self._variable_step(node.name), 1)
         if node.kind == "fold":
-            return self._fold(node)
-        parts = [self.plan(one) for one in node.args]
-        steps = [one.step for one in parts]
-        cost = sum(one.cost for one in parts)
+            return self._plan_fold(node)
+        parts = [self.plan(child) for child in node.args]
+        steps = [child.step for child in parts]
+        cost = sum(child.cost for child in parts)
         match node.kind:
             case "select":
-                return _Planned(_select(steps[0], node.name), cost + 1)
+                return _Planned(_select_step(steps[0], node.name), cost + 1)
             case "has":
-                return _Planned(_has(steps[0], node.name), cost)
-            case "list" if not node.value and all(one.kind == "const" for one in node.args):
-                return _constant([one.value for one in node.args])
+                return _Planned(_has_step(steps[0], node.name), cost)
+            case "list" if not node.value and all(child.kind == "const" for child in node.args):
+                return _constant([child.value for child in node.args])
             case "list":
-                return _Planned(_list(steps, node.value), cost + LIST_COST)
+                return _Planned(_list_step(steps, node.value), cost + LIST_COST)
             case "map":
-                is_constant = all(one.kind == "const" for one in node.args)
-                return _Planned(_map(steps, node.value), cost + MAP_COST * (not is_constant))
-        return _operator(node, parts) or _Planned(_call(node, steps), cost + 1)
+                is_constant = all(child.kind == "const" for child in node.args)
+                return _Planned(_map_step(steps, node.value), cost if is_constant else cost + MAP_COST)
+        return _plan_special_operator(node, parts) or _Planned(_call_step(node, steps), cost + 1)
 
-    def _variable(self, name: str) -> Step:
+    def _variable_step(self, name: str) -> Step:
         if name in self._scope:
             local = self._scope[name]
             return lambda run: run.slots[local]
         slot = self.variables.setdefault(name, len(self.variables))
 
-        def variable(run: Run) -> Any:
+        def variable(run: EvalRun) -> Any:
             value = run.slots[slot]
             if value is ABSENT:
                 raise EvalError(f"no such attribute(s): {name}")
@@ -105,82 +117,102 @@ class _Planner:
         return variable
 
     def _declare(self, name: str) -> int:
-        self.locals += 1
-        self._scope = {**self._scope, name: -self.locals}
-        return -self.locals
+        """Allocates a slot for a fold's variable, and brings the variable into scope."""
+        self.local_slot_count += 1
+        self._scope = {**self._scope, name: -self.local_slot_count}
+        return -self.local_slot_count
 
-    def _fold(self, node: Node) -> _Planned:
+    def _plan_fold(self, node: ExprNode) -> _Planned:
         source, start, condition, step, result = node.args
-        ranged = self.plan(source)
-        first = self.plan(start)
+        planned_range = self.plan(source)
+        planned_start = self.plan(start)
         outer = self._scope
         accumulator = self._declare(node.name)
-        last = self.plan(result)
+        planned_result = self.plan(result)
         slots = [self._declare(name) for name in node.value]
-        if node.value == (UNUSED,):
-            made = _naming(accumulator, first.step, last.step)
+        if node.value == (UNUSED_VARIABLE,):
+            fold_step = _binding_step(accumulator, planned_start.step, planned_result.step)
         else:
             work = 1 + sum(1 for _ in step.walk()) // _NODES_PER_WORK
+            # The step of `all` is `accumulator && predicate`, and that of `exists` has `||`.
             is_quantifier = step.is_call("_&&_") or step.is_call("_||_")
             body = self.plan(step.args[1] if is_quantifier else step)
-            cost = self.plan(condition).cost + body.cost + is_quantifier
-            rounds = _rounds(ranged.step, slots, cost, work)
+            cost = self.plan(condition).cost + body.cost
             if is_quantifier:
-                made = _quantifier(rounds, body.step, decisive=step.is_call("_||_"))
+                # The cost of reading the accumulator, which `body` leaves out.
+                cost += 1
+            iterations = _loop_iterations(planned_range.step, slots, cost, work)
+            if is_quantifier:
+                fold_step = _quantifier_step(iterations, body.step, decisive=step.is_call("_||_"))
             else:
-                fresh = {"list": list, "map": dict}.get(start.kind, int)
-                made = _collector(rounds, accumulator, fresh, body.step, last.step)
+                # The accumulator starts as an empty list, an empty map, or for `exists_one` as 0.
+                new_accumulator = {"list": list, "map": dict}.get(start.kind, int)
+                fold_step = _accumulating_step(
+                    iterations, accumulator, new_accumulator, body.step, planned_result.step
+                )
         self._scope = outer
-        return _Planned(made, ranged.cost + first.cost + last.cost)
+        return _Planned(fold_step, planned_range.cost + planned_start.cost + planned_result.cost)
 
 
-def _naming(slot: int, value: Step, result: Step) -> Step:
-    def naming(run: Run) -> Any:
+def _binding_step(slot: int, value: Step, result: Step) -> Step:
+    """Returns the step of a fold without a loop, which only binds a value to a name, as in `optMap`."""
+
+    def bind(run: EvalRun) -> Any:
         run.slots[slot] = value(run)
         return result(run)
 
-    return naming
+    return bind
 
 
-def _rounds(source: Step, slots: list[int], cost: int, work: int) -> Callable[[Run], Iterable[None]]:
-    """Sets the variables of a loop for one round after the other, and charges each."""
+def _loop_iterations(
+    source: Step, slots: list[int], cost: int, work: int
+) -> Callable[[EvalRun], Iterable[None]]:
+    """Returns a generator function that sets the loop's variables and charges each iteration."""
     first = slots[0]
     last = slots[-1]
 
-    def rounds(run: Run) -> Iterable[None]:
-        ranged = source(run)
+    def iterations(run: EvalRun) -> Iterable[None]:
+        collection = source(run)
         values = run.slots
-        kind = kind_of(ranged)
+        kind = kind_of(collection)
         if kind not in ("list", "map"):
             raise EvalError(f"got '{kind}', expected iterable type")
         is_pairs = kind == "map" and first != last
-        for values[first], values[last] in enumerate(ranged):
-            run.left -= cost
+        # With one variable, `first` and `last` are the same slot, so the item overwrites the index.
+        for values[first], values[last] in enumerate(collection):
+            run.cost_left -= cost
             run.work_left -= work
-            if run.left < 0 or run.work_left < 0:
-                raise Exhausted
+            if run.cost_left < 0 or run.work_left < 0:
+                raise EvalLimitReached
             if is_pairs:
-                values[first], values[last] = values[last], ranged.get(values[last])
+                # Two variables on a map get the key and the value.
+                values[first], values[last] = values[last], collection.get(values[last])
             yield None
 
-    return rounds
+    return iterations
 
 
-def _quantifier(rounds: Callable[[Run], Iterable[None]], predicate: Step, *, decisive: bool) -> Step:
-    """`all` and `exists`. An item that decides the result outweighs the errors of others."""
+def _quantifier_step(
+    iterations: Callable[[EvalRun], Iterable[None]], predicate: Step, *, decisive: bool
+) -> Step:
+    """Returns the step of `all` (`decisive` is False) or `exists` (True).
 
-    def quantifier(run: Run) -> Any:
+    If the predicate returns `decisive` for any item, that is the result, and errors of other items are
+    ignored.
+    """
+
+    def quantifier(run: EvalRun) -> Any:
         failure = None
-        for _ in rounds(run):
+        for _ in iterations(run):
             try:
-                found = predicate(run)
+                result = predicate(run)
             except EvalError as error:
-                failure = _absorbed(run, failure or error)
+                failure = _defer_error(run, failure or error)
                 continue
-            if found is decisive:
+            if result is decisive:
                 return decisive
-            if type(found) is not bool:
-                failure = failure or no_overload()
+            if type(result) is not bool:
+                failure = failure or no_overload_error()
         if failure:
             raise failure
         return not decisive
@@ -188,38 +220,45 @@ def _quantifier(rounds: Callable[[Run], Iterable[None]], predicate: Step, *, dec
     return quantifier
 
 
-def _absorbed(run: Run, error: EvalError) -> EvalError:
-    run.work(8)
+def _defer_error(run: EvalRun, error: EvalError) -> EvalError:
+    """Prepares an error to be kept for later, and charges the time that raising it took."""
+    run.charge_work(8)
     return error.with_traceback(None)
 
 
-def _collector(
-    rounds: Callable[[Run], Iterable[None]], slot: int, fresh: Callable[[], Any], step: Step, result: Step
+def _accumulating_step(
+    iterations: Callable[[EvalRun], Iterable[None]],
+    slot: int,
+    new_accumulator: Callable[[], Any],
+    step: Step,
+    result: Step,
 ) -> Step:
-    def collector(run: Run) -> Any:
+    """Returns the step of a fold that accumulates its result in `slot`, such as `map` or `filter`."""
+
+    def collector(run: EvalRun) -> Any:
         slots = run.slots
-        slots[slot] = fresh()
-        for _ in rounds(run):
+        slots[slot] = new_accumulator()
+        for _ in iterations(run):
             slots[slot] = step(run)
         return result(run)
 
     return collector
 
 
-def _select(operand: Step, name: str) -> Step:
-    def select(run: Run) -> Any:
+def _select_step(operand: Step, name: str) -> Step:
+    def select(run: EvalRun) -> Any:
         value = operand(run)
         if kind_of(value) == "map":
             found = value.get(name, ABSENT)
             if found is not ABSENT:
                 return found
-        return element(run, value, name)
+        return get_element(run, value, name)
 
     return select
 
 
-def _has(operand: Step, name: str) -> Step:
-    def has(run: Run) -> bool:
+def _has_step(operand: Step, name: str) -> Step:
+    def has(run: EvalRun) -> bool:
         value = operand(run)
         if type(value) is Optional:
             if value is NONE:
@@ -230,135 +269,165 @@ def _has(operand: Step, name: str) -> Step:
     return has
 
 
-def _present(value: Any) -> Any:
-    """The value of an optional item or entry, or ABSENT."""
+def _unwrap_optional(value: Any) -> Any:
+    """Unwraps an optional element of a literal, as in `[?x]`. Returns ABSENT if it is empty."""
     if type(value) is not Optional:
         raise EvalError(f"cannot initialize optional element from non-optional value {kind_of(value)}")
     return value.value
 
 
-def _list(steps: list[Step], optional: set[int]) -> Step:
-    def made(run: Run) -> list[Any]:
-        run.work(len(steps))
+def _list_step(steps: list[Step], optional: set[int]) -> Step:
+    """Returns the step of a list literal. `optional` has the positions of its optional items."""
+
+    def build_list(run: EvalRun) -> list[Any]:
+        run.charge_work(len(steps))
         items = [step(run) for step in steps]
         if not optional:
             return items
-        unwrapped = (_present(item) if at in optional else item for at, item in enumerate(items))
+        unwrapped = (
+            _unwrap_optional(item) if index in optional else item for index, item in enumerate(items)
+        )
         return [item for item in unwrapped if item is not ABSENT]
 
-    return made
+    return build_list
 
 
-def _map(steps: list[Step], optional: set[int]) -> Step:
-    def made(run: Run) -> dict[Any, Any]:
-        run.work(len(steps) + 2)
+def _map_step(steps: list[Step], optional: set[int]) -> Step:
+    """Returns the step of a map literal. `steps` alternate between keys and values."""
+
+    def build_map(run: EvalRun) -> dict[Any, Any]:
+        run.charge_work(len(steps) + 2)
         entries: dict[Any, Any] = {}
-        for at in range(1, len(steps), 2):
-            key = steps[at - 1](run)
-            value = steps[at](run)
-            if at not in optional or (value := _present(value)) is not ABSENT:
-                insert(entries, key, value)
+        for index in range(1, len(steps), 2):
+            key = steps[index - 1](run)
+            value = steps[index](run)
+            if index in optional:
+                value = _unwrap_optional(value)
+                if value is ABSENT:
+                    continue
+            insert(entries, key, value)
         return entries
 
-    return made
+    return build_map
 
 
-def _operator(node: Node, parts: list[_Planned]) -> _Planned | None:
-    """Plans the calls that do not simply evaluate their arguments and apply a function."""
+def _plan_special_operator(node: ExprNode, parts: list[_Planned]) -> _Planned | None:
+    """Plans the operators that short-circuit or have a fast path. Returns None for an ordinary call."""
     match node.name:
         case "_&&_" | "_||_":
-            return _Planned(_logic(parts[0].step, _charged(parts[1]), node.name == "_||_"), parts[0].cost)
+            return _Planned(
+                _logic_step(parts[0].step, _with_charge(parts[1]), node.name == "_||_"), parts[0].cost
+            )
         case "_?_:_":
             return _Planned(
-                _conditional(parts[0].step, _charged(parts[1]), _charged(parts[2])), parts[0].cost
+                _conditional_step(parts[0].step, _with_charge(parts[1]), _with_charge(parts[2])),
+                parts[0].cost,
             )
         case "or" | "orValue":
             return _Planned(
-                _fallback(parts[0].step, _charged(parts[1]), node.name == "orValue"), parts[0].cost
+                _fallback_step(parts[0].step, _with_charge(parts[1]), node.name == "orValue"), parts[0].cost
             )
         case "_[_]":
             operand = parts[0].step
             key = parts[1].step
             return _Planned(
-                lambda run: element(run, operand(run), key(run)), parts[0].cost + parts[1].cost + 1
+                lambda run: get_element(run, operand(run), key(run)), parts[0].cost + parts[1].cost + 1
             )
         case "_?._" | "_[?_]":
             operand = parts[0].step
             key = parts[1].step
             cost = parts[0].cost + parts[1].cost + 1
-            return _Planned(lambda run: element(run, Optional(operand(run)), key(run)), cost)
+            return _Planned(lambda run: get_element(run, Optional(operand(run)), key(run)), cost)
         case "_+_" if node.args[0].name == ACCUMULATOR and node.args[1].kind == "list":
-            # Only the macro sees its list, so it can grow in place.
+            # `map` and `filter` append to their accumulator. Nothing else sees it, so it can grow in place.
             collected = parts[0].step
-            more = parts[1].step
-            return _Planned(lambda run: collected(run).__iadd__(more(run)), parts[0].cost + parts[1].cost + 1)
-        case "@in" if node.args[1].kind == "list" and all(one.kind == "const" for one in node.args[1].args):
-            if all(type(one.value) is str for one in node.args[1].args):
-                sought = parts[0].step
-                texts = frozenset(one.value for one in node.args[1].args)
-                return _Planned(lambda run: type(text := sought(run)) is str and text in texts, parts[0].cost)
+            new_items = parts[1].step
+            return _Planned(
+                lambda run: collected(run).__iadd__(new_items(run)), parts[0].cost + parts[1].cost + 1
+            )
+        case "@in" if node.args[1].kind == "list" and all(item.kind == "const" for item in node.args[1].args):
+            if all(type(item.value) is str for item in node.args[1].args):
+                needle = parts[0].step
+                texts = frozenset(item.value for item in node.args[1].args)
+
+                def is_member(run: EvalRun) -> bool:
+                    value = needle(run)
+                    return type(value) is str and value in texts
+
+                return _Planned(is_member, parts[0].cost)
     return None
 
 
-def _logic(left: Step, right: Step, decisive: bool) -> Step:
-    """`&&` and `||`. An operand that decides the result outweighs an error of the other."""
-    other = not decisive
+def _logic_step(left: Step, right: Step, decisive: bool) -> Step:
+    """Returns the step of `&&` (`decisive` is False) or `||` (True).
 
-    def logic(run: Run) -> Any:
+    If either operand is `decisive`, that is the result, and an error in the other operand is ignored.
+    """
+    non_decisive = not decisive
+
+    def logic(run: EvalRun) -> Any:
         try:
             first = left(run)
         except EvalError as error:
-            first = _absorbed(run, error)
+            first = _defer_error(run, error)
         if first is decisive:
             return decisive
         try:
             second = right(run)
         except EvalError as error:
-            second = _absorbed(run, error)
+            second = _defer_error(run, error)
         if second is decisive:
             return decisive
-        if first is other and second is other:
-            return other
-        failure = second if first is other else first
-        raise failure if isinstance(failure, EvalError) else no_overload()
+        if first is non_decisive and second is non_decisive:
+            return non_decisive
+        failure = second if first is non_decisive else first
+        raise failure if isinstance(failure, EvalError) else no_overload_error()
 
     return logic
 
 
-def _conditional(condition: Step, then: Step, otherwise: Step) -> Step:
-    def conditional(run: Run) -> Any:
-        found = condition(run)
-        if type(found) is not bool:
-            raise no_overload()
-        return then(run) if found else otherwise(run)
+def _conditional_step(condition: Step, then: Step, otherwise: Step) -> Step:
+    def conditional(run: EvalRun) -> Any:
+        result = condition(run)
+        if type(result) is not bool:
+            raise no_overload_error()
+        return then(run) if result else otherwise(run)
 
     return conditional
 
 
-def _fallback(optional: Step, otherwise: Step, unwraps: bool) -> Step:
-    def fallback(run: Run) -> Any:
-        found = optional(run)
-        if type(found) is not Optional:
-            raise no_overload()
-        return otherwise(run) if found is NONE else found.value if unwraps else found
+def _fallback_step(optional: Step, otherwise: Step, unwraps: bool) -> Step:
+    """Returns the step of an optional's `or`, or with `unwraps` of its `orValue`."""
+
+    def fallback(run: EvalRun) -> Any:
+        result = optional(run)
+        if type(result) is not Optional:
+            raise no_overload_error()
+        if result is NONE:
+            return otherwise(run)
+        return result.value if unwraps else result
 
     return fallback
 
 
-def _call(node: Node, steps: list[Step]) -> Step:
+def _call_step(node: ExprNode, steps: list[Step]) -> Step:
+    """Returns the step of an ordinary call, which picks the overload by the arguments' run-time types."""
     functions = dispatcher(tuple(node.overloads))
     if len(steps) == 2:
+        # The most common case avoids building a list.
         left, right = steps
 
-        def binary(run: Run) -> Any:
-            one = left(run)
-            other = right(run)
-            function = functions.get((type(one), type(other))) or functions.choose(one, other)
-            return function(run, one, other)
+        def binary(run: EvalRun) -> Any:
+            left_value = left(run)
+            right_value = right(run)
+            function = functions.get((type(left_value), type(right_value))) or functions.choose(
+                left_value, right_value
+            )
+            return function(run, left_value, right_value)
 
         return binary
 
-    def call(run: Run) -> Any:
+    def call(run: EvalRun) -> Any:
         values = [step(run) for step in steps]
         function = functions.get(tuple(map(type, values))) or functions.choose(*values)
         return function(run, *values)

@@ -1,4 +1,9 @@
-"""The syntax tree of an expression whose macros are expanded."""
+"""The syntax tree of a CEL expression, which `parser.py` builds and the other stages of the compiler read.
+
+Macros such as `all` and `map` are already expanded to "folds", which the CEL specification calls
+comprehensions. A fold sets an accumulator to `start`. For each element of `range`, while `condition` holds,
+it replaces the accumulator with `step`. Its value is `result`.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import field
@@ -6,17 +11,17 @@ from typing import Any, Final
 
 from orchestra.base.records import dataclass
 from orchestra.objects.cel.library.overloads import Overload
-from orchestra.objects.cel.types import ERROR, Type
+from orchestra.objects.cel.types import ERROR, CelType
 
 # The variable in which a macro collects its result. Expressions cannot name it.
 ACCUMULATOR: Final = "@result"
-# The loop variable of a fold over nothing, which only gives a value a name.
-UNUSED: Final = "#unused"
+# The loop variable of a fold over an empty list, whose only purpose is to bind a value to the accumulator.
+UNUSED_VARIABLE: Final = "#unused"
 
 
 @dataclass(slots=True, eq=False)
-class Node:
-    """A part of an expression.
+class ExprNode:
+    """A subexpression. The meaning of `name`, `value` and `args` depends on `kind`:
 
     | kind           | name               | value                   | args                                  |
     | const          |                    | the value               |                                       |
@@ -26,24 +31,28 @@ class Node:
     | list           |                    | the optional positions  | the items                             |
     | map            |                    | the optional positions  | a key, its value, and so on           |
     | fold           | the accumulator    | the loop's variables    | range, start, condition, step, result |
+
+    "Optional positions" is the set of indexes in `args` of the elements marked with `?`, as in `[?x]`.
+    Operators are calls with names such as `_+_`.
     """
 
     kind: str
+    # The position in the expression's text, for error messages.
     offset: int
     name: str = ""
     value: Any = None
-    args: list["Node"] = field(default_factory=list)
-    # The checker sets these two.
-    type: Type = ERROR
+    args: list["ExprNode"] = field(default_factory=list)
+    # The type checker sets the node's type, and for a call the overloads that match its arguments.
+    type: CelType = ERROR
     overloads: Sequence[Overload] = ()
 
-    def walk(self) -> Iterator["Node"]:
-        """This node and all below it."""
-        waiting = [self]
-        while waiting:
-            node = waiting.pop()
+    def walk(self) -> Iterator["ExprNode"]:
+        """Yields this node and all its descendants, parents first."""
+        stack = [self]
+        while stack:
+            node = stack.pop()
             yield node
-            waiting += reversed(node.args)
+            stack += reversed(node.args)
 
     def is_call(self, name: str) -> bool:
         """Whether the node calls that function or operator."""

@@ -1,11 +1,15 @@
-"""The functions of Kubernetes 1.34's expressions, and the choice among the overloads of one."""
+"""The functions and operators that CEL expressions can call, as in Kubernetes 1.34.
+
+Each module declares its functions in a tuple `OVERLOADS`; start reading at `overloads.py`. This file collects
+them in FUNCTIONS for the type checker, and has the Dispatcher that picks an overload at run time.
+"""
 
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any, Final
 
 from orchestra.objects.cel import types
-from orchestra.objects.cel.errors import no_overload
+from orchestra.objects.cel.errors import no_overload_error
 from orchestra.objects.cel.library import (
     addresses,
     authorization,
@@ -24,10 +28,10 @@ from orchestra.objects.cel.values import kind_of
 
 
 def _by_name(overloads: Iterable[Overload]) -> dict[str, list[Overload]]:
-    found: dict[str, list[Overload]] = {}
-    for one in overloads:
-        found.setdefault(one.name, []).append(one)
-    return found
+    by_name: dict[str, list[Overload]] = {}
+    for overload in overloads:
+        by_name.setdefault(overload.name, []).append(overload)
+    return by_name
 
 
 FUNCTIONS: Final = _by_name(
@@ -39,11 +43,11 @@ FUNCTIONS: Final = _by_name(
 
 # The types that an expression can name, as in `type(self) == string`.
 TYPE_NAMES: Final = {
-    one.value_kind: one
-    for one in (
+    of_type.value_kind: of_type
+    for of_type in (
         *operators.COMPARABLE,
         types.NULL,
-        types.Type("type"),
+        types.CelType("type"),
         types.list_of(types.DYN),
         types.map_of(types.DYN, types.DYN),
         types.optional_of(types.DYN),
@@ -54,32 +58,36 @@ TYPE_NAMES: Final = {
 
 
 class Dispatcher(dict[tuple[type, ...], Function]):
-    """The function for each combination of Python types that a call has met.
+    """Picks the overload for a call at run time, and caches it by the Python types of the arguments.
 
-    A value can differ from its checked type: it may be null, or have passed through dyn.
+    A value can differ from its static type: it may be null, or have passed through dyn(). So after the
+    overloads that the type checker found, the function's other overloads are tried too.
     """
 
     def __init__(self, checked: tuple[Overload, ...]) -> None:
         first = checked[0]
         self._overloads = [
-            one
-            for one in (*checked, *FUNCTIONS[first.name])
-            if (one.is_method, len(one.params)) == (first.is_method, len(first.params))
+            overload
+            for overload in (*checked, *FUNCTIONS[first.name])
+            if (overload.is_method, len(overload.params)) == (first.is_method, len(first.params))
         ]
 
     def choose(self, *values: Any) -> Function:
-        """Finds and remembers the function for some values."""
+        """Returns the implementation for these arguments, and adds it to the cache."""
         kinds = [kind_of(value) for value in values]
-        found = next((one.charging() for one in self._overloads if one.takes(kinds)), _refuse)
-        self[tuple(map(type, values))] = found
-        return found
+        function = next(
+            (overload.with_cost() for overload in self._overloads if overload.accepts(kinds)),
+            _raise_no_overload,
+        )
+        self[tuple(map(type, values))] = function
+        return function
 
 
-def _refuse(*_: Any) -> Any:
-    raise no_overload()
+def _raise_no_overload(*_: Any) -> Any:
+    raise no_overload_error()
 
 
 @lru_cache(1024)
 def dispatcher(checked: tuple[Overload, ...]) -> Dispatcher:
-    """The dispatcher of the calls for which the checker found these overloads."""
+    """Returns the dispatcher shared by all calls for which the type checker found these overloads."""
     return Dispatcher(checked)

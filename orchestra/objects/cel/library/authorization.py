@@ -1,4 +1,9 @@
-"""The methods of `authorizer`, which build an AccessCheck and ask it."""
+"""The CEL methods of the admission variable `authorizer`.
+
+A chain such as `authorizer.group('').resource('pods').check('get')` builds an AccessCheck, and `check` passes
+it to the authorizer's `decide` callback. The value classes are in `cel/authorizer.py`, and `overloads.py`
+explains the declarations at the end.
+"""
 
 from dataclasses import replace
 from typing import Any, Final
@@ -11,37 +16,41 @@ from orchestra.objects.cel.authorizer import (
     PATH_CHECK,
     RESOURCE_CHECK,
     AccessCheck,
+    AccessDecision,
     Authorizer,
-    Decision,
+    CheckBuilder,
     GroupCheck,
     PathCheck,
-    Question,
     ResourceCheck,
 )  # fmt: skip
-from orchestra.objects.cel.budget import Run
+from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
 from orchestra.objects.cel.library.costs import CHECK_COST, PARSING_WORK, selector_cost
 from orchestra.objects.cel.library.overloads import Function, method
 from orchestra.objects.cel.types import BOOL, STRING
 
 
-def _required(what: str, text: str) -> str:
+def _require_not_blank(label: str, text: str) -> str:
+    # Only the start is examined, so that a huge string takes no time.
     if not text or text[:1024].isspace():
-        raise EvalError(f"{what} must not be empty")
+        raise EvalError(f"{label} must not be empty")
     return text
 
 
-def _path(_: Run, authorizer: Authorizer, path: str) -> PathCheck:
-    asked = AccessCheck(service_account=authorizer.service_account, path=_required("path", path))
-    return PathCheck(authorizer.decide, asked)
+def _path(_: EvalRun, authorizer: Authorizer, path: str) -> PathCheck:
+    access_check = AccessCheck(
+        service_account=authorizer.service_account, path=_require_not_blank("path", path)
+    )
+    return PathCheck(authorizer.decide, access_check)
 
 
-def _group(_: Run, authorizer: Authorizer, group: str) -> GroupCheck:
+def _group(_: EvalRun, authorizer: Authorizer, group: str) -> GroupCheck:
     return GroupCheck(authorizer.decide, AccessCheck(service_account=authorizer.service_account, group=group))
 
 
-def _service_account(run: Run, authorizer: Authorizer, namespace: str, name: str) -> Authorizer:
-    run.work(PARSING_WORK + len(namespace) + len(name))
+def _service_account(run: EvalRun, authorizer: Authorizer, namespace: str, name: str) -> Authorizer:
+    run.charge_work(PARSING_WORK + len(namespace) + len(name))
+    # The functions of `names` return an error message, or None for a valid name.
     if names.dns_subdomain(name):
         raise EvalError("Invalid service account name")
     if names.dns_label(namespace):
@@ -49,44 +58,46 @@ def _service_account(run: Run, authorizer: Authorizer, namespace: str, name: str
     return Authorizer(authorizer.decide, (namespace, name))
 
 
-def _setting(field: str) -> Function:
-    def narrowed(run: Run, question: Question, text: str) -> ResourceCheck:
-        run.work(PARSING_WORK)
-        change: dict[str, Any] = {field: _required(field, text) if field == "resource" else text}
-        return ResourceCheck(question.decide, replace(question.asked, **change))
+def _field_setter(field: str) -> Function:
+    """Returns the implementation of a method that sets this field of the AccessCheck."""
 
-    return narrowed
+    def set_field(run: EvalRun, builder: CheckBuilder, text: str) -> ResourceCheck:
+        run.charge_work(PARSING_WORK)
+        change: dict[str, Any] = {field: _require_not_blank(field, text) if field == "resource" else text}
+        return ResourceCheck(builder.decide, replace(builder.access_check, **change))
 
-
-def _check(_: Run, question: Question, verb: str) -> Decision:
-    if isinstance(question, PathCheck):
-        _required("HTTP request verb", verb)
-    return question.decide(replace(question.asked, verb=verb))
+    return set_field
 
 
-_NARROWING: Final = (RESOURCE_CHECK, STRING)
+def _check(_: EvalRun, builder: CheckBuilder, verb: str) -> AccessDecision:
+    if isinstance(builder, PathCheck):
+        _require_not_blank("HTTP request verb", verb)
+    return builder.decide(replace(builder.access_check, verb=verb))
+
+
+_SETTER_PARAMS: Final = (RESOURCE_CHECK, STRING)
 OVERLOADS: Final = (
     method("path", (AUTHORIZER, STRING), PATH_CHECK, _path),
     method("group", (AUTHORIZER, STRING), GROUP_CHECK, _group),
     method("serviceAccount", (AUTHORIZER, STRING, STRING), AUTHORIZER, _service_account),
-    method("resource", (GROUP_CHECK, STRING), RESOURCE_CHECK, _setting("resource")),
+    method("resource", (GROUP_CHECK, STRING), RESOURCE_CHECK, _field_setter("resource")),
     *(
-        method(name, _NARROWING, RESOURCE_CHECK, _setting(name))
+        method(name, _SETTER_PARAMS, RESOURCE_CHECK, _field_setter(name))
         for name in ("subresource", "namespace", "name")
     ),
     *(
         method(
-            f"{of}Selector",
-            _NARROWING,
+            f"{prefix}Selector",
+            _SETTER_PARAMS,
             RESOURCE_CHECK,
-            _setting(f"{of}_selector"),
+            _field_setter(f"{prefix}_selector"),
             lambda _, text: selector_cost(len(text)),
         )
-        for of in ("field", "label")
+        for prefix in ("field", "label")
     ),
     *(
-        method("check", (of, STRING), DECISION, _check, lambda *_: CHECK_COST)
-        for of in (PATH_CHECK, RESOURCE_CHECK)
+        method("check", (receiver, STRING), DECISION, _check, lambda *_: CHECK_COST)
+        for receiver in (PATH_CHECK, RESOURCE_CHECK)
     ),
     method("allowed", (DECISION,), BOOL, lambda _, decision: decision.allowed),
     method("reason", (DECISION,), STRING, lambda _, decision: decision.reason),

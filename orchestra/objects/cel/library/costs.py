@@ -1,60 +1,65 @@
-"""Kubernetes' prices, which serve for estimates and for evaluations."""
+"""Kubernetes' cost formulas for CEL, shared by the compile-time estimate and by the evaluation.
+
+It also has two wrappers that turn a parser into a CEL function and charge its time as "work", which is our
+own measure for what Kubernetes' costs leave out (see `cel/budget.py`).
+"""
 
 from collections.abc import Callable, Sized
 from math import ceil
 from typing import Any, Final
 
-from orchestra.objects.cel.budget import Run
+from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
 from orchestra.objects.cel.library.overloads import Function
 
+# The costs of creating a list, of creating a map, and of an authorizer's `check()`.
 LIST_COST: Final = 10
 MAP_COST: Final = 30
 CHECK_COST: Final = 350_000
-# Parsing a URL, an address or a time costs next to nothing in Kubernetes, and takes this much work here.
+# The work of parsing a URL, an address or a time, which has almost no cost in Kubernetes.
 PARSING_WORK: Final = 20
 
 
-def reading(length: int) -> int:
-    """The cost of going through a string."""
+def scan_cost_of(length: int) -> int:
+    """Returns the cost of scanning a string of this length once."""
     return ceil(length * 0.1)
 
 
-def reading_first(text: Sized, *_: Any) -> int:
-    """The cost of a function that goes through its first argument."""
-    return reading(len(text))
+def first_argument_scan_cost(text: Sized, *_: Any) -> int:
+    """Returns the cost of a function that scans its first argument once."""
+    return scan_cost_of(len(text))
 
 
 def pattern_cost(text_length: int, pattern_length: int) -> int:
-    """The cost of searching a text for a pattern."""
-    return reading(text_length + 1) * ceil(pattern_length * 0.25)
+    """Returns the cost of searching a string with a regular expression."""
+    return scan_cost_of(text_length + 1) * ceil(pattern_length * 0.25)
 
 
 def selector_cost(length: int) -> int:
-    """The cost of a label or field selector."""
-    return LIST_COST + reading(length) + ceil(length * 0.5) * 50
+    """Returns the cost of parsing a label or field selector of this length."""
+    return LIST_COST + scan_cost_of(length) + ceil(length * 0.5) * 50
 
 
-def parsing(parse: Callable[..., Any]) -> Function:
-    """The CEL function of a parser that raises ValueError."""
+def as_cel_parser(parse: Callable[..., Any]) -> Function:
+    """Wraps a parser that raises ValueError as a CEL function such as `url()`."""
 
-    def parsed(run: Run, text: str, *more: Any) -> Any:
-        run.work(PARSING_WORK + len(text) // 4)
+    def call_parser(run: EvalRun, text: str, *more: Any) -> Any:
+        run.charge_work(PARSING_WORK + len(text) // 4)
         try:
             return parse(text, *more)
         except ValueError as problem:
             raise EvalError(str(problem)) from None
 
-    return parsed
+    return call_parser
 
 
-def parsable(parse: Callable[..., Any]) -> Function:
-    """The CEL function that says whether a parser takes a text."""
-    parsed = parsing(parse)
+def as_cel_predicate(parse: Callable[..., Any]) -> Function:
+    """Wraps a parser as a CEL predicate such as `isURL()`, which returns whether the string parses."""
+    call_parser = as_cel_parser(parse)
 
-    def is_parsable(run: Run, *values: Any) -> bool:
+    def is_parsable(run: EvalRun, *values: Any) -> bool:
         try:
-            parsed(run, *values)
+            call_parser(run, *values)
         except EvalError:
             return False
         return True

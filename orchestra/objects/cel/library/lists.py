@@ -1,106 +1,112 @@
-"""The functions of lists, and of lists as sets."""
+"""Kubernetes' CEL functions on lists (`isSorted`, `min`, `max`, `sum`, `indexOf`), and `sets.*`.
+
+`overloads.py` explains the declarations at the end, and the `run` argument.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
-from orchestra.objects.cel.budget import Run
-from orchestra.objects.cel.errors import EvalError, no_overload
-from orchestra.objects.cel.library.operators import COMPARABLE, signed, unsigned
+from orchestra.objects.cel.budget import EvalRun
+from orchestra.objects.cel.errors import EvalError, no_overload_error
+from orchestra.objects.cel.library.operators import COMPARABLE, checked_int, checked_uint
 from orchestra.objects.cel.library.overloads import A, Function, Overload, function, method
 from orchestra.objects.cel.types import BOOL, DOUBLE, DURATION, INT, UINT, list_of
-from orchestra.objects.cel.values import NUMBERS, Duration, Uint, contains, kind_of, position
+from orchestra.objects.cel.values import NUMBER_KINDS, Duration, Uint, contains, index_of, kind_of
 
-_COMPARABLE_KINDS: Final = frozenset(one.value_kind for one in COMPARABLE)
+_COMPARABLE_KINDS: Final = frozenset(of_type.value_kind for of_type in COMPARABLE)
+# The item types that `sum` accepts, each with the sum of an empty list.
 _ZEROS: Final = {INT: 0, UINT: Uint(0), DOUBLE: 0.0, DURATION: Duration(0)}
 
 
-def _traversed(run: Run, items: Sequence[Any]) -> list[Any]:
-    """The items, after charging for one look at each."""
-    run.work(len(items))
-    found = list(items)
-    run.charge(sum(len(item) // 10 if type(item) in (str, bytes) else 1 for item in found) - 1)
-    return found
+def _traverse(run: EvalRun, items: Sequence[Any]) -> list[Any]:
+    """Charges Kubernetes' cost for traversing a list, and returns its items."""
+    run.charge_work(len(items))
+    values = list(items)
+    # Every call has already been charged 1.
+    run.charge_cost(sum(len(item) // 10 if type(item) in (str, bytes) else 1 for item in values) - 1)
+    return values
 
 
-def _comparable(run: Run, items: Sequence[Any]) -> list[Any]:
-    found = _traversed(run, items)
-    kinds = set(map(kind_of, found))
-    if not (kinds <= NUMBERS or (len(kinds) == 1 and kinds <= _COMPARABLE_KINDS)):
-        raise no_overload()
-    return found
+def _traverse_comparable(run: EvalRun, items: Sequence[Any]) -> list[Any]:
+    """Like `_traverse`, but raises EvalError unless the items can be ordered among each other."""
+    values = _traverse(run, items)
+    kinds = set(map(kind_of, values))
+    if not (kinds <= NUMBER_KINDS or (len(kinds) == 1 and kinds <= _COMPARABLE_KINDS)):
+        raise no_overload_error()
+    return values
 
 
-def _extreme(pick: Callable[[list[Any]], Any]) -> Function:
-    def extreme(run: Run, items: Sequence[Any]) -> Any:
+def _min_or_max(pick: Callable[[list[Any]], Any]) -> Function:
+    """Returns the implementation of `min` or `max`, given Python's function of that name."""
+
+    def extreme(run: EvalRun, items: Sequence[Any]) -> Any:
         if not items:
             raise EvalError(f"{pick.__name__} called on empty list")
-        return pick(_comparable(run, items))
+        return pick(_traverse_comparable(run, items))
 
     return extreme
 
 
-def _summing(zero: Any) -> Function:
-    def total(run: Run, items: Sequence[Any]) -> Any:
-        found = _traversed(run, items)
-        kinds = set(map(type, found))
+def _sum_function(zero: Any) -> Function:
+    def total(run: EvalRun, items: Sequence[Any]) -> Any:
+        values = _traverse(run, items)
+        kinds = set(map(type, values))
         if kinds == {Duration}:
-            return Duration(signed(sum(item.ns for item in found)))
-        for kind, fit in ((int, signed), (Uint, unsigned), (float, float)):
+            return Duration(checked_int(sum(item.ns for item in values)))
+        for kind, check_range in ((int, checked_int), (Uint, checked_uint), (float, float)):
             if kinds == {kind}:
-                return fit(sum(found))
+                return check_range(sum(values))
         if kinds:
-            raise no_overload()
+            raise no_overload_error()
         return zero
 
     return total
 
 
-def _last_index_of(run: Run, items: Sequence[Any], value: Any) -> int:
-    from_end = position(run, reversed(_traversed(run, items)), value)
+def _last_index_of(run: EvalRun, items: Sequence[Any], value: Any) -> int:
+    from_end = index_of(run, reversed(_traverse(run, items)), value)
     return from_end if from_end < 0 else len(items) - 1 - from_end
 
 
-def _includes(run: Run, items: Sequence[Any], others: Sequence[Any]) -> bool:
+def _contains_all(run: EvalRun, items: Sequence[Any], others: Sequence[Any]) -> bool:
     return all(contains(run, items, other) for other in others)
 
 
-def _pairs(one: Sequence[Any], other: Sequence[Any]) -> int:
-    return 1 + len(one) * len(other)
+def _pairwise_cost(left: Sequence[Any], right: Sequence[Any]) -> int:
+    return 1 + len(left) * len(right)
 
 
-def _intersects(run: Run, items: Sequence[Any], others: Sequence[Any]) -> bool:
+def _intersects(run: EvalRun, items: Sequence[Any], others: Sequence[Any]) -> bool:
     return bool(items) and any(contains(run, items, other) for other in others)
 
 
-def _is_sorted(run: Run, items: Sequence[Any]) -> bool:
-    return not any(one > other for one, other in pairwise(_comparable(run, items)))
+def _is_sorted(run: EvalRun, items: Sequence[Any]) -> bool:
+    return not any(previous > following for previous, following in pairwise(_traverse_comparable(run, items)))
 
 
-def _of_comparable() -> Iterator[Overload]:
+def _ordering_overloads() -> Iterator[Overload]:
     for item in COMPARABLE:
         items = list_of(item)
         yield method("isSorted", (items,), BOOL, _is_sorted)
-        yield method("min", (items,), item, _extreme(min))
-        yield method("max", (items,), item, _extreme(max))
+        yield method("min", (items,), item, _min_or_max(min))
+        yield method("max", (items,), item, _min_or_max(max))
 
 
-_ITEMS: Final = list_of(A)
-_TWO: Final = (_ITEMS, _ITEMS)
+_LIST: Final = list_of(A)
+_TWO_LISTS: Final = (_LIST, _LIST)
 OVERLOADS: Final = (
-    *_of_comparable(),
-    *(method("sum", (list_of(item),), item, _summing(zero)) for item, zero in _ZEROS.items()),
-    method(
-        "indexOf", (_ITEMS, A), INT, lambda run, items, value: position(run, _traversed(run, items), value)
-    ),
-    method("lastIndexOf", (_ITEMS, A), INT, _last_index_of),
-    function("sets.contains", _TWO, BOOL, _includes, _pairs),
-    function("sets.intersects", _TWO, BOOL, _intersects, _pairs),
+    *_ordering_overloads(),
+    *(method("sum", (list_of(item),), item, _sum_function(zero)) for item, zero in _ZEROS.items()),
+    method("indexOf", (_LIST, A), INT, lambda run, items, value: index_of(run, _traverse(run, items), value)),
+    method("lastIndexOf", (_LIST, A), INT, _last_index_of),
+    function("sets.contains", _TWO_LISTS, BOOL, _contains_all, _pairwise_cost),
+    function("sets.intersects", _TWO_LISTS, BOOL, _intersects, _pairwise_cost),
     function(
         "sets.equivalent",
-        _TWO,
+        _TWO_LISTS,
         BOOL,
-        lambda run, one, other: _includes(run, one, other) and _includes(run, other, one),
-        lambda one, other: 2 * _pairs(one, other) - 1,
+        lambda run, left, right: _contains_all(run, left, right) and _contains_all(run, right, left),
+        lambda left, right: 2 * _pairwise_cost(left, right) - 1,
     ),
 )

@@ -1,4 +1,7 @@
-"""`format.dns1123Label().validate(text)` and the other formats that Kubernetes names."""
+"""Kubernetes' CEL library of named string formats, as in `format.dns1123Label().validate(text)`.
+
+`overloads.py` explains the declarations at the end, and the `run` argument.
+"""
 
 import re
 from collections.abc import Callable
@@ -7,37 +10,40 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.objects import names
 from orchestra.objects.cel import string_formats
-from orchestra.objects.cel.budget import Run
+from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.library.costs import PARSING_WORK, pattern_cost
 from orchestra.objects.cel.library.overloads import Function, function, method
-from orchestra.objects.cel.library.urls import request_uri
+from orchestra.objects.cel.library.urls import parse_request_uri
 from orchestra.objects.cel.types import STRING, list_of, object_type, optional_of
 from orchestra.objects.cel.values import NONE, Opaque, Optional
 
 FORMAT: Final = object_type("kubernetes.NamedFormat", {})
 
+# Returns an error message, or None if the string is valid.
 Check = Callable[[str], str | None]
 _UUID: Final = re.compile(r"[0-9a-f]{8}-?(?:[0-9a-f]{4}-?){3}[0-9a-f]{12}", re.IGNORECASE | re.ASCII)
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/]++={0,2}")
 
 
 @dataclass(frozen=True, slots=True)
-class Format(Opaque):
-    """A format of strings."""
+class NamedFormat(Opaque):
+    """The result of `format.<name>()`."""
 
     type_name = FORMAT.name
-    # Says what is wrong with a text.
     check: Check
-    # A check costs as much as a pattern of this length.
+    # Validation is charged the cost of matching a regular expression of this length.
     pattern_length: int
 
 
-def _prefix(check: Check) -> Check:
-    """The check of a generateName, which may end with a dash."""
+def _prefix_check(check: Check) -> Check:
+    """Adapts a check to a generateName prefix, which may end with a dash."""
+    # Like Kubernetes' maskTrailingDash, this replaces both the dash and the character before it.
     return lambda text: check(text[:-2] + "a" if len(text) > 1 and text.endswith("-") else text)
 
 
-def _parsed_by(parse: Callable[[str], object], message: str = "") -> Check:
+def _parser_check(parse: Callable[[str], object], message: str = "") -> Check:
+    """Returns a check that a string parses. It reports `message`, or else the parser's own error."""
+
     def check(text: str) -> str | None:
         try:
             parse(text)
@@ -49,36 +55,41 @@ def _parsed_by(parse: Callable[[str], object], message: str = "") -> Check:
 
 
 _FORMATS: Final = {
-    "dns1123Label": Format(names.dns_label, 30),
-    "dns1123Subdomain": Format(names.dns_subdomain, 60),
-    "dns1035Label": Format(names.dns_1035_label, 30),
-    "dns1123LabelPrefix": Format(_prefix(names.dns_label), 30),
-    "dns1123SubdomainPrefix": Format(_prefix(names.dns_subdomain), 60),
-    "dns1035LabelPrefix": Format(_prefix(names.dns_1035_label), 30),
-    "qualifiedName": Format(names.qualified_name, 60),
-    "labelValue": Format(names.label_value, 40),
-    "uri": Format(_parsed_by(request_uri), 40),
-    "uuid": Format(lambda text: None if _UUID.fullmatch(text) else "does not match the UUID format", 70),
-    "byte": Format(
+    "dns1123Label": NamedFormat(names.dns_label, 30),
+    "dns1123Subdomain": NamedFormat(names.dns_subdomain, 60),
+    "dns1035Label": NamedFormat(names.dns_1035_label, 30),
+    "dns1123LabelPrefix": NamedFormat(_prefix_check(names.dns_label), 30),
+    "dns1123SubdomainPrefix": NamedFormat(_prefix_check(names.dns_subdomain), 60),
+    "dns1035LabelPrefix": NamedFormat(_prefix_check(names.dns_1035_label), 30),
+    "qualifiedName": NamedFormat(names.qualified_name, 60),
+    "labelValue": NamedFormat(names.label_value, 40),
+    "uri": NamedFormat(_parser_check(parse_request_uri), 40),
+    "uuid": NamedFormat(lambda text: None if _UUID.fullmatch(text) else "does not match the UUID format", 70),
+    "byte": NamedFormat(
         lambda text: None if _BASE64.fullmatch(text) and len(text) % 4 == 0 else "invalid base64", 84
     ),
-    "date": Format(_parsed_by(string_formats.date, "invalid date"), 70),
-    "datetime": Format(_parsed_by(lambda text: string_formats.rfc3339(text.upper()), "invalid datetime"), 70),
+    "date": NamedFormat(_parser_check(string_formats.date, "invalid date"), 70),
+    "datetime": NamedFormat(
+        _parser_check(lambda text: string_formats.rfc3339(text.upper()), "invalid datetime"), 70
+    ),
 }
 
 
-def _validate(run: Run, form: Format, text: str) -> Optional:
-    run.work(PARSING_WORK)
-    problem = form.check(text)
+def _validate(run: EvalRun, named_format: NamedFormat, text: str) -> Optional:
+    run.charge_work(PARSING_WORK)
+    problem = named_format.check(text)
     return NONE if problem is None else Optional([problem])
 
 
-def _giving(form: Format) -> Function:
-    return lambda _: form
+def _constant_function(named_format: NamedFormat) -> Function:
+    return lambda _: named_format
 
 
 OVERLOADS: Final = (
-    *(function(f"format.{name}", (), FORMAT, _giving(form)) for name, form in _FORMATS.items()),
+    *(
+        function(f"format.{name}", (), FORMAT, _constant_function(named_format))
+        for name, named_format in _FORMATS.items()
+    ),
     function(
         "format.named",
         (STRING,),
@@ -90,6 +101,6 @@ OVERLOADS: Final = (
         (FORMAT, STRING),
         optional_of(list_of(STRING)),
         _validate,
-        lambda form, text: pattern_cost(len(text), form.pattern_length),
+        lambda named_format, text: pattern_cost(len(text), named_format.pattern_length),
     ),
 )

@@ -1,19 +1,28 @@
-"""How a function of CEL is declared."""
+"""How the modules of this package declare CEL functions.
+
+Each module has a tuple `OVERLOADS`, built with `function` and `method`. Their arguments are the CEL name, the
+parameter types, the result type, the Python implementation, and optionally a function that computes the cost.
+
+An implementation's first argument, `run`, is the state of the evaluation. Besides Kubernetes' "cost", it
+limits "work", our own measure of time and memory (see `cel/budget.py`).
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from orchestra.base.records import dataclass
-from orchestra.objects.cel.budget import Exhausted, Run
-from orchestra.objects.cel.types import Type
+from orchestra.objects.cel.budget import EvalLimitReached, EvalRun
+from orchestra.objects.cel.types import CelType
 
-# Takes the Run and the arguments. It raises EvalError, and spends work before it takes time or memory.
+# An implementation. It takes the EvalRun and the CEL arguments, and may raise EvalError. It must charge work
+# before it uses much time or memory.
 Function = Callable[..., Any]
-# Takes the arguments, and gives the cost of the call.
+# Takes the CEL arguments, and returns the cost of the call.
 Cost = Callable[..., int]
 
-A: Final = Type("parameter", "A")
-B: Final = Type("parameter", "B")
+# The type variables for generic signatures, such as `list(A)`.
+A: Final = CelType("parameter", "A")
+B: Final = CelType("parameter", "B")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -22,42 +31,45 @@ class Overload:
 
     name: str
     is_method: bool
-    params: tuple[Type, ...]
-    result: Type
+    params: tuple[CelType, ...]
+    result: CelType
     function: Function
-    # Without it a call costs 1.
+    # None means that a call costs 1.
     cost: Cost | None
 
-    def takes(self, kinds: Sequence[str]) -> bool:
-        """Whether it is for values of these kinds. The items of lists and maps are its own to check."""
+    def accepts(self, kinds: Sequence[str]) -> bool:
+        """Whether it accepts arguments with these run-time type names.
+
+        The elements of lists and maps are not considered: the implementation must check those.
+        """
         pairs = zip(self.params, kinds, strict=True)
         return all(param.kind in ("parameter", "dyn") or param.value_kind == kind for param, kind in pairs)
 
-    def charging(self) -> Function:
-        """The function, which first charges what it costs beyond the 1 of every call."""
+    def with_cost(self) -> Function:
+        """Returns the implementation, wrapped to charge its cost beyond the 1 that every call is charged."""
         function = self.function
         cost = self.cost
         if cost is None:
             return function
 
-        def charged(run: Run, *values: Any) -> Any:
-            run.left -= cost(*values) - 1
-            if run.left < 0:
-                raise Exhausted
+        def charged(run: EvalRun, *values: Any) -> Any:
+            run.cost_left -= cost(*values) - 1
+            if run.cost_left < 0:
+                raise EvalLimitReached
             return function(run, *values)
 
         return charged
 
 
 def function(
-    name: str, params: Sequence[Type], result: Type, does: Function, cost: Cost | None = None
+    name: str, params: Sequence[CelType], result: CelType, implementation: Function, cost: Cost | None = None
 ) -> Overload:
     """Declares `name(a, b)`, or an operator."""
-    return Overload(name, False, tuple(params), result, does, cost)
+    return Overload(name, False, tuple(params), result, implementation, cost)
 
 
 def method(
-    name: str, params: Sequence[Type], result: Type, does: Function, cost: Cost | None = None
+    name: str, params: Sequence[CelType], result: CelType, implementation: Function, cost: Cost | None = None
 ) -> Overload:
     """Declares `a.name(b)`."""
-    return Overload(name, True, tuple(params), result, does, cost)
+    return Overload(name, True, tuple(params), result, implementation, cost)

@@ -1,4 +1,8 @@
-"""Timestamps and durations. The parts of a timestamp are in UTC unless a zone is given."""
+"""CEL's functions and operators for timestamps and durations.
+
+Getters such as `getHours` use UTC unless they are given a time zone. `overloads.py` explains the declarations
+at the end, and the `run` argument.
+"""
 
 import re
 from collections.abc import Callable, Iterator
@@ -6,24 +10,24 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.cel.budget import Run
+from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
-from orchestra.objects.cel.library.conversions import unconvertible
+from orchestra.objects.cel.library.conversions import conversion_error
 from orchestra.objects.cel.library.costs import PARSING_WORK
-from orchestra.objects.cel.library.operators import signed
+from orchestra.objects.cel.library.operators import checked_int
 from orchestra.objects.cel.library.overloads import Function, Overload, function, method
 from orchestra.objects.cel.string_formats import rfc3339
 from orchestra.objects.cel.types import DURATION, INT, STRING, TIMESTAMP
-from orchestra.objects.cel.values import Duration, Timestamp, shown
+from orchestra.objects.cel.values import Duration, Timestamp, format_for_error
 from orchestra.objects.schedules import parse_zone
 from orchestra.objects.times import parse_duration_ns
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _OFFSET: Final = re.compile(r"([+-]?)([01]?[0-9]|2[0-3]):([0-5]?[0-9])")
-# A zone that is not in the cache is read from a file.
+# The work charged for a named time zone, which is read from a file unless it is cached.
 _ZONE_WORK: Final = 200
 
-_PARTS: Final[dict[str, Callable[[datetime], int]]] = {
+_TIMESTAMP_GETTERS: Final[dict[str, Callable[[datetime], int]]] = {
     "getFullYear": lambda moment: moment.year,
     "getMonth": lambda moment: moment.month - 1,
     "getDayOfYear": lambda moment: moment.timetuple().tm_yday - 1,
@@ -35,7 +39,8 @@ _PARTS: Final[dict[str, Callable[[datetime], int]]] = {
     "getSeconds": lambda moment: moment.second,
     "getMilliseconds": lambda moment: moment.microsecond // 1000,
 }
-_UNITS: Final = {
+# For each getter of a duration: the unit of its result, in nanoseconds.
+_DURATION_GETTER_UNITS: Final = {
     "getHours": 3600 * NS_PER_SECOND,
     "getMinutes": 60 * NS_PER_SECOND,
     "getSeconds": NS_PER_SECOND,
@@ -43,81 +48,108 @@ _UNITS: Final = {
 }
 
 
-def _moment(ns: int, offset: int = 0) -> Timestamp:
-    """A timestamp in the years 1 to 9999."""
+def _checked_timestamp(ns: int, offset: int = 0) -> Timestamp:
+    """Returns a timestamp. Raises: EvalError unless it is in the years 1 to 9999."""
     if not -62_135_596_800 <= ns // NS_PER_SECOND <= 253_402_300_799:
         raise EvalError("timestamp overflow")
     return Timestamp(ns, offset)
 
 
-def _duration(text: str) -> Duration:
-    # Go also takes the Greek letter for the micro sign.
+def _parse_duration(text: str) -> Duration:
+    # Go accepts the Greek letter mu as well as the micro sign.
     return Duration(parse_duration_ns(text.replace("\u03bc", "µ")))
 
 
-def _parser(parse: Callable[[str], object], name: str) -> Function:
-    def parsed(run: Run, text: str) -> object:
-        run.work(PARSING_WORK + len(text) // 64)
+def _conversion_from_string(parse: Callable[[str], object], name: str) -> Function:
+    def parsed(run: EvalRun, text: str) -> object:
+        run.charge_work(PARSING_WORK + len(text) // 64)
         try:
             return parse(text)
         except ValueError:
-            raise unconvertible(name) from None
+            raise conversion_error(name) from None
 
     return parsed
 
 
-def _zone(run: Run, name: str) -> tzinfo:
+def _zone(run: EvalRun, name: str) -> tzinfo:
     if name in ("", "UTC"):
         return UTC
-    if found := _OFFSET.fullmatch(name):
-        offset = timedelta(hours=int(found[2]), minutes=int(found[3]))
-        return timezone(-offset if found[1] == "-" else offset)
-    run.work(_ZONE_WORK + len(name) // 64)
+    if match := _OFFSET.fullmatch(name):
+        offset = timedelta(hours=int(match[2]), minutes=int(match[3]))
+        return timezone(-offset if match[1] == "-" else offset)
+    run.charge_work(_ZONE_WORK + len(name) // 64)
     try:
         return parse_zone(name)
     except ValueError:
-        raise EvalError(f"unknown time zone {shown(name)}") from None
+        raise EvalError(f"unknown time zone {format_for_error(name)}") from None
 
 
-def _part(of: Callable[[datetime], int]) -> Function:
-    def part(run: Run, moment: Timestamp, zone: str = "") -> int:
-        run.work(8)
+def _timestamp_getter(extract: Callable[[datetime], int]) -> Function:
+    def getter(run: EvalRun, timestamp: Timestamp, zone: str = "") -> int:
+        run.charge_work(8)
         try:
-            return of((_EPOCH + timedelta(microseconds=moment.ns // 1000)).astimezone(_zone(run, zone)))
+            return extract(
+                (_EPOCH + timedelta(microseconds=timestamp.ns // 1000)).astimezone(_zone(run, zone))
+            )
         except OverflowError:
             raise EvalError("timestamp overflow") from None
 
-    return part
+    return getter
 
 
-def _whole(unit: int) -> Function:
-    return lambda _, length: length.ns // unit if length.ns >= 0 else -(-length.ns // unit)
+def _duration_getter(unit: int) -> Function:
+    """Returns the getter that counts the whole units in a duration, rounding toward zero."""
+    return lambda _, duration: duration.ns // unit if duration.ns >= 0 else -(-duration.ns // unit)
 
 
 def _getters() -> Iterator[Overload]:
-    for name, of in _PARTS.items():
-        yield method(name, (TIMESTAMP,), INT, _part(of))
-        yield method(name, (TIMESTAMP, STRING), INT, _part(of))
-    for name, unit in _UNITS.items():
-        yield method(name, (DURATION,), INT, _whole(unit))
+    for name, extract in _TIMESTAMP_GETTERS.items():
+        yield method(name, (TIMESTAMP,), INT, _timestamp_getter(extract))
+        yield method(name, (TIMESTAMP, STRING), INT, _timestamp_getter(extract))
+    for name, unit in _DURATION_GETTER_UNITS.items():
+        yield method(name, (DURATION,), INT, _duration_getter(unit))
 
 
 OVERLOADS: Final = (
     *_getters(),
-    function("timestamp", (STRING,), TIMESTAMP, _parser(rfc3339, TIMESTAMP.value_kind)),
-    function("timestamp", (INT,), TIMESTAMP, lambda _, seconds: _moment(seconds * NS_PER_SECOND)),
-    function("duration", (STRING,), DURATION, _parser(_duration, DURATION.value_kind)),
-    function("int", (DURATION,), INT, lambda _, length: length.ns),
+    function("timestamp", (STRING,), TIMESTAMP, _conversion_from_string(rfc3339, TIMESTAMP.value_kind)),
+    function("timestamp", (INT,), TIMESTAMP, lambda _, seconds: _checked_timestamp(seconds * NS_PER_SECOND)),
+    function("duration", (STRING,), DURATION, _conversion_from_string(_parse_duration, DURATION.value_kind)),
+    function("int", (DURATION,), INT, lambda _, duration: duration.ns),
     function(
-        "_+_", (DURATION, DURATION), DURATION, lambda _, one, other: Duration(signed(one.ns + other.ns))
-    ),
-    function("_+_", (DURATION, TIMESTAMP), TIMESTAMP, lambda _, by, at: _moment(at.ns + by.ns, at.offset)),
-    function("_+_", (TIMESTAMP, DURATION), TIMESTAMP, lambda _, at, by: _moment(at.ns + by.ns, at.offset)),
-    function(
-        "_-_", (DURATION, DURATION), DURATION, lambda _, one, other: Duration(signed(one.ns - other.ns))
+        "_+_",
+        (DURATION, DURATION),
+        DURATION,
+        lambda _, left, right: Duration(checked_int(left.ns + right.ns)),
     ),
     function(
-        "_-_", (TIMESTAMP, TIMESTAMP), DURATION, lambda _, one, other: Duration(signed(one.ns - other.ns))
+        "_+_",
+        (DURATION, TIMESTAMP),
+        TIMESTAMP,
+        lambda _, delta, time: _checked_timestamp(time.ns + delta.ns, time.offset),
     ),
-    function("_-_", (TIMESTAMP, DURATION), TIMESTAMP, lambda _, at, by: _moment(at.ns - by.ns, at.offset)),
+    function(
+        "_+_",
+        (TIMESTAMP, DURATION),
+        TIMESTAMP,
+        lambda _, time, delta: _checked_timestamp(time.ns + delta.ns, time.offset),
+    ),
+    function(
+        "_-_",
+        (DURATION, DURATION),
+        DURATION,
+        lambda _, left, right: Duration(checked_int(left.ns - right.ns)),
+    ),
+    function(
+        "_-_",
+        (TIMESTAMP, TIMESTAMP),
+        DURATION,
+        lambda _, left, right: Duration(checked_int(left.ns - right.ns)),
+    ),
+    function(
+        "_-_",
+        (TIMESTAMP, DURATION),
+        TIMESTAMP,
+        lambda _, time, delta: _checked_timestamp(time.ns - delta.ns, time.offset),
+    ),
 )

@@ -1,15 +1,19 @@
-"""URLs as Go's net/url reads them: absolute ones, and absolute paths."""
+"""Kubernetes' CEL library for URLs: `url()`, `isURL()` and the getters.
+
+It accepts absolute URLs and absolute paths, and parses them as Go's net/url does, with the same error
+messages. `overloads.py` explains the declarations at the end, and the `run` argument.
+"""
 
 import re
 from typing import Final
 from urllib.parse import quote, unquote, unquote_plus
 
 from orchestra.base.records import dataclass
-from orchestra.objects.cel.budget import Run
-from orchestra.objects.cel.library.costs import parsable, parsing, reading_first
+from orchestra.objects.cel.budget import EvalRun
+from orchestra.objects.cel.library.costs import as_cel_parser, as_cel_predicate, first_argument_scan_cost
 from orchestra.objects.cel.library.overloads import function, method
 from orchestra.objects.cel.types import BOOL, STRING, list_of, map_of, object_type
-from orchestra.objects.cel.values import Opaque, shown, utf8
+from orchestra.objects.cel.values import Opaque, format_for_error, utf8
 
 URL: Final = object_type("kubernetes.URL", {})
 
@@ -23,49 +27,54 @@ _ESCAPED_PATH: Final = re.compile(r"[-A-Za-z0-9._~!$&'()*+,;=:@\[\]%/]*+")
 
 
 @dataclass(frozen=True, slots=True)
-class Url(Opaque):
-    """A URL's parts. The path and the query are as they were written."""
+class UrlValue(Opaque):
+    """The result of `url()`. The path and the query keep their percent-encoding."""
 
     type_name = URL.name
     scheme: str
     user: str = ""
+    # Without the port and the brackets of an IPv6 address. `host` includes both.
     hostname: str = ""
     host: str = ""
     port: str = ""
     path: str = ""
     query: str = ""
+    # The fragment, preceded by the opaque part in a URL such as `mailto:a@b`. Only `==` uses it.
     rest: str = ""
 
 
-def request_uri(text: str) -> Url:
-    """Parses what could stand in an HTTP request. Raises: ValueError."""
-    return _parsed(text, text, is_request=True)
+def parse_request_uri(text: str) -> UrlValue:
+    """Parses a URL like Go's ParseRequestURI, which recognizes no fragment. Raises: ValueError."""
+    return _parse(text, text, is_request=True)
 
 
-def _url(text: str) -> Url:
+def _parse_url(text: str) -> UrlValue:
     try:
-        request_uri(text)
-        return _parsed(text, *text.split("#", 1))
+        parse_request_uri(text)
+        return _parse(text, *text.split("#", 1))
     except ValueError as problem:
         raise ValueError(f"URL parse error during conversion from string: {problem}") from None
 
 
-def _parsed(whole: str, text: str, fragment: str = "", *, is_request: bool = False) -> Url:
-    def refused(problem: str) -> ValueError:
-        return ValueError(f'parse "{shown(whole)}": {problem}')
+def _parse(whole: str, text: str, fragment: str = "", *, is_request: bool = False) -> UrlValue:
+    """Parses `text`, which is the URL without `fragment`. Error messages quote the `whole` URL."""
+
+    def parse_error(problem: str) -> ValueError:
+        return ValueError(f'parse "{format_for_error(whole)}": {problem}')
 
     if re.search(r"[\x00-\x1f\x7f]", text):
-        raise refused("net/url: invalid control character in URL")
+        raise parse_error("net/url: invalid control character in URL")
     if not text or text.startswith(":"):
-        raise refused("missing protocol scheme" if text else "empty url")
-    scheme = found[0] if (found := _SCHEME.match(text)) else ""
+        raise parse_error("missing protocol scheme" if text else "empty url")
+    scheme_match = _SCHEME.match(text)
+    scheme = scheme_match[0] if scheme_match else ""
     path, _, query = text[len(scheme) :].partition("?")
     scheme = scheme[:-1].lower()
     authority = ""
     if not path.startswith("/") and text != "*":
         if not scheme:
-            raise refused("invalid URI for request")
-        return Url(scheme, query=query, rest=f"{path}#{fragment}")
+            raise parse_error("invalid URI for request")
+        return UrlValue(scheme, query=query, rest=f"{path}#{fragment}")
     if path.startswith("//") and (scheme or not (is_request or path.startswith("///"))):
         authority, slash, path = path[2:].partition("/")
         path = slash + path
@@ -73,38 +82,40 @@ def _parsed(whole: str, text: str, fragment: str = "", *, is_request: bool = Fal
     if host.startswith("["):
         hostname, bracket, port = host[1:].rpartition("]")
         if not bracket:
-            raise refused("missing ']' in host")
+            raise parse_error("missing ']' in host")
     else:
-        hostname, port = (host[: host.rfind(":")], host[host.rfind(":") :]) if ":" in host else (host, "")
+        port_start = host.rfind(":") if ":" in host else len(host)
+        hostname = host[:port_start]
+        port = host[port_start:]
     if not re.fullmatch(r"(:[0-9]*+)?", port):
-        raise refused(f'invalid port "{shown(port)}" after host')
-    if found := _BAD_HOST_CHARACTER.search(host):
-        raise refused(f'invalid character "{found[0]}" in host name')
+        raise parse_error(f'invalid port "{format_for_error(port)}" after host')
+    if match := _BAD_HOST_CHARACTER.search(host):
+        raise parse_error(f'invalid character "{match[0]}" in host name')
     if not _USER.fullmatch(user):
-        raise refused("net/url: invalid userinfo")
-    if found := _BAD_HOST_ESCAPE.search(host) or _BAD_ESCAPE.search(f"{user}\n{path}\n{fragment}"):
-        raise refused(f'invalid URL escape "{found[0]}"')
-    return Url(scheme, user, unquote(hostname), unquote(host), port[1:], path, query, fragment)
+        raise parse_error("net/url: invalid userinfo")
+    if match := _BAD_HOST_ESCAPE.search(host) or _BAD_ESCAPE.search(f"{user}\n{path}\n{fragment}"):
+        raise parse_error(f'invalid URL escape "{match[0]}"')
+    return UrlValue(scheme, user, unquote(hostname), unquote(host), port[1:], path, query, fragment)
 
 
-def _escaped_path(run: Run, url: Url) -> str:
-    run.work(8 + len(url.path))
+def _escaped_path(run: EvalRun, url: UrlValue) -> str:
+    run.charge_work(8 + len(url.path))
     return url.path if _ESCAPED_PATH.fullmatch(url.path) else quote(utf8(unquote(url.path)), "$&+,/:;=@")
 
 
-def _query(run: Run, url: Url) -> dict[str, list[str]]:
-    run.work(8 + len(url.query))
-    found: dict[str, list[str]] = {}
+def _query(run: EvalRun, url: UrlValue) -> dict[str, list[str]]:
+    run.charge_work(8 + len(url.query))
+    parameters: dict[str, list[str]] = {}
     for pair in url.query.split("&"):
         if pair and ";" not in pair and not _BAD_ESCAPE.search(pair):
             key, _, value = pair.partition("=")
-            found.setdefault(unquote_plus(key), []).append(unquote_plus(value))
-    return found
+            parameters.setdefault(unquote_plus(key), []).append(unquote_plus(value))
+    return parameters
 
 
 OVERLOADS: Final = (
-    function("url", (STRING,), URL, parsing(_url), reading_first),
-    function("isURL", (STRING,), BOOL, parsable(request_uri)),
+    function("url", (STRING,), URL, as_cel_parser(_parse_url), first_argument_scan_cost),
+    function("isURL", (STRING,), BOOL, as_cel_predicate(parse_request_uri)),
     method("getScheme", (URL,), STRING, lambda _, url: url.scheme),
     method("getHost", (URL,), STRING, lambda _, url: url.host),
     method("getHostname", (URL,), STRING, lambda _, url: url.hostname),

@@ -1,4 +1,10 @@
-"""Checks the schemas of a CustomResourceDefinition when it is written."""
+"""Validates the schemas of a CustomResourceDefinition when it is written.
+
+The definition's strategy calls `check_schemas`, which runs these stages for each version: `structure` (with
+`keywords`) checks that the schema is structural, `defaults` checks its default values, and `costs` compiles
+its CEL rules and checks their estimated cost. A `node` is a compiled schema, and a "step" is about a
+microsecond of CPU time (see `work_limit.py`).
+"""
 
 import re
 from collections.abc import Iterable
@@ -9,95 +15,113 @@ from orchestra.objects.schemas.checks.costs import check_rules
 from orchestra.objects.schemas.checks.defaults import check_defaults
 from orchestra.objects.schemas.checks.structure import check_structure, is_installed
 from orchestra.objects.schemas.embedded import embedded_violations
-from orchestra.objects.schemas.field_paths import follow
+from orchestra.objects.schemas.field_paths import resolve_field_path
 from orchestra.objects.schemas.formats import format_check
-from orchestra.objects.schemas.nodes import Node, compile_node, digest
-from orchestra.objects.schemas.work_limit import Effort, TooManySteps
+from orchestra.objects.schemas.nodes import SchemaNode, compile_node, digest
+from orchestra.objects.schemas.work_limit import TooManySteps, ValidationBudget
 from orchestra.objects.validation.field_checks import check_not_empty, with_paths
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apiextensions
 
 Version: TypeAlias = apiextensions.CustomResourceDefinitionVersion
 
-# For all schemas of a definition. The largest ones of well-known charts take a twentieth of it.
+# The budget for all schemas of one definition. The largest ones in well-known Helm charts use a twentieth.
 STEPS_MAX: Final = 4_000_000
 _SELECTABLE_MAX: Final = 8
-_FORMATS_NAMED_MAX: Final = 20
-# In a serialized schema: the type `string`, and the length of the format, which is the next field.
+_FORMATS_REPORTED_MAX: Final = 20
+# Matches a serialized JSONSchemaProps with the type `string` and a `format`, which is the next field. The
+# group is the length of the format's name.
 _FORMAT_OF_STRING: Final = re.compile(rb"\x2a\x06string\x32([\x01-\x7f])")
 
 
 def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iterable[Version] = ()) -> None:
-    """Checks the schema and the selectable fields of each version, unless a stored version has the same."""
-    effort = Effort(STEPS_MAX)
-    accepted = set(map(_essence, stored))
-    # Holding the nodes lets later versions share their compiled rules.
-    roots: list[Node] = []
+    """Checks the schema and the selectable fields of each version, unless they equal a `stored` version's."""
+    budget = ValidationBudget(STEPS_MAX)
+    accepted = set(map(_check_key, stored))
+    # Keeps the nodes alive, so that later versions share them and their compiled rules.
+    roots: list[SchemaNode] = []
     for path, version in with_paths("spec.versions", versions):
-        at = f"{path}.schema.openAPIV3Schema"
-        before = len(errors.violations)
-        essence = _essence(version)
-        if not check_not_empty(errors, at, version.schema.HasField("openAPIV3Schema")) or essence in accepted:
+        schema_path = f"{path}.schema.openAPIV3Schema"
+        errors_before = len(errors.violations)
+        cache_key = _check_key(version)
+        if (
+            not check_not_empty(errors, schema_path, version.schema.HasField("openAPIV3Schema"))
+            or cache_key in accepted
+        ):
             continue
         props = version.schema.openAPIV3Schema
         try:
-            if check_structure(errors, props, at, effort, has_status=version.subresources.HasField("status")):
-                roots.append(root := compile_node(props))
+            if check_structure(
+                errors, props, schema_path, budget, has_status=version.subresources.HasField("status")
+            ):
+                root = compile_node(props)
+                roots.append(root)
+                # A caller that does not compile CEL, or lacks the library, skips the checks that would need
+                # it.
                 if not root.has_rules or (errors.compiles and is_installed("cel_expr_python")):
-                    _values(errors, root, at, effort)
-                _selectable_fields(errors, version, root, f"{path}.selectableFields")
+                    _check_defaults_and_rules(errors, root, schema_path, budget)
+                _check_selectable_fields(errors, version, root, f"{path}.selectableFields")
         except TooManySteps:
             detail = f"checking the schemas takes more than {STEPS_MAX} steps"
-            errors.forbidden(at, f"{detail}: use fewer or shorter rules, patterns and defaults")
+            errors.forbidden(schema_path, f"{detail}: use fewer or shorter rules, patterns and defaults")
             return
-        if len(errors.violations) == before:
-            accepted.add(essence)
+        if len(errors.violations) == errors_before:
+            accepted.add(cache_key)
 
 
-def _values(errors: FieldErrors, root: Node, path: str, effort: Effort) -> None:
-    before = len(errors.violations)
+def _check_defaults_and_rules(
+    errors: FieldErrors, root: SchemaNode, path: str, budget: ValidationBudget
+) -> None:
+    errors_before = len(errors.violations)
     if type(root.default) is dict:
         errors.extend(f"{path}.default", embedded_violations(root.default))
     if is_installed("re2"):
-        check_defaults(errors, root, path, effort)
-    if len(errors.violations) == before:
-        check_rules(errors, root, path, effort)
+        check_defaults(errors, root, path, budget)
+    if len(errors.violations) == errors_before:
+        check_rules(errors, root, path, budget)
 
 
-def _essence(version: Version) -> tuple[object, ...]:
-    """All of a version that its check depends on."""
-    # Encoding a large schema keeps the interpreter's lock, and an update encodes several in a row.
+def _check_key(version: Version) -> tuple[object, ...]:
+    """Returns everything in a version that affects the result of its check."""
+    # Serializing a large schema holds the GIL, and an update serializes several in a row.
     yield_to_loop_thread()
     selectable = (field.jsonPath for field in version.selectableFields)
     return digest(version.schema.openAPIV3Schema), version.subresources.HasField("status"), *selectable
 
 
-def _selectable_fields(errors: FieldErrors, version: Version, root: Node, path: str) -> None:
+def _check_selectable_fields(errors: FieldErrors, version: Version, root: SchemaNode, path: str) -> None:
     seen = set[str]()
     for item_path, selectable in with_paths(path, version.selectableFields):
         text = selectable.jsonPath
-        at = f"{item_path}.jsonPath"
-        if not check_not_empty(errors, at, text):
+        json_path_field = f"{item_path}.jsonPath"
+        if not check_not_empty(errors, json_path_field, text):
             continue
         try:
-            steps, node = follow(root, text, brackets=False)
+            steps, node = resolve_field_path(root, text, brackets=False)
         except ValueError as problem:
-            errors.invalid(at, text, f"is an invalid path: {problem}")
+            errors.invalid(json_path_field, text, f"is an invalid path: {problem}")
             continue
         if steps[0] == "metadata":
-            errors.invalid(at, text, "must not point to fields in metadata")
+            errors.invalid(json_path_field, text, "must not point to fields in metadata")
         if node.type not in ("string", "boolean", "integer"):
             allowed = "Enum string fields and strings with formats are allowed."
-            errors.invalid(at, text, f"must point to a field of type string, boolean or integer. {allowed}")
-        errors.unique(at, text, seen)
+            errors.invalid(
+                json_path_field, text, f"must point to a field of type string, boolean or integer. {allowed}"
+            )
+        errors.unique(json_path_field, text, seen)
     errors.max_items(path, len(seen), _SELECTABLE_MAX)
 
 
 def unknown_formats(versions: Iterable[Version]) -> list[str]:
-    """The formats of strings that nothing checks. It searches bytes, which is far quicker than a walk."""
+    """Returns the string formats that the schemas use but that are not validated, for a warning.
+
+    It searches the serialized schemas, which is much faster than walking them.
+    """
     names: set[bytes] = set()
     for version in versions:
         data = version.schema.SerializeToString()
-        names.update(data[at.end() : at.end() + at[1][0]] for at in _FORMAT_OF_STRING.finditer(data))
+        for match in _FORMAT_OF_STRING.finditer(data):
+            length = match[1][0]
+            names.add(data[match.end() : match.end() + length])
     texts = (name.decode(errors="replace") for name in names)
-    return sorted(text for text in texts if format_check(text) is None)[:_FORMATS_NAMED_MAX]
+    return sorted(text for text in texts if format_check(text) is None)[:_FORMATS_REPORTED_MAX]

@@ -1,74 +1,97 @@
-"""Checks that the rules of a schema compile, and that their estimated cost is within Kubernetes' limits."""
+"""Checks that the CEL rules of a CustomResourceDefinition compile, and are within Kubernetes' cost limits.
+
+`check_schemas` calls it. A rule's estimated cost is multiplied by the number of times that it can run on one
+object. A `node` is the compiled schema of a value. The messages are Kubernetes'.
+"""
 
 from typing import Final
 
 from orchestra.objects import cel
-from orchestra.objects.schemas.field_paths import follow
-from orchestra.objects.schemas.nodes import Node
+from orchestra.objects.schemas.field_paths import resolve_field_path
+from orchestra.objects.schemas.nodes import SchemaNode
 from orchestra.objects.schemas.paths import property_path
-from orchestra.objects.schemas.programs import Compiled, compiled_rules, self_type, steps_to_compile
-from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.schemas.programs import (
+    CompiledValidationRule,
+    compiled_rules,
+    self_type,
+    steps_to_compile,
+)
+from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.field_checks import with_paths
 from orchestra.objects.validation.violations import FieldErrors
 
 RULE_COST_MAX: Final = 10_000_000
 SCHEMA_COST_MAX: Final = 100_000_000
-_NAMED_MAX: Final = 4
+# If the total is too high, this many of the most expensive expressions are reported.
+_REPORTED_MAX: Final = 4
 _ADVICE: Final = (
     "try simplifying the rule, or adding maxItems, maxProperties, and maxLength "
     "where arrays, maps, and strings are declared"
 )
 
 
-def check_rules(errors: FieldErrors, root: Node, path: str, effort: Effort) -> None:
+def check_rules(errors: FieldErrors, root: SchemaNode, path: str, budget: ValidationBudget) -> None:
     """Checks all rules of a structural schema."""
-    effort.expect(steps_to_compile(root))
-    check = _Check(errors, root, effort)
+    budget.require(steps_to_compile(root))
+    check = _RuleChecker(errors, root, budget)
     check.visit(root, path, 1, "")
     total = sum(cost for cost, _ in check.costs)
     if total > SCHEMA_COST_MAX:
-        whole = "for entire OpenAPIv3 schema"
-        for cost, at in sorted(check.costs, key=lambda one: -one[0])[:_NAMED_MAX]:
+        scope = "for entire OpenAPIv3 schema"
+        for cost, field_path in sorted(check.costs, key=lambda entry: -entry[0])[:_REPORTED_MAX]:
             if cost >= SCHEMA_COST_MAX // 100:
-                errors.forbidden(at, f"contributed to estimated rule cost total exceeding cost limit {whole}")
-        what = f"x-kubernetes-validations estimated rule cost total {whole}"
-        errors.forbidden(path, _exceeds(what, total, SCHEMA_COST_MAX))
+                errors.forbidden(
+                    field_path, f"contributed to estimated rule cost total exceeding cost limit {scope}"
+                )
+        what = f"x-kubernetes-validations estimated rule cost total {scope}"
+        errors.forbidden(path, _over_budget_message(what, total, SCHEMA_COST_MAX))
 
 
-def _exceeds(what: str, cost: int, limit: int) -> str:
+def _over_budget_message(what: str, cost: int, limit: int) -> str:
     factor = "more than 100" if cost > 100 * limit else f"{cost / limit:.{6 if cost < 1.5 * limit else 1}f}"
     return f"{what} exceeds budget by factor of {factor}x ({_ADVICE})"
 
 
-class _Check:
-    """One walk over a schema."""
+class _RuleChecker:
+    """Checks the rules of one schema, and collects their costs."""
 
-    def __init__(self, errors: FieldErrors, root: Node, effort: Effort) -> None:
+    def __init__(self, errors: FieldErrors, root: SchemaNode, budget: ValidationBudget) -> None:
         self._errors = errors
         self._root = root
-        self._effort = effort
-        # Of each expression, with its path.
+        self._budget = budget
+        # The estimated cost and the path of each expression.
         self.costs: list[tuple[int, str]] = []
 
-    def visit(self, node: Node | None, path: str, count: int | None, unkeyed: str) -> None:
-        """Checks the rules of a node and below it.
+    def visit(
+        self, node: SchemaNode | None, path: str, max_count: int | None, uncorrelatable_path: str
+    ) -> None:
+        """Checks the rules of a node and its descendants.
 
-        count: the most values of this node in one object; None if a list or a map around it has no bound.
-        unkeyed: the path of the outermost list around it whose items have no old values.
+        max_count: how often the node's value can occur in one object. None if an enclosing list or map has no
+            size limit.
+        uncorrelatable_path: the path of the outermost enclosing list that is not of the type map, or "".
+        Items
+            of such a list cannot be matched with their old values, so rules in it cannot use `oldSelf`.
         """
         if node is None or not node.has_rules:
             return
-        is_map = node.additional is not None
-        size = node.limits.maxItems if node.type == "array" else node.limits.maxProperties if is_map else 1
-        below = None if count is None or size is None else count * max(size, 0)
-        self.visit(node.values, f"{path}.additionalProperties", below, unkeyed)
+        max_children: int | None = 1
+        if node.type == "array":
+            max_children = node.constraints.maxItems
+        elif node.allows_additional is not None:
+            max_children = node.constraints.maxProperties
+        child_count = None if max_count is None or max_children is None else max_count * max(max_children, 0)
+        self.visit(node.map_values, f"{path}.additionalProperties", child_count, uncorrelatable_path)
         for name, child in node.properties.items():
-            self.visit(child, property_path(path, name), below, unkeyed)
-        self.visit(node.items, f"{path}.items", below, unkeyed or ("" if node.list_type == "map" else path))
+            self.visit(child, property_path(path, name), child_count, uncorrelatable_path)
+        own_list_path = "" if node.list_type == "map" else path
+        self.visit(node.items, f"{path}.items", child_count, uncorrelatable_path or own_list_path)
         if node.rules:
-            self._rules(node, f"{path}.x-kubernetes-validations", count, unkeyed)
+            self._check_node_rules(node, f"{path}.x-kubernetes-validations", max_count, uncorrelatable_path)
 
-    def _rules(self, node: Node, path: str, count: int | None, unkeyed: str) -> None:
+    def _check_node_rules(
+        self, node: SchemaNode, path: str, max_count: int | None, uncorrelatable_path: str
+    ) -> None:
         is_root = node is self._root
         of_type = self_type(node, is_root)
         if of_type is None:
@@ -76,36 +99,45 @@ class _Check:
                 path, "rules need a schema that states the type of the value, and of its items"
             )
             return
-        if count is None:
-            # Each value takes a comma too.
-            count = cel.REQUEST_BYTES_MAX // (of_type.min_json_size + 1)
-        for at, compiled in with_paths(path, compiled_rules(node, is_root, self._effort)):
-            self._field_path(node, compiled.rule.field_path, f"{at}.fieldPath")
-            self._program(compiled.program, compiled.rule.rule, at, "rule", count)
+        if max_count is None:
+            # Assume a request that is full of the smallest possible values, each followed by a comma.
+            max_count = cel.REQUEST_BYTES_MAX // (of_type.min_json_size + 1)
+        for field_path, compiled in with_paths(path, compiled_rules(node, is_root, self._budget)):
+            self._check_field_path(node, compiled.rule.field_path, f"{field_path}.fieldPath")
+            self._check_program(compiled.program, compiled.rule.rule, field_path, "rule", max_count)
             if compiled.message is not None:
-                self._program(compiled.message, compiled.rule.message_expression, at, "messageExpression", 1)
-            self._old_self(compiled, at, unkeyed)
+                self._check_program(
+                    compiled.message, compiled.rule.message_expression, field_path, "messageExpression", 1
+                )
+            self._check_old_self(compiled, field_path, uncorrelatable_path)
 
-    def _field_path(self, node: Node, text: str, path: str) -> None:
+    def _check_field_path(self, node: SchemaNode, text: str, path: str) -> None:
         try:
-            follow(node, text)
+            resolve_field_path(node, text)
         except ValueError as problem:
             self._errors.invalid(path, text, f"must be a valid path: {problem}")
 
-    def _program(self, program: cel.Program | str, text: str, path: str, field: str, count: int) -> None:
-        at = f"{path}.{field}"
+    def _check_program(
+        self, program: cel.Program | str, text: str, path: str, field: str, max_count: int
+    ) -> None:
+        field_path = f"{path}.{field}"
         if isinstance(program, str):
-            self._errors.invalid(at, text, program)
+            self._errors.invalid(field_path, text, program)
             return
-        cost = program.estimated_cost * count
-        self.costs.append((cost, at))
+        cost = program.estimated_cost * max_count
+        self.costs.append((cost, field_path))
         if cost > RULE_COST_MAX:
-            self._errors.forbidden(at, _exceeds(f"estimated {field} cost", cost, RULE_COST_MAX))
+            self._errors.forbidden(
+                field_path, _over_budget_message(f"estimated {field} cost", cost, RULE_COST_MAX)
+            )
 
-    def _old_self(self, compiled: Compiled, path: str, unkeyed: str) -> None:
+    def _check_old_self(self, compiled: CompiledValidationRule, path: str, uncorrelatable_path: str) -> None:
         rule = compiled.rule
-        if compiled.uses_old_self and unkeyed:
-            detail = f"oldSelf cannot be used on the uncorrelatable portion of the schema within {unkeyed}"
+        if compiled.uses_old_self and uncorrelatable_path:
+            detail = (
+                "oldSelf cannot be used on the uncorrelatable portion of the schema "
+                f"within {uncorrelatable_path}"
+            )
             self._errors.invalid(f"{path}.rule", rule.rule, detail)
         elif rule.optional_old_self is not None and not (
             compiled.uses_old_self or isinstance(compiled.program, str)

@@ -1,64 +1,80 @@
-"""Checks that each default of a schema is pruned, and valid against the schema and its rules."""
+"""Checks the `default` values in the schema of a CustomResourceDefinition, for `check_schemas`.
+
+A default must have no unknown fields, and must satisfy its own schema and CEL rules. A `node` is the compiled
+schema of a value. An "embedded resource" is a value with `x-kubernetes-embedded-resource`.
+"""
 
 from typing import Any
 
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import UNKNOWN, Path
-from orchestra.objects.schemas.correlation import ABSENT, Comparison
-from orchestra.objects.schemas.embedded import OWN_FIELDS, embedded_violations
+from orchestra.objects.schemas.correlation import ABSENT, ChangeDetector
+from orchestra.objects.schemas.embedded import RESOURCE_META_FIELDS, embedded_violations
 from orchestra.objects.schemas.faults import violations_of
-from orchestra.objects.schemas.nodes import Node
+from orchestra.objects.schemas.nodes import SchemaNode
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.schemas.pruning import Pruner
 from orchestra.objects.schemas.rules import RuleRunner
 from orchestra.objects.schemas.validating import Validator
 from orchestra.objects.schemas.values import normalized
-from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.violations import FieldErrors
 
-_LINK = (None, "default")
+# The path `default`, as a linked list (see `paths.py`). The errors in a default start with it.
+_DEFAULT_PATH = (None, "default")
 
 
-def check_defaults(errors: FieldErrors, node: Node, path: str, effort: Effort, inside: Path = ()) -> None:
-    """Checks the defaults of a node and below it. As in Kubernetes, those of a map's values are left out.
+def check_defaults(
+    errors: FieldErrors, node: SchemaNode, path: str, budget: ValidationBudget, metadata_path: Path = ()
+) -> None:
+    """Checks the defaults of a node and its descendants. As in Kubernetes, it skips additionalProperties.
 
-    inside: the way to the node from the embedded resource whose apiVersion, kind or metadata it is part of.
+    metadata_path: if the node is in the apiVersion, kind or metadata of an embedded resource, its path from
+    that
+        resource. Otherwise empty.
     """
     if node.default is not None:
-        effort.spend(20 + 4 * node.default_weight)
-        before = len(errors.violations)
-        if inside:
-            _in_metadata(errors, node.default, f"{path}.default", inside)
+        budget.spend(20 + 4 * node.default_weight)
+        errors_before = len(errors.violations)
+        if metadata_path:
+            _check_metadata_default(errors, node.default, f"{path}.default", metadata_path)
         else:
-            _pruned(errors, node, path)
-        if len(errors.violations) == before:
-            errors.extend(path, _violations(node, effort))
+            _check_no_unknown_fields(errors, node, path)
+        if len(errors.violations) == errors_before:
+            errors.extend(path, _validate_default(node, budget))
     if not node.has_defaults:
         return
     if node.items is not None:
-        check_defaults(errors, node.items, f"{path}.items", effort, inside and (*inside, 0))
-    for name, child in node.defaulted:
-        is_own = inside or (node.embedded and name in OWN_FIELDS)
-        check_defaults(errors, child, property_path(path, name), effort, (*inside, name) if is_own else ())
+        check_defaults(
+            errors, node.items, f"{path}.items", budget, (*metadata_path, 0) if metadata_path else ()
+        )
+    for name, child in node.properties_with_defaults:
+        is_in_metadata = metadata_path or (node.is_embedded_resource and name in RESOURCE_META_FIELDS)
+        check_defaults(
+            errors, child, property_path(path, name), budget, (*metadata_path, name) if is_in_metadata else ()
+        )
 
 
-def _in_metadata(errors: FieldErrors, default: Any, path: str, inside: Path) -> None:
-    whole = default
-    for step in reversed(inside):
-        whole = [whole] if isinstance(step, int) else {step: whole}
-    if wrong := embedded_violations({"apiVersion": "v1", "kind": "Any", **whole}):
-        errors.invalid(path, default, f"must result in valid metadata: {wrong[0]}")
+def _check_metadata_default(errors: FieldErrors, default: Any, path: str, metadata_path: Path) -> None:
+    """Checks a default in an embedded resource's metadata, by validating a minimal resource that has it."""
+    resource = default
+    for step in reversed(metadata_path):
+        resource = [resource] if isinstance(step, int) else {step: resource}
+    if violations := embedded_violations({"apiVersion": "v1", "kind": "Any", **resource}):
+        errors.invalid(path, default, f"must result in valid metadata: {violations[0]}")
 
 
-def _pruned(errors: FieldErrors, node: Node, path: str) -> None:
+def _check_no_unknown_fields(errors: FieldErrors, node: SchemaNode, path: str) -> None:
     pruner = Pruner(quiet=False)
     copy = normalized(node.default)
     if type(copy) is dict:
-        pruner.fields(node, copy, _LINK, node.preserves, node.embedded)
+        pruner.prune_object(node, copy, _DEFAULT_PATH, node.preserves_unknown, node.is_embedded_resource)
     elif type(copy) is list:
-        pruner.items(node, copy, _LINK, node.preserves)
+        pruner.prune_list(node, copy, _DEFAULT_PATH, node.preserves_unknown)
     unknown = [
-        one for one in pruner.problems if one.reason == UNKNOWN and not _is_in_metadata(node, one.path)
+        problem
+        for problem in pruner.problems
+        if problem.reason == UNKNOWN and not _is_in_metadata(node, problem.path)
     ]
     if unknown:
         errors.invalid(
@@ -66,22 +82,22 @@ def _pruned(errors: FieldErrors, node: Node, path: str) -> None:
         )
 
 
-def _is_in_metadata(node: Node | None, path: Path) -> bool:
+def _is_in_metadata(node: SchemaNode | None, path: Path) -> bool:
     """Whether a path in a default leads into the metadata of an embedded resource."""
     for step in path[1:]:
-        if node is None or (node.embedded and step == "metadata"):
+        if node is None or (node.is_embedded_resource and step == "metadata"):
             return node is not None
         node = node.items if isinstance(step, int) else node.child(step)
     return False
 
 
-def _violations(node: Node, effort: Effort) -> list[Violation]:
-    """The faults of a default, as a new value and as an unchanged one. Their paths start with `default`."""
-    walk = Validator(effort, Comparison())
-    walk.check(node, node.default, _LINK)
-    if walk.embedded or walk.faults or not node.has_rules:
-        return walk.embedded or violations_of(walk.faults)
-    runner = RuleRunner(effort, Comparison())
+def _validate_default(node: SchemaNode, budget: ValidationBudget) -> list[Violation]:
+    """Validates a default, both as a new value and as an unchanged one. The paths start with `default`."""
+    validator = Validator(budget, ChangeDetector())
+    validator.check(node, node.default, _DEFAULT_PATH)
+    if validator.embedded_errors or validator.faults or not node.has_rules:
+        return validator.embedded_errors or violations_of(validator.faults)
+    runner = RuleRunner(budget, ChangeDetector())
     for old in (node.default, ABSENT):
-        runner.run(node, node.default, _LINK, old)
-    return violations_of((*runner.faults, *runner.excused))
+        runner.run(node, node.default, _DEFAULT_PATH, old)
+    return violations_of((*runner.faults, *runner.ratcheted))

@@ -1,11 +1,15 @@
-"""The rules of single keywords, which hold wherever in a schema they stand."""
+"""Checks single keywords in the OpenAPI schema of a CustomResourceDefinition, with Kubernetes' messages.
+
+These rules apply wherever in the schema a keyword occurs. `structure.py` walks the schema, and calls
+`check_keyword` for each keyword that is set.
+"""
 
 import math
 from collections.abc import Callable
 from typing import Any, Final
 
 from orchestra.base import large_json
-from orchestra.objects.schemas.nodes import TYPES, Props
+from orchestra.objects.schemas.nodes import PYTHON_TYPES, Props
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.syntax.tree import DEPTH_MAX
 from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
@@ -17,105 +21,114 @@ _UNSUPPORTED: Final = frozenset(
 )
 
 
-def check_keyword(errors: FieldErrors, schema: Props, path: str, word: str, value: Any) -> None:
-    """Checks a keyword that a schema has."""
-    if word in _CHECKS:
-        _CHECKS[word](errors, schema, path)
-    elif word in _UNSUPPORTED:
-        errors.forbidden(f"{path}.{word}", f"{word} is not supported")
-    elif word in ("default", "example", "enum"):
-        for one in value if word == "enum" else (value,):
-            if not _is_json(one.raw):
+def check_keyword(errors: FieldErrors, schema: Props, path: str, keyword: str, value: Any) -> None:
+    """Checks one keyword of the schema at `path`. `value` is the keyword's field in the protobuf message."""
+    if keyword in _CHECKS:
+        _CHECKS[keyword](errors, schema, path)
+    elif keyword in _UNSUPPORTED:
+        errors.forbidden(f"{path}.{keyword}", f"{keyword} is not supported")
+    elif keyword in ("default", "example", "enum"):
+        json_values = value if keyword == "enum" else (value,)
+        for json_value in json_values:
+            if not _is_json(json_value.raw):
                 detail = f"must be JSON with at most {DEPTH_MAX} levels"
-                errors.invalid(f"{path}.{word}", one.raw[:64].decode(errors="replace"), detail)
+                errors.invalid(f"{path}.{keyword}", json_value.raw[:64].decode(errors="replace"), detail)
     elif isinstance(value, float) and not math.isfinite(value):
-        errors.invalid(f"{path}.{word}", str(value), "must be a finite number")
+        errors.invalid(f"{path}.{keyword}", str(value), "must be a finite number")
 
 
 def _is_json(raw: bytes) -> bool:
+    """Whether the bytes are JSON with finite numbers and at most DEPTH_MAX levels of nesting."""
     try:
         level = [large_json.loads(raw or b"null")]
     except (ValueError, RecursionError):
         return False
     for _ in range(DEPTH_MAX + 1):
-        if any(type(one) is float and not math.isfinite(one) for one in level):
+        if any(type(value) is float and not math.isfinite(value) for value in level):
             return False
-        holders = (one.values() if type(one) is dict else one for one in level if type(one) in (dict, list))
-        level = [item for holder in holders for item in holder]
+        containers = (
+            value.values() if type(value) is dict else value for value in level if type(value) in (dict, list)
+        )
+        level = [item for container in containers for item in container]
         if not level:
             return True
     return False
 
 
-def _type(errors: FieldErrors, schema: Props, path: str) -> None:
-    if schema.type not in TYPES:
-        errors.not_supported(f"{path}.type", schema.type, TYPES)
+def _check_type(errors: FieldErrors, schema: Props, path: str) -> None:
+    if schema.type not in PYTHON_TYPES:
+        errors.not_supported(f"{path}.type", schema.type, PYTHON_TYPES)
     if schema.type == "null":
         errors.forbidden(f"{path}.type", "type cannot be set to null, use nullable as an alternative")
 
 
-def _unique_items(errors: FieldErrors, schema: Props, path: str) -> None:
+def _check_unique_items(errors: FieldErrors, schema: Props, path: str) -> None:
     detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
     errors.forbidden(f"{path}.uniqueItems", detail)
 
 
-def _items(errors: FieldErrors, schema: Props, path: str) -> None:
+def _check_items(errors: FieldErrors, schema: Props, path: str) -> None:
     if schema.items.jSONSchemas:
         errors.forbidden(f"{path}.items", "items must be a schema object and not an array")
 
 
-def _additional(errors: FieldErrors, schema: Props, path: str) -> None:
-    more = schema.additionalProperties
-    if schema.properties and (not more.allows or more.HasField("schema")):
+def _check_additional_properties(errors: FieldErrors, schema: Props, path: str) -> None:
+    additional = schema.additionalProperties
+    if schema.properties and (not additional.allows or additional.HasField("schema")):
         errors.forbidden(
             f"{path}.additionalProperties", "additionalProperties and properties are mutual exclusive"
         )
 
 
-def _preserving(errors: FieldErrors, schema: Props, path: str) -> None:
+def _check_preserve_unknown_fields(errors: FieldErrors, schema: Props, path: str) -> None:
     if not schema.xKubernetesPreserveUnknownFields:
         errors.invalid(f"{path}.x-kubernetes-preserve-unknown-fields", False, "must be true or undefined")
 
 
-def needs(errors: FieldErrors, path: str, value: str, wanted: str, when: str) -> bool:
-    """Checks a keyword that another one asks for. Returns whether it has the wanted value."""
+def require_value(errors: FieldErrors, path: str, value: str, wanted: str, condition: str) -> bool:
+    """Reports an error unless a keyword has the value that another keyword requires. Returns whether it has.
+
+    condition: the end of the message, after "must be ... if".
+    """
     if not value:
-        errors.required(path, f"must be {wanted} if {when}")
+        errors.required(path, f"must be {wanted} if {condition}")
     elif value != wanted:
-        errors.invalid(path, value, f"must be {wanted} if {when}")
+        errors.invalid(path, value, f"must be {wanted} if {condition}")
     return value == wanted
 
 
-def _map_type(errors: FieldErrors, schema: Props, path: str) -> None:
-    needs(errors, f"{path}.type", schema.type, "object", "x-kubernetes-map-type is specified")
+def _check_map_type(errors: FieldErrors, schema: Props, path: str) -> None:
+    require_value(errors, f"{path}.type", schema.type, "object", "x-kubernetes-map-type is specified")
     check_supported(
         errors, f"{path}.x-kubernetes-map-type", schema.xKubernetesMapType, ("atomic", "granular")
     )
 
 
-def _map_keys(errors: FieldErrors, schema: Props, path: str) -> None:
+def _check_list_map_keys(errors: FieldErrors, schema: Props, path: str) -> None:
     when = "x-kubernetes-list-map-keys is non-empty"
-    needs(errors, f"{path}.x-kubernetes-list-type", schema.xKubernetesListType, "map", when)
+    require_value(errors, f"{path}.x-kubernetes-list-type", schema.xKubernetesListType, "map", when)
 
 
-def _list_type(errors: FieldErrors, schema: Props, path: str) -> None:
-    how = schema.xKubernetesListType
+def _check_list_type(errors: FieldErrors, schema: Props, path: str) -> None:
+    list_type = schema.xKubernetesListType
     item = schema.items.schema
-    needs(errors, f"{path}.type", schema.type, "array", "x-kubernetes-list-type is specified")
-    check_supported(errors, f"{path}.x-kubernetes-list-type", how, ("atomic", "set", "map"))
-    if how in ("set", "map") and item.nullable:
-        errors.forbidden(f"{path}.items.nullable", f"cannot be nullable when x-kubernetes-list-type is {how}")
-    if how == "set":
+    require_value(errors, f"{path}.type", schema.type, "array", "x-kubernetes-list-type is specified")
+    check_supported(errors, f"{path}.x-kubernetes-list-type", list_type, ("atomic", "set", "map"))
+    if list_type in ("set", "map") and item.nullable:
+        errors.forbidden(
+            f"{path}.items.nullable", f"cannot be nullable when x-kubernetes-list-type is {list_type}"
+        )
+    if list_type == "set":
         detail = "must be atomic as item of a list with x-kubernetes-list-type=set"
         if item.type == "array" and item.xKubernetesListType not in ("", "atomic"):
             errors.invalid(f"{path}.items.x-kubernetes-list-type", item.xKubernetesListType, detail)
         elif item.type == "object" and item.xKubernetesMapType != "atomic":
             errors.invalid(f"{path}.items.x-kubernetes-map-type", item.xKubernetesMapType or None, detail)
-    elif how == "map":
-        _keyed_list(errors, schema, path)
+    elif list_type == "map":
+        _check_map_list(errors, schema, path)
 
 
-def _keyed_list(errors: FieldErrors, schema: Props, path: str) -> None:
+def _check_map_list(errors: FieldErrors, schema: Props, path: str) -> None:
     keys = list(schema.xKubernetesListMapKeys)
     item = schema.items.schema
     keys_path = f"{path}.x-kubernetes-list-map-keys"
@@ -135,45 +148,47 @@ def _keyed_list(errors: FieldErrors, schema: Props, path: str) -> None:
     required = set(item.required)
     for key in keys:
         field = item.properties[key]
-        at = property_path(f"{path}.items", key)
-        is_key = "this property is in x-kubernetes-list-map-keys, so it"
+        key_path = property_path(f"{path}.items", key)
+        prefix = "this property is in x-kubernetes-list-map-keys, so it"
         if field.type in ("array", "object"):
-            errors.invalid(f"{at}.type", field.type, f"must be a scalar type if {when}")
+            errors.invalid(f"{key_path}.type", field.type, f"must be a scalar type if {when}")
         if key not in required and not field.HasField("default"):
-            errors.required(f"{at}.default", f"{is_key} must have a default or be a required property")
+            errors.required(f"{key_path}.default", f"{prefix} must have a default or be a required property")
         if field.nullable:
-            errors.forbidden(f"{at}.nullable", f"{is_key} cannot be nullable")
+            errors.forbidden(f"{key_path}.nullable", f"{prefix} cannot be nullable")
 
 
-def _validations(errors: FieldErrors, schema: Props, path: str) -> None:
-    for at, rule in with_paths(f"{path}.x-kubernetes-validations", schema.xKubernetesValidations):
-        check_not_empty(errors, f"{at}.rule", rule.rule.strip(), "rule is not specified")
+def _check_validations(errors: FieldErrors, schema: Props, path: str) -> None:
+    for rule_path, rule in with_paths(f"{path}.x-kubernetes-validations", schema.xKubernetesValidations):
+        check_not_empty(errors, f"{rule_path}.rule", rule.rule.strip(), "rule is not specified")
         if rule.message.isspace():
-            errors.invalid(f"{at}.message", rule.message, "must be non-empty if specified")
-        elif _has_lines(rule.message.strip()):
-            errors.invalid(f"{at}.message", rule.message, "must not contain line breaks")
-        elif _has_lines(rule.rule.strip()) and not rule.message:
-            errors.required(f"{at}.message", "message must be specified if rule contains line breaks")
+            errors.invalid(f"{rule_path}.message", rule.message, "must be non-empty if specified")
+        elif _has_line_break(rule.message.strip()):
+            errors.invalid(f"{rule_path}.message", rule.message, "must not contain line breaks")
+        elif _has_line_break(rule.rule.strip()) and not rule.message:
+            errors.required(f"{rule_path}.message", "message must be specified if rule contains line breaks")
         if rule.messageExpression.isspace():
-            errors.required(f"{at}.messageExpression", "messageExpression must be non-empty if specified")
+            errors.required(
+                f"{rule_path}.messageExpression", "messageExpression must be non-empty if specified"
+            )
         if rule.HasField("reason"):
-            check_supported(errors, f"{at}.reason", rule.reason, _REASONS)
-        if _has_lines(rule.fieldPath):
-            errors.invalid(f"{at}.fieldPath", rule.fieldPath, "must not contain line breaks")
+            check_supported(errors, f"{rule_path}.reason", rule.reason, _REASONS)
+        if _has_line_break(rule.fieldPath):
+            errors.invalid(f"{rule_path}.fieldPath", rule.fieldPath, "must not contain line breaks")
 
 
-def _has_lines(text: str) -> bool:
+def _has_line_break(text: str) -> bool:
     return "\n" in text or "\r" in text
 
 
 _CHECKS: Final[dict[str, Callable[[FieldErrors, Props, str], None]]] = {
-    "type": _type,
-    "uniqueItems": _unique_items,
-    "items": _items,
-    "additionalProperties": _additional,
-    "x-kubernetes-preserve-unknown-fields": _preserving,
-    "x-kubernetes-map-type": _map_type,
-    "x-kubernetes-list-map-keys": _map_keys,
-    "x-kubernetes-list-type": _list_type,
-    "x-kubernetes-validations": _validations,
+    "type": _check_type,
+    "uniqueItems": _check_unique_items,
+    "items": _check_items,
+    "additionalProperties": _check_additional_properties,
+    "x-kubernetes-preserve-unknown-fields": _check_preserve_unknown_fields,
+    "x-kubernetes-map-type": _check_map_type,
+    "x-kubernetes-list-map-keys": _check_list_map_keys,
+    "x-kubernetes-list-type": _check_list_type,
+    "x-kubernetes-validations": _check_validations,
 }

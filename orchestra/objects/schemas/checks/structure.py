@@ -1,4 +1,11 @@
-"""Checks that a schema is structural: it gives every field a type outside of allOf, anyOf, oneOf and not."""
+"""Checks that the schema of a CustomResourceDefinition is structural, with Kubernetes' messages.
+
+A structural schema declares every field and its type outside of allOf, anyOf, oneOf and not. The subschemas
+under those four keywords, called "alternatives" here, may only restrict values. `check_schemas` calls this
+first. Time is charged to a budget in "steps" of about a microsecond.
+
+Source: https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/
+"""
 
 from collections.abc import Iterator
 from functools import cache
@@ -7,16 +14,16 @@ from typing import Any, Final
 
 from orchestra.objects.cel import patterns
 from orchestra.objects.codec.json_schema import DEPTH_MAX, TOO_DEEP
-from orchestra.objects.schemas.checks.keywords import check_keyword, needs
-from orchestra.objects.schemas.embedded import OWN_FIELDS
+from orchestra.objects.schemas.checks.keywords import check_keyword, require_value
+from orchestra.objects.schemas.embedded import RESOURCE_META_FIELDS
 from orchestra.objects.schemas.nodes import Props
 from orchestra.objects.schemas.paths import property_path
-from orchestra.objects.schemas.work_limit import Effort
+from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.field_checks import with_paths
 from orchestra.objects.validation.violations import FieldErrors
 
-# What only the schema of a field itself may say, and what it must be in an alternative.
-_STRUCTURE: Final = {
+# The keywords that are forbidden in an alternative, each with the word for "not set" in its error message.
+_FORBIDDEN_IN_ALTERNATIVES: Final = {
     "type": "empty",
     "description": "empty",
     "title": "empty",
@@ -31,8 +38,9 @@ _STRUCTURE: Final = {
     "x-kubernetes-map-type": "undefined",
     "x-kubernetes-validations": "empty",
 }
-# What the root cannot say if the status is written on its own, because it would tie the status to the rest.
-_WHOLE: Final = (
+# The keywords that are forbidden at the root if the status subresource is enabled. They would make the
+# validity of the status depend on the rest of the object.
+_FORBIDDEN_AT_ROOT_WITH_STATUS: Final = (
     "default",
     "enum",
     "maxProperties",
@@ -50,193 +58,255 @@ _STEPS_PER_SCHEMA: Final = 20
 _BYTES_PER_STEP: Final = 20
 
 
-def check_structure(errors: FieldErrors, root: Props, path: str, effort: Effort, *, has_status: bool) -> bool:
-    """Checks all of a version's schema but its defaults and rules. Returns whether it is sound."""
-    effort.spend(root.ByteSize() // _BYTES_PER_STEP)
-    own = FieldErrors()
-    if has_status and (whole := [word for word in _keywords(root) if word in _WHOLE]):
-        own.invalid(
-            path, whole[0], "is not allowed at the root of the schema if the status subresource is enabled"
-        )
+def check_structure(
+    errors: FieldErrors, root: Props, path: str, budget: ValidationBudget, *, has_status: bool
+) -> bool:
+    """Checks a version's schema, except its defaults and CEL rules. Returns whether it found no errors."""
+    budget.spend(root.ByteSize() // _BYTES_PER_STEP)
+    new_errors = FieldErrors()
+    forbidden = [keyword for keyword in _keywords(root) if keyword in _FORBIDDEN_AT_ROOT_WITH_STATUS]
+    if has_status and forbidden:
+        detail = "is not allowed at the root of the schema if the status subresource is enabled"
+        new_errors.invalid(path, forbidden[0], detail)
     if root.nullable:
-        own.forbidden(f"{path}.nullable", "nullable cannot be true at the root")
+        new_errors.forbidden(f"{path}.nullable", "nullable cannot be true at the root")
     if root.HasField("additionalProperties"):
-        own.forbidden(f"{path}.additionalProperties", "must not be used at the root")
+        new_errors.forbidden(f"{path}.additionalProperties", "must not be used at the root")
     if root.type not in ("", "object"):
-        own.invalid(f"{path}.type", root.type, "must be object at the root")
-    _whole_object(own, root, path)
+        new_errors.invalid(f"{path}.type", root.type, "must be object at the root")
+    _check_resource_meta_types(new_errors, root, path)
     if "metadata" in root.properties:
         metadata = root.properties["metadata"]
-        words = _keywords(metadata).keys() - {"type", "properties", "default", "example", "externalDocs"}
-        if words or {*metadata.properties} - {"name", "generateName"}:
+        keywords = _keywords(metadata).keys() - {"type", "properties", "default", "example", "externalDocs"}
+        if keywords or {*metadata.properties} - {"name", "generateName"}:
             detail = "must not specify anything other than name and generateName"
-            own.forbidden(f"{path}.properties[metadata]", f"{detail}, but metadata is implicitly specified")
-    _Walk(own, effort).field(root, path, "at the root", 1)
-    if not own.violations:
-        _complete(own, root, path, root, path)
-    errors.extend("", own.violations)
-    return not own.violations
+            new_errors.forbidden(
+                f"{path}.properties[metadata]", f"{detail}, but metadata is implicitly specified"
+            )
+    _StructureChecker(new_errors, budget).check_field(root, path, "at the root", 1)
+    if not new_errors.violations:
+        _check_completeness(new_errors, root, path, root, path)
+    errors.extend("", new_errors.violations)
+    return not new_errors.violations
 
 
 @cache
 def is_installed(library: str) -> bool:
-    """Whether a library is there. Without it a command line leaves some checks to the master."""
+    """Whether a Python package is installed. If not, the command line leaves some checks to the master."""
     return find_spec(library) is not None
 
 
 def _keywords(schema: Props) -> dict[str, Any]:
+    """Returns the keywords that are set in a schema, by their JSON names."""
     return {field.json_name: value for field, value in schema.ListFields()}
 
 
-class _Walk:
-    """One walk over a schema. A depth is counted in protobuf's messages."""
+class _StructureChecker:
+    """Checks all subschemas of one schema.
 
-    def __init__(self, errors: FieldErrors, effort: Effort) -> None:
+    `depth` counts nested protobuf messages, so a property or an item is two levels below its parent.
+    """
+
+    def __init__(self, errors: FieldErrors, budget: ValidationBudget) -> None:
         self._errors = errors
-        self._effort = effort
+        self._budget = budget
+        # The error message of each regular expression that has been checked, or "" if it is valid.
         self._patterns: dict[str, str] = {}
 
-    def field(
-        self, schema: Props, path: str, where: str, depth: int, *, in_own: bool = False, no_default: str = ""
+    def check_field(
+        self,
+        schema: Props,
+        path: str,
+        where: str,
+        depth: int,
+        *,
+        in_resource_meta: bool = False,
+        no_default_reason: str = "",
     ) -> None:
-        """Checks the schema of a field, and all below it.
+        """Checks the schema of a field, and its subschemas.
 
-        in_own: it is part of an object's apiVersion, kind or metadata.
-        no_default: why it cannot have a default.
+        where: the end of the error message for a missing type, such as "at the root".
+        in_resource_meta: the field is, or is inside, the apiVersion, kind or metadata of a resource.
+        no_default_reason: if the field must not have a default, the end of the error message for that.
         """
-        found = self._errors
-        words = self._any_schema(schema, path, depth)
-        if words is None:
+        errors = self._errors
+        keywords = self._check_keywords(schema, path, depth)
+        if keywords is None:
             return
-        _typed(found, schema, words, path, where)
-        is_embedded = "x-kubernetes-embedded-resource" in words
-        if is_embedded and in_own:
-            found.forbidden(
+        _check_type_declared(errors, schema, keywords, path, where)
+        is_embedded = "x-kubernetes-embedded-resource" in keywords
+        if is_embedded and in_resource_meta:
+            errors.forbidden(
                 f"{path}.x-kubernetes-embedded-resource", "must not be used inside of resource meta"
             )
-        if no_default and "default" in words:
-            found.forbidden(f"{path}.default", f"must not be set {no_default}")
-        if "items" in words and schema.items.HasField("schema"):
-            at = f"{path}.items"
-            where = "for specified array items"
-            self.field(schema.items.schema, at, where, depth + 2, in_own=in_own, no_default=no_default)
-        where = "for specified object fields"
-        for name in sorted(words.get("properties", ())):
-            is_own = (depth == 1 or is_embedded) and name in OWN_FIELDS
-            why = f"in top-level {name}" if is_own and depth == 1 else no_default
-            at = property_path(path, name)
-            self.field(schema.properties[name], at, where, depth + 2, in_own=in_own or is_own, no_default=why)
-        if "additionalProperties" in words and schema.additionalProperties.HasField("schema"):
-            why = "inside additionalProperties applying to object metadata" if in_own else no_default
-            at = f"{path}.additionalProperties"
-            self.field(
-                schema.additionalProperties.schema, at, where, depth + 2, in_own=in_own, no_default=why
+        if no_default_reason and "default" in keywords:
+            errors.forbidden(f"{path}.default", f"must not be set {no_default_reason}")
+        if "items" in keywords and schema.items.HasField("schema"):
+            self.check_field(
+                schema.items.schema,
+                f"{path}.items",
+                "for specified array items",
+                depth + 2,
+                in_resource_meta=in_resource_meta,
+                no_default_reason=no_default_reason,
             )
-        for at, alternative in _alternatives(words, path, may_name_types=True):
-            self._alternative(alternative, at, depth + 1)
+        where = "for specified object fields"
+        for name in sorted(keywords.get("properties", ())):
+            is_meta_field = (depth == 1 or is_embedded) and name in RESOURCE_META_FIELDS
+            reason = f"in top-level {name}" if is_meta_field and depth == 1 else no_default_reason
+            self.check_field(
+                schema.properties[name],
+                property_path(path, name),
+                where,
+                depth + 2,
+                in_resource_meta=in_resource_meta or is_meta_field,
+                no_default_reason=reason,
+            )
+        if "additionalProperties" in keywords and schema.additionalProperties.HasField("schema"):
+            reason = no_default_reason
+            if in_resource_meta:
+                reason = "inside additionalProperties applying to object metadata"
+            self.check_field(
+                schema.additionalProperties.schema,
+                f"{path}.additionalProperties",
+                where,
+                depth + 2,
+                in_resource_meta=in_resource_meta,
+                no_default_reason=reason,
+            )
+        for alternative_path, alternative in _alternatives(keywords, path, may_name_types=True):
+            self._check_alternative(alternative, alternative_path, depth + 1)
 
-    def _alternative(self, schema: Props, path: str, depth: int) -> None:
-        """Checks a schema that only restricts the values of a field."""
-        words = self._any_schema(schema, path, depth)
-        if words is None:
+    def _check_alternative(self, schema: Props, path: str, depth: int) -> None:
+        """Checks a subschema under allOf, anyOf, oneOf or not."""
+        keywords = self._check_keywords(schema, path, depth)
+        if keywords is None:
             return
-        more = schema.additionalProperties
-        for word in words:
-            if word in _STRUCTURE and (
-                word != "additionalProperties" or more.allows or more.HasField("schema")
+        additional = schema.additionalProperties
+        for keyword in keywords:
+            if keyword in _FORBIDDEN_IN_ALTERNATIVES and (
+                keyword != "additionalProperties" or additional.allows or additional.HasField("schema")
             ):
-                self._errors.forbidden(f"{path}.{word}", f"must be {_STRUCTURE[word]} to be structural")
+                self._errors.forbidden(
+                    f"{path}.{keyword}", f"must be {_FORBIDDEN_IN_ALTERNATIVES[keyword]} to be structural"
+                )
         if "metadata" in schema.properties:
             self._errors.forbidden(
                 f"{path}.properties[metadata]", "must not be specified in a nested context"
             )
         if schema.items.HasField("schema"):
-            self._alternative(schema.items.schema, f"{path}.items", depth + 2)
+            self._check_alternative(schema.items.schema, f"{path}.items", depth + 2)
         for name in sorted(schema.properties):
-            self._alternative(schema.properties[name], property_path(path, name), depth + 2)
-        for at, alternative in _alternatives(words, path, may_name_types=False):
-            self._alternative(alternative, at, depth + 1)
+            self._check_alternative(schema.properties[name], property_path(path, name), depth + 2)
+        for nested_path, alternative in _alternatives(keywords, path, may_name_types=False):
+            self._check_alternative(alternative, nested_path, depth + 1)
 
-    def _any_schema(self, schema: Props, path: str, depth: int) -> dict[str, Any] | None:
-        """Checks the keywords of one schema, and returns them. None: it is too deep to go on."""
+    def _check_keywords(self, schema: Props, path: str, depth: int) -> dict[str, Any] | None:
+        """Checks the keywords of one schema, and returns them. Returns None if it is nested too deeply."""
         if depth > DEPTH_MAX:
             self._errors.forbidden(path, TOO_DEEP)
             return None
-        words = _keywords(schema)
-        listed = len(words.get("enum", ())) + len(words.get("x-kubernetes-validations", ()))
-        self._effort.spend(_STEPS_PER_SCHEMA + 8 * listed)
-        for word, value in words.items():
-            check_keyword(self._errors, schema, path, word, value)
-        if "pattern" in words and is_installed("re2") and (problem := self._pattern_problem(schema.pattern)):
-            detail = f"must be a valid regular expression, but isn't: {problem}"
-            self._errors.invalid(f"{path}.pattern", schema.pattern, detail)
-        return words
+        keywords = _keywords(schema)
+        listed = len(keywords.get("enum", ())) + len(keywords.get("x-kubernetes-validations", ()))
+        self._budget.spend(_STEPS_PER_SCHEMA + 8 * listed)
+        for keyword, value in keywords.items():
+            check_keyword(self._errors, schema, path, keyword, value)
+        if "pattern" in keywords and is_installed("re2"):
+            problem = self._pattern_problem(schema.pattern)
+            if problem:
+                detail = f"must be a valid regular expression, but isn't: {problem}"
+                self._errors.invalid(f"{path}.pattern", schema.pattern, detail)
+        return keywords
 
     def _pattern_problem(self, pattern: str) -> str:
         if pattern not in self._patterns:
             try:
-                patterns.compiled(pattern, self._effort.compile)
+                patterns.compile_pattern(pattern, self._budget.spend_on_pattern)
                 self._patterns[pattern] = ""
             except patterns.PatternError as problem:
                 self._patterns[pattern] = str(problem)
         return self._patterns[pattern]
 
 
-def _alternatives(words: dict[str, Any], path: str, *, may_name_types: bool) -> Iterator[tuple[str, Props]]:
-    """The schemas under allOf, anyOf, oneOf and not, without the anyOf that says `an integer or a string`."""
-    for word in ("allOf", "anyOf", "oneOf"):
-        items = list(words.get(word, ()))
-        if not items or (may_name_types and word == "anyOf" and items == _INT_OR_STRING):
+def _alternatives(
+    keywords: dict[str, Any], path: str, *, may_name_types: bool
+) -> Iterator[tuple[str, Props]]:
+    """Yields the path and the schema of each alternative under allOf, anyOf, oneOf and not.
+
+    may_name_types: skip `anyOf: [{type: integer}, {type: string}]`, also inside the first item of allOf. It
+    is
+        the only alternative that may declare types, as the OpenAPI form of x-kubernetes-int-or-string.
+    """
+    for keyword in ("allOf", "anyOf", "oneOf"):
+        items = list(keywords.get(keyword, ()))
+        if not items or (may_name_types and keyword == "anyOf" and items == _INT_OR_STRING):
             continue
-        if may_name_types and word == "allOf" and list(items[0].anyOf) == _INT_OR_STRING:
-            first, items[0] = items[0], Props()
-            items[0].CopyFrom(first)
-            items[0].ClearField("anyOf")
-        yield from with_paths(f"{path}.{word}", items)
-    if "not" in words:
-        yield f"{path}.not", words["not"]
+        if may_name_types and keyword == "allOf" and list(items[0].anyOf) == _INT_OR_STRING:
+            without_any_of = Props()
+            without_any_of.CopyFrom(items[0])
+            without_any_of.ClearField("anyOf")
+            items[0] = without_any_of
+        yield from with_paths(f"{path}.{keyword}", items)
+    if "not" in keywords:
+        yield f"{path}.not", keywords["not"]
 
 
-def _typed(errors: FieldErrors, schema: Props, words: dict[str, Any], path: str, where: str) -> None:
-    """Checks that a field has one type."""
+def _check_type_declared(
+    errors: FieldErrors, schema: Props, keywords: dict[str, Any], path: str, where: str
+) -> None:
+    """Checks that a field declares its type, and that the keywords for its type do not conflict."""
     preserves = schema.xKubernetesPreserveUnknownFields
-    is_either = "x-kubernetes-int-or-string" in words
-    if "x-kubernetes-embedded-resource" in words:
-        _embedded(errors, schema, path)
-    elif not ("type" in words or is_either or preserves):
+    is_int_or_string = "x-kubernetes-int-or-string" in keywords
+    if "x-kubernetes-embedded-resource" in keywords:
+        _check_embedded_resource(errors, schema, path)
+    elif not ("type" in keywords or is_int_or_string or preserves):
         errors.required(f"{path}.type", f"must not be empty {where}")
-    for word in (
-        ("x-kubernetes-preserve-unknown-fields", "x-kubernetes-embedded-resource") if is_either else ()
-    ):
-        if words.get(word):
-            errors.invalid(f"{path}.{word}", True, "must be false if x-kubernetes-int-or-string is true")
+    if is_int_or_string:
+        for keyword in ("x-kubernetes-preserve-unknown-fields", "x-kubernetes-embedded-resource"):
+            if keywords.get(keyword):
+                errors.invalid(
+                    f"{path}.{keyword}", True, "must be false if x-kubernetes-int-or-string is true"
+                )
     if schema.type == "array" and not (schema.items.HasField("schema") or schema.items.jSONSchemas):
         errors.required(f"{path}.items", "must be specified")
 
 
-def _complete(errors: FieldErrors, schema: Props, path: str, alternative: Props, at: str) -> None:
-    """Checks that a schema has the fields that its alternatives name. Kubernetes asks it of the root."""
-    for inner_at, inner in _alternatives(_keywords(alternative), at, may_name_types=False):
-        _complete(errors, schema, path, inner, inner_at)
+def _check_completeness(
+    errors: FieldErrors, schema: Props, path: str, alternative: Props, alternative_path: str
+) -> None:
+    """Checks that a schema declares every field that `alternative` and its nested alternatives mention.
+
+    The first call passes the root as both, because Kubernetes checks only the alternatives of the root.
+    """
+    for inner_path, inner in _alternatives(_keywords(alternative), alternative_path, may_name_types=False):
+        _check_completeness(errors, schema, path, inner, inner_path)
     if alternative is schema:
         return
     if alternative.items.HasField("schema"):
         if schema.items.HasField("schema"):
-            _complete(errors, schema.items.schema, f"{path}.items", alternative.items.schema, f"{at}.items")
+            _check_completeness(
+                errors,
+                schema.items.schema,
+                f"{path}.items",
+                alternative.items.schema,
+                f"{alternative_path}.items",
+            )
         else:
-            errors.required(f"{path}.items", f"because it is defined in {at}.items")
+            errors.required(f"{path}.items", f"because it is defined in {alternative_path}.items")
     for name in sorted(alternative.properties):
-        below = property_path(path, name)
-        inner_at = property_path(at, name)
+        child_path = property_path(path, name)
+        inner_path = property_path(alternative_path, name)
         if name in schema.properties:
-            _complete(errors, schema.properties[name], below, alternative.properties[name], inner_at)
+            _check_completeness(
+                errors, schema.properties[name], child_path, alternative.properties[name], inner_path
+            )
         else:
-            errors.required(below, f"because it is defined in {inner_at}")
+            errors.required(child_path, f"because it is defined in {inner_path}")
 
 
-def _embedded(errors: FieldErrors, schema: Props, path: str) -> None:
+def _check_embedded_resource(errors: FieldErrors, schema: Props, path: str) -> None:
     when = "x-kubernetes-embedded-resource is true"
-    needs(errors, f"{path}.type", schema.type, "object", when)
+    require_value(errors, f"{path}.type", schema.type, "object", when)
     if schema.HasField("additionalProperties"):
         errors.forbidden(
             f"{path}.additionalProperties", "must not be used if x-kubernetes-embedded-resource is set"
@@ -245,10 +315,12 @@ def _embedded(errors: FieldErrors, schema: Props, path: str) -> None:
         errors.required(
             f"{path}.properties", f"must not be empty if {when} without x-kubernetes-preserve-unknown-fields"
         )
-    _whole_object(errors, schema, path)
+    _check_resource_meta_types(errors, schema, path)
 
 
-def _whole_object(errors: FieldErrors, schema: Props, path: str) -> None:
+def _check_resource_meta_types(errors: FieldErrors, schema: Props, path: str) -> None:
     for name, wanted in (("apiVersion", "string"), ("kind", "string"), ("metadata", "object")):
-        if name in schema.properties and (given := schema.properties[name].type) != wanted:
-            errors.invalid(f"{path}.properties[{name}].type", given, f"must be {wanted}")
+        if name in schema.properties and schema.properties[name].type != wanted:
+            errors.invalid(
+                f"{path}.properties[{name}].type", schema.properties[name].type, f"must be {wanted}"
+            )

@@ -16,13 +16,13 @@ from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, R
 from orchestra.store.objects.authors import Author
 
 if TYPE_CHECKING:
-    from orchestra.objects.cel import AccessCheck, Decision
+    from orchestra.objects.cel import AccessCheck, AccessDecision
     from orchestra.pb import admissionregistration
 
 
-async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Decision":
+async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "AccessDecision":
     """Answers an expression's question by the roles. Raises: Unavailable."""
-    from orchestra.objects.cel import Decision
+    from orchestra.objects.cel import AccessDecision
 
     account = check.service_account
     user = User(author.name, author.groups) if account is None else service_account_user(*account)
@@ -36,12 +36,12 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Decisi
         path=check.path,
     )
     if allows_controller(user, asked):
-        return Decision(True, "allowed by the role of this controller in Kubernetes")
+        return AccessDecision(True, "allowed by the role of this controller in Kubernetes")
     try:
         is_allowed = await gate.allows(user, asked)
-        return Decision(is_allowed, gate.policy.reason(user, asked) if is_allowed else "")
+        return AccessDecision(is_allowed, gate.policy.reason(user, asked) if is_allowed else "")
     except Forbidden as error:
-        return Decision(False, error=error.message)
+        return AccessDecision(False, error=error.message)
 
 
 class ReadableParameters(Plugin[Any]):

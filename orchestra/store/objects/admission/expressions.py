@@ -16,14 +16,14 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from orchestra.aio.long_work import compute_in_thread
-from orchestra.objects.cel import QUICK_COST, AccessCheck, Authorizer, Budget, Decision
+from orchestra.objects.cel import QUICK_COST, AccessCheck, AccessDecision, Authorizer, CostBudget
 from orchestra.objects.expressions.compiling import (
-    Compiled,
-    Source,
-    compiled,
+    AdmissionPrograms,
+    ExpressionTexts,
+    compile_cached,
     conditions_source,
 )
-from orchestra.objects.expressions.evaluating import Evaluation, TooCostly
+from orchestra.objects.expressions.evaluating import Evaluation, InlineBudgetExceeded
 from orchestra.objects.generic.documents import document_of
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.objects.kinds.resources import Resource
@@ -53,7 +53,7 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     return await Expressions(attributes).run(programs_by_source[source], form, None, Evaluation.match)
 
 
-def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[Source, Compiled]:
+def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[ExpressionTexts, AdmissionPrograms]:
     """Creates the cache of compiled match conditions for a snapshot of the configurations.
 
     It needs no size limit, because it is dropped with the snapshot.
@@ -61,9 +61,9 @@ def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[Source, Compiled
     return {}
 
 
-async def compile_programs(source: Source) -> Compiled:
+async def compile_programs(source: ExpressionTexts) -> AdmissionPrograms:
     """Compiles the expressions of a policy or a webhook in a thread. The compiler caches its results."""
-    return await compute_in_thread(partial(compiled, source), "compiling")
+    return await compute_in_thread(partial(compile_cached, source), "compiling")
 
 
 class Expressions:
@@ -72,39 +72,43 @@ class Expressions:
     def __init__(self, attributes: Attributes) -> None:
         self._attributes = attributes
         # The cost that evaluations may still spend on the event loop before yielding to it.
-        self._inline_budget = Budget(QUICK_COST)
-        self._decisions: dict[AccessCheck, Decision] = {}
+        self._inline_budget = CostBudget(QUICK_COST)
+        self._decisions: dict[AccessCheck, AccessDecision] = {}
 
     async def run(
-        self, programs: Compiled, form: Resource, params: Json | None, evaluate: Callable[[Evaluation], T]
+        self,
+        programs: AdmissionPrograms,
+        form: Resource,
+        params: Json | None,
+        evaluate: Callable[[Evaluation], T],
     ) -> T:
         """Calls `evaluate` with an Evaluation of the programs for this request, and returns its result.
 
         params: the policy's parameter object, if any.
         Raises: ApiError.
         """
-        values = await self._values(programs.names, form) | {"params": params}
+        values = await self._values(programs.used_variables, form) | {"params": params}
         is_cheap = True
         while True:
-            if self._inline_budget.left < QUICK_COST // 2:
-                self._inline_budget = Budget(QUICK_COST)
+            if self._inline_budget.cost_left < QUICK_COST // 2:
+                self._inline_budget = CostBudget(QUICK_COST)
                 await asyncio.sleep(0)
             try:
                 if is_cheap:
                     return evaluate(Evaluation(programs, values, self._inline_budget))
                 return await compute_in_thread(partial(evaluate, Evaluation(programs, values)), "evaluating")
-            except TooCostly:
+            except InlineBudgetExceeded:
                 is_cheap = False
             except _AuthorizationNeeded as needed:
                 authorize = self._attributes.snapshot.authorize
                 access_check = needed.args[0]
                 self._decisions[access_check] = (
-                    Decision(True)
+                    AccessDecision(True)
                     if authorize is None
                     else await authorize(self._attributes.author, access_check)
                 )
 
-    def _decide(self, access_check: AccessCheck) -> Decision:
+    def _decide(self, access_check: AccessCheck) -> AccessDecision:
         if access_check not in self._decisions:
             raise _AuthorizationNeeded(access_check)
         return self._decisions[access_check]

@@ -1,7 +1,7 @@
 """Converts custom objects between the versions of their CustomResourceDefinition, by webhook if it has one.
 
 `reading.py` converts stored objects to the version that a client asks for, and `operations.py` converts
-written objects to the storage version. The parameter `form` is always the target `Version`.
+written objects to the storage version. The parameter `form` is always the target `CustomVersion`.
 
 An object's `schemaHash` names the schema by which it was last pruned and defaulted. If that is the version's
 current schema, those steps are skipped.
@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from orchestra.base.errors import InternalError
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.copying import copy_of
-from orchestra.objects.custom import Version
-from orchestra.objects.custom.conversion_review import Review, WrongAnswer
+from orchestra.objects.custom import CustomVersion
+from orchestra.objects.custom.conversion_review import ConversionError, ConversionReview
 from orchestra.store.objects.admission.contract import run_pure
 from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR
@@ -66,7 +66,7 @@ class Converter:
         return found
 
     async def converted(
-        self, objects: "Sequence[custom.CustomObject]", form: Version
+        self, objects: "Sequence[custom.CustomObject]", form: CustomVersion
     ) -> "Sequence[custom.CustomObject]":
         """Converts at most one batch of objects to the version `form`, and prunes them.
 
@@ -77,15 +77,17 @@ class Converter:
             return objects
         copies = await self.by_webhook(others, form) if form.definition.webhook else [*map(copy_of, others)]
         stale = [(form, obj) for obj in copies if obj.schemaHash != form.schema_hash]
-        finished = iter(await run_pure(_is_long(stale), lambda: [*map(form.take, copies)]))
+        finished = iter(await run_pure(_is_long(stale), lambda: [*map(form.finish_conversion, copies)]))
         return [obj if obj.apiVersion == form.api_version else next(finished) for obj in objects]
 
     async def by_webhook(
-        self, objects: "Sequence[custom.CustomObject]", form: Version
+        self, objects: "Sequence[custom.CustomObject]", form: CustomVersion
     ) -> "list[custom.CustomObject]":
         """Calls the conversion webhook to convert objects to the version `form`. Raises: InternalError."""
         webhook = form.definition.webhook
-        review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
+        review = ConversionReview(
+            webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version
+        )
         try:
             body = await run_pure(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
@@ -99,7 +101,7 @@ class Converter:
             )
         except RemoteError as error:
             why = f"failed: {error}. {_advice(form, error.why)}"
-        except WrongAnswer as error:
+        except ConversionError as error:
             why = str(error)
         raise InternalError(f"conversion webhook for {objects[0].apiVersion}, Kind={form.kind} {why}")
 
@@ -115,13 +117,15 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
             size = 0
 
 
-def _is_long(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> bool:
+def _is_long(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") -> bool:
     """Returns whether pruning these objects, each by its version, is slow enough to need a thread."""
     size = sum(obj.ByteSize() for _, obj in pairs)
     return size > OFFLOAD_THRESHOLD_BYTES or any(form.is_slow_to_load for form, _ in pairs)
 
 
-def _prune_and_default(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -> "list[custom.CustomObject]":
+def _prune_and_default(
+    pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]",
+) -> "list[custom.CustomObject]":
     return [
         stored_version.read(
             obj if obj.apiVersion == stored_version.api_version else stored_version.adopt(copy_of(obj))
@@ -130,10 +134,10 @@ def _prune_and_default(pairs: "Sequence[tuple[Version, custom.CustomObject]]") -
     ]
 
 
-def _stored_version(obj: "custom.CustomObject", form: Version) -> Version:
+def _stored_version(obj: "custom.CustomObject", form: CustomVersion) -> CustomVersion:
     """Returns the version in which an object is stored. Raises: InternalError if the CRD no longer has it."""
     definition = form.definition
-    stored_version: Version | None = definition.versions.get(obj.apiVersion)
+    stored_version: CustomVersion | None = definition.versions.get(obj.apiVersion)
     # The placeholder for a deleted object in a watch event has only its name, and no real version.
     if stored_version is None and definition.webhook and obj.apiVersion != form.stored.api_version:
         raise InternalError(
@@ -144,7 +148,7 @@ def _stored_version(obj: "custom.CustomObject", form: Version) -> Version:
     return stored_version or form
 
 
-def _advice(form: Version, why: FailureCause) -> str:
+def _advice(form: CustomVersion, why: FailureCause) -> str:
     client = form.definition.webhook.clientConfig
     name = form.definition.name
     cause = advice.describe_cause(client, why)

@@ -16,7 +16,7 @@ from orchestra.base.errors import BadRequest, Violation
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.copying import copy_field, copy_of
-from orchestra.objects.custom import Version, rules
+from orchestra.objects.custom import CustomVersion, rules
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from orchestra.objects.ownership import recording
@@ -33,7 +33,7 @@ T = TypeVar("T")
 class _CustomWrite(WriteRequest[CustomObject]):
     """The steps that the create and the update of a custom object have in common."""
 
-    form: Version
+    form: CustomVersion
     converter: Converter
     # The currently stored object, unconverted. `old` is this object in the request's version. None for a
     # create.
@@ -41,7 +41,9 @@ class _CustomWrite(WriteRequest[CustomObject]):
     # The content when it was last pruned and defaulted.
     _settled: bytes | None = None
 
-    def with_version(self, form: Version, converter: Converter, stored: CustomObject | None = None) -> Self:
+    def with_version(
+        self, form: CustomVersion, converter: Converter, stored: CustomObject | None = None
+    ) -> Self:
         """Sets the attributes that only a custom object's request has, and returns the request."""
         self.form = form
         self.converter = converter
@@ -68,7 +70,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         self._drop_repeated_owners()
         if obj.content == self._settled:
             return
-        for each in self.form.settle(obj):
+        for each in self.form.normalize(obj):
             if each.reason != UNKNOWN:
                 raise BadRequest(f'{self.form.singular} "{self.name}": {each.violation()}')
             if not self.write_options.strict:

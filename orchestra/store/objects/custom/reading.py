@@ -1,11 +1,11 @@
 """Lists and watches custom objects in the version that the client asks for.
 
-`ObjectStore` calls this module. The parameter `form` is the requested `orchestra.objects.custom.Version`.
-Objects are converted to it before a field selector is applied to their content, because each version declares
-its own selectableFields.
+`ObjectStore` calls this module. The parameter `form` is the requested
+`orchestra.objects.custom.CustomVersion`. Objects are converted to it before a field selector is applied to
+their content, because each version declares its own selectableFields.
 
-`form.serves(value)` tells whether stored bytes are already in that version, pruned and defaulted. Such
-objects are sent without being parsed.
+`form.can_serve_unchanged(value)` tells whether stored bytes are already in that version, pruned and
+defaulted. Such objects are sent without being parsed.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.custom import Version, selection
+from orchestra.objects.custom import CustomVersion, selection
 from orchestra.objects.field_selectors import FieldSelector
 from orchestra.objects.kinds import Kind
 from orchestra.objects.selectors import Selector
@@ -56,7 +56,7 @@ class CustomReader:
         return Filter(form.stored, namespace, labels, metadata_selector, refine)
 
     async def _filter_by_content(
-        self, form: Version, selector: FieldSelector, kvs: Sequence[KeyValue]
+        self, form: CustomVersion, selector: FieldSelector, kvs: Sequence[KeyValue]
     ) -> list[KeyValue]:
         found: list[KeyValue] = []
         for batch in _batches(kvs):
@@ -69,15 +69,17 @@ class CustomReader:
 
         Raises: InternalError.
         """
-        if all(form.serves(kv.value) for kv in kvs):
+        if all(form.can_serve_unchanged(kv.value) for kv in kvs):
             return LazilyEncoded(form.stored, kvs)
         served: list[KeyValue] = []
         for batch in _batches(kvs):
             pairs = zip(batch, await self._served(form, batch), strict=True)
-            served += [kv if form.serves(kv.value) else _with_value_of(kv, obj) for kv, obj in pairs]
+            served += [
+                kv if form.can_serve_unchanged(kv.value) else _with_value_of(kv, obj) for kv, obj in pairs
+            ]
         return LazilyEncoded(form.stored, served)
 
-    async def _served(self, form: Version, kvs: Sequence[KeyValue]) -> "list[custom.CustomObject]":
+    async def _served(self, form: CustomVersion, kvs: Sequence[KeyValue]) -> "list[custom.CustomObject]":
         if len(kvs) > 1:
             await asyncio.sleep(0)
         kind: Kind[Any] = form.stored
@@ -87,7 +89,8 @@ class CustomReader:
 async def _content_matches(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Returns whether an object's content matches the selector. Large content is parsed in a thread."""
     return await run_pure(
-        estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES, partial(selection.meets, obj, selector)
+        estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES,
+        partial(selection.matches_content, obj, selector),
     )
 
 
@@ -152,7 +155,10 @@ class ConvertingWatch(ObjectWatch[Any]):
     async def _served(self, events: Sequence[ObjectEvent[Any]]) -> list[ObjectEvent[Any]]:
         form = self._form
         serial = self._form.serial
-        cached = [each if form.serves(each.value) else (each.versions or {}).get(serial) for each in events]
+        cached = [
+            each if form.can_serve_unchanged(each.value) else (each.versions or {}).get(serial)
+            for each in events
+        ]
         missing = [each.obj for each, found in zip(events, cached, strict=True) if found is None]
         converted = iter(await self._converter.served(missing, form))
 

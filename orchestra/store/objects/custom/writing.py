@@ -1,8 +1,8 @@
 """Builds the write requests for custom objects: chooses their version, and computes their managed fields.
 
 The verbs in `verbs/` call `CustomWriter` for every kind that is not built in. `write_options.view` and `form`
-are the `Version` of the CustomResourceDefinition (CRD) in which a request is made. A `Scope` is the context
-in which managed fields are recorded: the field manager, the version, the subresource and the time.
+are the `CustomVersion` of the CustomResourceDefinition (CRD) in which a request is made. A `Scope` is the
+context in which managed fields are recorded: the field manager, the version, the subresource and the time.
 
 Each field manager's entry is in the version that the manager used. Updating the entries may therefore need
 the conversion webhook, which is why it happens here and not in the synchronous steps of the write chain.
@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from orchestra.base.errors import InternalError, NotFound
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
-from orchestra.objects.custom import Definition, Version
+from orchestra.objects.custom import CustomDefinition, CustomVersion
 from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
@@ -51,7 +51,7 @@ class CustomWriter:
         The version is that of the existing `view`, or else `api_version`, or else the storage version. Each
         attempt of a write calls this again, because the CRD may have changed. Raises: NotFound.
         """
-        definition = cast("Definition | None", self._kinds.definition(kind))
+        definition = cast("CustomDefinition | None", self._kinds.definition(kind))
         if definition is None:
             raise NotFound("the server could not find the requested resource", kind=kind.resource)
         api_version = api_version if write_options.view is None else write_options.view.api_version
@@ -70,7 +70,7 @@ class CustomWriter:
     async def create(self, generic: CreateWrite[Any]) -> CreateWrite[Any]:
         """Turns a generic create request into one for a custom object, in the version of its options."""
         write_options = self.with_current_version(generic.kind, generic.write_options)
-        form = cast("Version", write_options.view)
+        form = cast("CustomVersion", write_options.view)
         request: CustomCreate = CustomCreate(
             generic.kind,
             generic.obj,
@@ -104,7 +104,7 @@ class CustomWriter:
         old = stored
         is_unconverted = write_options.view is None
         write_options = self.with_current_version(kind, self.with_stored_version(kind, write_options, stored))
-        form = cast("Version", write_options.view)
+        form = cast("CustomVersion", write_options.view)
         name = stored.metadata.name
         if not {"": True, "status": form.has_status, "scale": form.scalable}.get(subresource):
             raise NotFound(
@@ -157,7 +157,7 @@ class CustomWriter:
         is_long: whether to run the step in a thread.
         Raises: InternalError if a conversion fails.
         """
-        form = cast("Version", scope.form)
+        form = cast("CustomVersion", scope.form)
         is_long = is_long or form.is_slow_to_load
         if form.definition.webhook:
             # The converted objects, by (target apiVersion, encoded source object).
@@ -181,7 +181,9 @@ class _ConversionNeeded(Exception):
 class _CachedConversions(CustomForm):
     """Wraps a version, so that `from_stored` returns a cached conversion or raises `_ConversionNeeded`."""
 
-    def __init__(self, form: Version, conversions: "dict[tuple[str, bytes], custom.CustomObject]") -> None:
+    def __init__(
+        self, form: CustomVersion, conversions: "dict[tuple[str, bytes], custom.CustomObject]"
+    ) -> None:
         self._form = form
         self._conversions = conversions
         self.api_version = form.api_version

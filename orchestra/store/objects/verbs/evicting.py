@@ -32,7 +32,7 @@ from orchestra.store.objects.verbs.deleting import is_dry_run
 from orchestra.store.objects.writes.operations import DeleteWrite
 
 if TYPE_CHECKING:
-    from orchestra.objects.custom import Version
+    from orchestra.objects.custom import CustomVersion
 
 RETRY_AFTER_MS = 1000
 _REFUSED = "Cannot evict pod as it would violate the pod's disruption budget"
@@ -172,7 +172,7 @@ async def custom_replicas(
             # Prefer the scale paths of the version in which the object is stored. They need no conversion, so
             # no conversion webhook can delay an eviction.
             stored = kinds.named(obj.apiVersion, obj.kind)
-            version = cast("Version", stored if stored and stored.scalable else form)
+            version = cast("CustomVersion", stored if stored and stored.scalable else form)
             found[obj.metadata.uid] = version.replicas(obj)
     return found
 

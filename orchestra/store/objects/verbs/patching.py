@@ -186,7 +186,7 @@ def _apply_patch(
         problems = [each for each in problems if not (each.path and is_directive(str(each.path[-1])))]
     if schema_of(type(old)).is_custom:
         # Prunes the custom object by its schema and sets its defaults.
-        problems += cast("Any", write_options.view).settle(decoded.message)
+        problems += cast("Any", write_options.view).normalize(decoded.message)
     if problems or parse_problems:
         _report_problems(problems, parse_problems, type_[1], old.metadata.name, write_options)
     if write_options.strict:

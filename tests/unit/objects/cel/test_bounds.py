@@ -43,23 +43,26 @@ TREE = doubled("dyn([])", "dyn([x, x, x, x])")
     ids=lambda expression: expression[:60],
 )
 def test_a_blow_up_ends_with_the_budget(expression: str) -> None:
-    budget = cel.Budget(cel.QUICK_COST)
+    budget = cel.CostBudget(cel.QUICK_COST)
     with pytest.raises(cel.OutOfBudget):
         ENVIRONMENT.compile(expression).evaluate(VALUES, budget)
-    assert budget.left < 0
+    assert budget.cost_left < 0
 
 
 def test_one_expression_has_a_limit_below_the_budget() -> None:
-    budget = cel.Budget()
+    budget = cel.CostBudget()
     with pytest.raises(cel.CostLimitExceeded, match="operation cancelled: actual cost limit exceeded"):
         ENVIRONMENT.compile("items.all(a, text.contains(text))").evaluate(VALUES, budget)
-    assert budget.left == cel.REQUEST_COST_MAX - cel.CALL_COST_MAX - 1
+    assert budget.cost_left == cel.REQUEST_COST_MAX - cel.CALL_COST_MAX - 1
 
 
 def test_evaluations_share_a_budget() -> None:
     # Each round costs 5: the loop's condition 2, its result so far 1, the variable 1 and the comparison 1.
-    program, budget = ENVIRONMENT.compile("items.all(a, a >= 0)"), cel.Budget(12_000)
-    assert [(program.evaluate(VALUES, budget), budget.left) for _ in range(2)] == [(True, 6998), (True, 1996)]
+    program, budget = ENVIRONMENT.compile("items.all(a, a >= 0)"), cel.CostBudget(12_000)
+    assert [(program.evaluate(VALUES, budget), budget.cost_left) for _ in range(2)] == [
+        (True, 6998),
+        (True, 1996),
+    ]
     with pytest.raises(cel.OutOfBudget):
         program.evaluate(VALUES, budget)
 
@@ -205,7 +208,7 @@ def test_any_text_compiles_or_is_refused() -> None:
 
 
 def test_pieces_make_the_tree_of_the_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(chains, "_LINKS_OF_PIECE", 1)
+    monkeypatch.setattr(chains, "_LINKS_PER_PIECE", 1)
     chance = random.Random(0)
     atoms = [*ATOMS, "1e-3", ".5", "-1.5", "r'\\'", "'''a'+\n'''", "'\\'+'", "index", ".text", "0x1e"]
     forms = [*FORMS[:25], "({})", "{} ? {} : {} ? {} : {}", "{{{} ? {} : {} ? {} : {}: {}}}", "{} // +\n"]
@@ -225,18 +228,18 @@ def test_pieces_make_the_tree_of_the_whole(monkeypatch: pytest.MonkeyPatch) -> N
             whole = shape(text, [])
         except cel.CompileError:
             continue
-        spans = list(chains.pieces(text))
+        spans = list(chains.find_pieces(text))
         cut += bool(spans)
         assert shape(text, spans) == whole, text
     assert cut > 200
 
 
 def test_a_pattern_that_backtracks_elsewhere_is_linear() -> None:
-    assert not patterns.compiled("^(a+)+$").search("a" * 100_000 + "b")
+    assert not patterns.compile_pattern("^(a+)+$").search("a" * 100_000 + "b")
 
 
 def test_a_pattern_may_repeat_a_unicode_class() -> None:
-    assert patterns.compiled(r"^[\p{L}\p{N}]{1,128}$").search("Grüße1")
+    assert patterns.compile_pattern(r"^[\p{L}\p{N}]{1,128}$").search("Grüße1")
 
 
 @pytest.mark.parametrize(
@@ -255,7 +258,7 @@ def test_a_bad_pattern_is_refused_in_silence(
     pattern: str, message: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(patterns.PatternError) as refused:
-        patterns.compiled(pattern)
+        patterns.compile_pattern(pattern)
     assert str(refused.value) == f"error parsing regexp: {message}"
     assert capfd.readouterr() == ("", "")
 
@@ -269,4 +272,4 @@ def test_a_master_without_the_libraries_names_them(monkeypatch: pytest.MonkeyPat
     with pytest.raises(
         patterns.PatternError, match="this master cannot match patterns: the package google-re2"
     ):
-        patterns.compiled("in no cache")
+        patterns.compile_pattern("in no cache")

@@ -122,7 +122,7 @@ ADMISSION = cel.Environment({"authorizer": cel.AUTHORIZER, "authorizer.requestRe
     ],
 )
 def test_the_caller_answers_the_authorizer(question: str, asked: cel.AccessCheck) -> None:
-    authorizer = cel.Authorizer(lambda check: cel.Decision(check == asked, reason=repr(check)))
+    authorizer = cel.Authorizer(lambda check: cel.AccessDecision(check == asked, reason=repr(check)))
     values = {
         "authorizer": authorizer,
         "authorizer.requestResource": authorizer.resource_check(cel.AccessCheck(resource="pods")),
@@ -132,7 +132,7 @@ def test_the_caller_answers_the_authorizer(question: str, asked: cel.AccessCheck
 
 
 def test_an_expression_may_make_two_checks() -> None:
-    values = {"authorizer": cel.Authorizer(lambda _: cel.Decision(True))}
+    values = {"authorizer": cel.Authorizer(lambda _: cel.AccessDecision(True))}
     check = "authorizer.path('/').check('get').allowed()"
     assert ADMISSION.compile(" && ".join([check] * 2)).evaluate(values) is True
     with pytest.raises(cel.CostLimitExceeded):
@@ -140,7 +140,7 @@ def test_an_expression_may_make_two_checks() -> None:
 
 
 def test_an_exception_of_the_caller_is_not_absorbed() -> None:
-    def decide(_: cel.AccessCheck) -> cel.Decision:
+    def decide(_: cel.AccessCheck) -> cel.AccessDecision:
         raise LookupError
 
     program = ADMISSION.compile("authorizer.path('/').check('get').allowed() || true")

@@ -1,7 +1,7 @@
 """CustomResourceDefinitions and custom objects for tests."""
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.custom import Definition
+from orchestra.objects.custom import CustomDefinition
 from orchestra.objects.generic.documents import object_of
 
 ANYTHING = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
@@ -42,7 +42,7 @@ def crd(*versions, **more):
 
 def definition(*versions, **more):
     """What `objects.kinds.add` takes, to serve a kind without a stored definition."""
-    return Definition(crd(*versions, **more))
+    return CustomDefinition(crd(*versions, **more))
 
 
 def custom(form, name, namespace="default", **content):

@@ -5,7 +5,7 @@ from pathlib import Path
 import yaml
 
 from orchestra.objects.generic.defaults import set_defaults
-from orchestra.objects.schemas import Schema
+from orchestra.objects.schemas import CustomSchema
 from tests.unit.objects.custom.samples import crd, version
 
 TEXT = {"type": "string"}
@@ -36,4 +36,4 @@ def definition_of(root, **more):
 
 
 def schema_of(root):
-    return Schema(definition_of(root).spec.versions[0].schema.openAPIV3Schema)
+    return CustomSchema(definition_of(root).spec.versions[0].schema.openAPIV3Schema)

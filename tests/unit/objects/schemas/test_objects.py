@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from orchestra.base.errors import TooLarge
 from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from orchestra.objects.schemas.faults import FAULTS_MAX
-from orchestra.objects.schemas.field_paths import follow
+from orchestra.objects.schemas.field_paths import resolve_field_path
 from orchestra.objects.schemas.formats import format_check
 from tests.unit.objects.schemas.making import TEXT, having, list_of, ruled, schema_of, table
 
@@ -84,7 +84,7 @@ def test_defaults_are_copies():
     first, second = {}, {}
     assert schema.default(first)
     first["spec"].append("b")
-    schema.read(second)
+    schema.normalize_stored(second)
     assert (second, schema.default(second)) == ({"spec": ["a"]}, False)
     assert not schema_of(having(spec=TEXT)).has_defaults
 
@@ -96,7 +96,7 @@ def test_defaults_that_multiply_refuse_a_write_and_not_a_read():
     schema, stored = schema_of(having(spec=field)), {}
     with pytest.raises(TooLarge, match="the defaults of the schema add more than"):
         schema.default({})
-    schema.read(stored)
+    schema.normalize_stored(stored)
     assert len(json.dumps(stored)) < 1_000_000
 
 
@@ -175,7 +175,7 @@ def test_any_text_is_checked_by_a_format_and_as_a_path(text):
         if check := format_check(row["schema"].get("format", "")):
             assert not check(f"{text}\0") or row["schema"]["format"] in LENIENT
     try:
-        steps, node = follow(SCHEMAS[0].root, text)
+        steps, node = resolve_field_path(SCHEMAS[0].root, text)
     except ValueError:
         return
     assert (steps, node) == ((), SCHEMAS[0].root)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from orchestra.objects.cel.patterns import PatternError, compiled
+from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.codec.content import content_of
 from orchestra.pb import custom
 
@@ -39,7 +39,7 @@ def compile_ahead(route: custom.CustomObject) -> None:
     with suppress(_TooMany):
         for pattern in _patterns(content_of(route).get("spec")):
             with suppress(PatternError):
-                compiled(pattern, spend)
+                compile_pattern(pattern, spend)
 
 
 def _patterns(value: object) -> Iterator[str]:

@@ -15,7 +15,7 @@ from orchestra.control.edge.gateways.plans.inputs import (
 )
 from orchestra.control.edge.gateways.plans.patterns import INSTRUCTIONS_MAX
 from orchestra.control.edge.route_table import BACKEND_PROTOCOLS, HOST_BYTES_MAX, RankedRule, rank_rule
-from orchestra.objects.cel.patterns import PatternError, compiled
+from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_prefix
 from orchestra.objects.times import parse_duration_ns
 from orchestra.pb import routes_v1_pb2 as routes
@@ -149,7 +149,7 @@ class RouteRules:
     def _is_valid(self, pattern: str) -> bool:
         """Whether a pattern compiles. Notes the rule's first error."""
         try:
-            compiled(pattern, self._spend, is_searched=False)
+            compile_pattern(pattern, self._spend, is_searched=False)
         except PatternError as error:
             self._pattern_error = self._pattern_error or str(error)
             return False

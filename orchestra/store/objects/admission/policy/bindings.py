@@ -22,7 +22,7 @@ from orchestra.store.objects.admission.matching import MatchRule, MatchSelectors
 from orchestra.store.objects.lists.lister import ObjectPage
 
 if TYPE_CHECKING:
-    from orchestra.objects.expressions.compiling import Compiled
+    from orchestra.objects.expressions.compiling import AdmissionPrograms
     from orchestra.pb import admissionregistration
 
 
@@ -93,7 +93,7 @@ class BoundPolicy:
         ]
         self.ignores_errors = stored.spec.failurePolicy == "Ignore"
         # The compiled expressions. None until the policy first matches a request.
-        self.programs: Compiled | None = None
+        self.programs: AdmissionPrograms | None = None
 
 
 def bound_policies(snapshot: ConfigurationSnapshot) -> list[BoundPolicy]:

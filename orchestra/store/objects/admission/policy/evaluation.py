@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound, TooLarge, Violation
 from orchestra.objects.expressions.compiling import policy_source
-from orchestra.objects.expressions.evaluating import Evaluation, Failure, Verdict
+from orchestra.objects.expressions.evaluating import Evaluation, PolicyFailure, PolicyVerdict
 from orchestra.objects.generic.documents import document_of
 from orchestra.objects.kinds import (
     ApiObject,
@@ -53,7 +53,7 @@ class PolicyReview:
         self._attributes = attributes
         self._objects = objects
         self._expressions = Expressions(attributes)
-        self._denial: Failure | None = None
+        self._denial: PolicyFailure | None = None
         # An ordered set.
         self._warnings: dict[str, None] = {}
         self._audited: list[Json] = []
@@ -133,7 +133,7 @@ class PolicyReview:
         except (BadRequest, NotFound):
             return []
 
-    def _record_failures(self, policy: BoundPolicy, binding: PolicyBinding, verdict: Verdict) -> None:
+    def _record_failures(self, policy: BoundPolicy, binding: PolicyBinding, verdict: PolicyVerdict) -> None:
         """Records the failed validations of one evaluation, according to the binding's validationActions."""
         actions = binding.spec.validationActions
         for failure in verdict.failures:
@@ -161,9 +161,9 @@ class PolicyReview:
     def _fail(self, policy: BoundPolicy, binding: PolicyBinding | None, why: str) -> None:
         """Applies the failurePolicy to an error. It can deny the request regardless of validationActions."""
         if not policy.ignores_errors:
-            self._deny(policy, binding, Failure(why))
+            self._deny(policy, binding, PolicyFailure(why))
 
-    def _deny(self, policy: BoundPolicy, binding: PolicyBinding | None, failure: Failure) -> None:
+    def _deny(self, policy: BoundPolicy, binding: PolicyBinding | None, failure: PolicyFailure) -> None:
         if self._denial is None:
             self._denial = failure._replace(
                 message=f"{_describe_policy(policy, binding)} denied request: {failure.message}"

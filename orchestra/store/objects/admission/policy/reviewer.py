@@ -56,5 +56,5 @@ class CompiledExpressions(Plugin[Any]):
         if request.kind is VALIDATING_ADMISSION_POLICY or any(each.matchConditions for each in obj.webhooks):
             compiling = await import_in_thread("orchestra.objects.expressions.compiling")
             # If the expressions exceed the compiler's limits, the validation reports that to the user.
-            with suppress(compiling.TooMuch):
+            with suppress(compiling.ExpressionsTooLarge):
                 await compute_in_thread(partial(compiling.compile_all, obj), "compiling")

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from orchestra.objects.custom.conversion_review import Review, WrongAnswer
+from orchestra.objects.custom.conversion_review import ConversionError, ConversionReview
 from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 from tests.unit.api.rest.custom.widgets import (
     APPLY,
@@ -193,7 +193,9 @@ async def test_a_wrong_answer_is_refused(rest, webhook, spoil, words):
 
 
 def test_no_value_in_an_answer_breaks_its_reader():
-    review = Review(["v1"], "1", [custom(converting().storage, "a", spec={"n": 1})], "example.com/v2")
+    review = ConversionReview(
+        ["v1"], "1", [custom(converting().storage, "a", spec={"n": 1})], "example.com/v2"
+    )
     answer = answer_to(review.request())
     first(answer)["metadata"] |= {"labels": {"a": "b"}, "annotations": {"a": "b"}}
     holders, refused = [answer], 0
@@ -204,12 +206,12 @@ def test_no_value_in_an_answer_breaks_its_reader():
                 holder[key] = odd
                 try:
                     review.converted(json.dumps(answer).encode())
-                except WrongAnswer:
+                except ConversionError:
                     refused += 1
             holder[key] = value
     assert refused > 50
     for text in (b"", b"\xff", b"[" * 100_000, b"[]" * 600_000):
-        with pytest.raises(WrongAnswer):
+        with pytest.raises(ConversionError):
             review.converted(text)
 
 

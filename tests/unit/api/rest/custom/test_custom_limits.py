@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from orchestra.objects.cel import patterns
-from orchestra.objects.expressions.compiling import Source, compiled
+from orchestra.objects.expressions.compiling import ExpressionTexts, compile_cached
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.inline_validation import TooSlowForInline, run_inline
@@ -65,7 +65,7 @@ def test_too_many_rules_are_refused_before_the_first_is_compiled():
     made = definition_of(having(**{f"a{n}": ruled({**TEXT, "maxLength": n}, rule) for n in range(20)}))
     root = compile_node(made.spec.versions[0].schema.openAPIV3Schema)
     assert "takes more than 4000000 steps" in str(*validate_create(made))
-    assert not any(each.programs for each in root.properties.values())
+    assert not any(each.compiled_rules for each in root.properties.values())
 
 
 def test_the_patterns_of_rules_count_as_steps():
@@ -87,22 +87,22 @@ async def test_the_patterns_of_a_policy_are_limited_together(rest):
 
 def test_compiled_sources_are_remembered_up_to_a_size_in_all():
     def source(number):
-        return Source((f"true // {number} {'x' * 16_000}",))
+        return ExpressionTexts((f"true // {number} {'x' * 16_000}",))
 
-    made = [compiled(source(number)) for number in range(40)]
-    assert compiled(source(24)) is made[24]
-    assert compiled(source(0)) is not made[0]
+    made = [compile_cached(source(number)) for number in range(40)]
+    assert compile_cached(source(24)) is made[24]
+    assert compile_cached(source(0)) is not made[0]
 
 
 def test_the_loop_compiles_no_large_pattern():
     schema = schema_of(having(a={**TEXT, "pattern": f"{LARGE}new"}))
-    before = patterns._large.cache_info()
+    before = patterns._compile_large.cache_info()
     with pytest.raises(TooSlowForInline):
         run_inline(schema.validate, {"a": "anew"})
-    assert patterns._large.cache_info() == before
+    assert patterns._compile_large.cache_info() == before
     assert schema.validate({"a": "anew"}) == []
 
 
 def test_unicode_classes_are_limited():
     with pytest.raises(patterns.PatternError, match="more than 256 Unicode classes"):
-        patterns.compiled(r"[\pL\PN]" * 129)
+        patterns.compile_pattern(r"[\pL\PN]" * 129)

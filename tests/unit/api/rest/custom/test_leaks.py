@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from orchestra.objects import kinds
-from orchestra.objects.custom import Definition, Version
-from orchestra.objects.schemas.nodes import Node
+from orchestra.objects.custom import CustomDefinition, CustomVersion
+from orchestra.objects.schemas.nodes import SchemaNode
 from orchestra.pb import apiextensions
 from orchestra.store.objects.admission.configurations import ConfigurationSnapshot
 from orchestra.store.objects.admission.webhooks.hooks import Hook
@@ -20,9 +20,9 @@ from scripts.cost_fuzzer.sending import Sent
 from tests.unit.api.rest.custom.widgets import MERGE, good
 
 KEPT = (
-    Definition,
-    Version,
-    Node,
+    CustomDefinition,
+    CustomVersion,
+    SchemaNode,
     kinds.AddedKind,
     apiextensions.CustomResourceDefinition,
     ConfigurationSnapshot,

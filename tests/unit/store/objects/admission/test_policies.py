@@ -6,7 +6,7 @@ import random
 import pytest
 
 from orchestra.base.errors import Forbidden, InternalError, Invalid
-from orchestra.objects.cel import Decision
+from orchestra.objects.cel import AccessDecision
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.expressions.type_checking import forms_to_check, type_check
 from orchestra.objects.kinds import CONFIG_MAP, VALIDATING_ADMISSION_POLICY_BINDING
@@ -212,7 +212,7 @@ async def test_the_authorizer_is_asked_once_about_the_author(store, clock):
 
     async def authorize(author, check):
         asked.append((check.verb, check.resource, check.namespace, check.name))
-        return Decision(author.name == "ann")
+        return AccessDecision(author.name == "ann")
 
     objects = ObjectStore(store, clock=clock, rng=random.Random(1), authorize=authorize)
     await objects.ensure_namespaces()
