@@ -25,7 +25,7 @@ async def leave_when_unreached(hub: AgentHub, members: Members) -> None:
     checks = 0
     while True:
         await asyncio.sleep(CHECK_SECONDS)
-        relays = hub.reach.relaying_masters()
+        relays = hub.reachability.relaying_masters()
         checks = checks + 1 if relays else 0
         if checks < 2:
             continue

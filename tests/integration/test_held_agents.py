@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.api.grpc.agent_service import retry_ms
 from orchestra.control.agents.feeds import cluster_info
-from orchestra.control.agents.heartbeat_intervals import SMALL, Pace
+from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE, Pace
 from orchestra.objects.kinds import POD
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
@@ -18,7 +18,7 @@ from tests.integration.test_leader_forwarding import Master, connected, masters
 from tests.waiting import until
 
 # Heartbeats come often, so that no test waits for a receipt. Pings are never missed.
-QUICK = Pace(30, SMALL.keepalive._replace(timeout_ms=60_000))
+QUICK = Pace(30, SMALL_CLUSTER_PACE.keepalive._replace(timeout_ms=60_000))
 
 
 @pytest.fixture(autouse=True)
@@ -81,8 +81,8 @@ async def test_a_change_of_leader_keeps_the_connection_and_exchanges_no_pod() ->
                 await connected(new)
             assert (node.connections, node.ordered, len(node.pods.running)) == (1, ["a", "b"], 2)
             assert (await two.server.metrics()).text().count("\norchestra_agents_held 1\n") == 1
-            assert not list(one.server.hub.reach.detours())
-            assert not one.server.hub.reach.relaying_masters()
+            assert not list(one.server.hub.reachability.detours())
+            assert not one.server.hub.reachability.relaying_masters()
 
 
 async def test_a_holder_leaves_a_leader_that_does_not_know_of_its_successor() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.control.agents.nodes.pod_cidrs import NodeRanges
+from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import POD_CIDR_LIMITS, POD_CIDRS
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
@@ -132,5 +132,7 @@ async def test_two_leaders_never_give_one_range_twice(master: Master, join: Join
     registers = [agent.Register(name=f"n{number}", labels={NETWORK_LABEL: PODS}) for number in range(8)]
     for register in registers:
         await master.objects.create(samples.node(register.name))
-    await asyncio.gather(*(NodeRanges(master.objects, master.informers).assign(each) for each in registers))
+    await asyncio.gather(
+        *(PodCidrAllocator(master.objects, master.informers).assign(each) for each in registers)
+    )
     assert len({node.spec.podCIDRs[0] for node in (await master.objects.list(NODE)).items}) == 8

@@ -111,7 +111,7 @@ class BackupsService:
                             yield output
                 return
             except ApiError:
-                if has_begun or not tries_left or not (hub.session(node) or hub.is_on_its_way(node)):
+                if has_begun or not tries_left or not (hub.session(node) or hub.is_awaiting_new_leader(node)):
                     raise
             await asyncio.sleep(_RETRY_S)
 
@@ -128,7 +128,7 @@ class BackupsService:
             raise Unavailable(
                 f'its node "{node}" is not connected: if that is gone for good, '
                 f"run `orchestra delete node {node}`",
-                not_done=hub.is_on_its_way(node),
+                not_done=hub.is_awaiting_new_leader(node),
             )
         found = await run_commands(hub, [(node, _command(volume, CopyCommand.LOOK))])
         return pb.HasVolumeResponse(has_data=found.kept)

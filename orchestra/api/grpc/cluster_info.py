@@ -88,7 +88,7 @@ class ClusterService:
                 await self._objects.store.range(Range(REGISTRY, count_only=True))
             return await self._forwarding.unary(_STATUS, request.SerializeToString(), context)
         if request.try_masters:
-            await hub.reach.try_masters()
+            await hub.reachability.try_masters()
         leader = self._leader()
         stored = await self._objects.store.range(
             Range(REGISTRY, prefix_end(REGISTRY), count_only=True, serializable=True)
@@ -110,7 +110,7 @@ class ClusterService:
             ],
             disk_bytes_written=info.disk_bytes_written(),
             started_seconds=info.started_seconds,
-            detours=islice(hub.reach.detours(), DETOURS_MAX),
+            detours=islice(hub.reachability.detours(), DETOURS_MAX),
             leader=info.name,
             leader_address=leader.address if leader is not None and leader.name == info.name else "",
         )

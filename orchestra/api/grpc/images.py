@@ -72,7 +72,7 @@ class ImagesService:
         if session is None:
             await self._objects.get(NODE, "", node)
             why = f'the agent of node "{node}" is not connected'
-            raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_on_its_way(node))
+            raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_awaiting_new_leader(node))
         if not session.has_images:
             raise BadRequest(f'the agent of node "{node}" is too old for images (0.3.0): upgrade it')
 

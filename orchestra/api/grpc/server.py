@@ -24,7 +24,7 @@ from orchestra.api.requests.message_limits import with_value_limit
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import Usage
-from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
+from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
 from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
@@ -79,7 +79,7 @@ class ApiServer:
         self._info = info
         self._forwarding = Forwarding(info.name, leader, tls)
         # Returns the signer of the tokens that the calling node gets with its pods.
-        self.token_signer: Callable[[Informers], FirstToken] = lambda informers: no_token
+        self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
             translate={StoreUnavailable: api_error},

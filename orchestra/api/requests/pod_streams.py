@@ -120,7 +120,7 @@ class PodStreams:
                         yield message
         except Unavailable as error:
             # A master's call waits for an agent that restarts, because the pod still runs.
-            error.not_done |= for_master and hub.is_back_soon(node)
+            error.not_done |= for_master and hub.is_about_to_reconnect(node)
             raise
 
 
@@ -152,7 +152,7 @@ def session_of(hub: "AgentHub", node: str) -> "AgentSession":
     session = hub.session(node)
     if session is None:
         why = f'the agent of node "{node}" is not connected'
-        raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_on_its_way(node))
+        raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_awaiting_new_leader(node))
     return session
 
 
@@ -190,7 +190,7 @@ def session_of_pod(hub: "AgentHub", pod: "core.Pod") -> "AgentSession":
             f'pod "{pod.metadata.name}" is on node "{node}", whose agent is not connected',
             kind="nodes",
             name=node,
-            not_done=hub.is_on_its_way(node),
+            not_done=hub.is_awaiting_new_leader(node),
         )
     return session
 

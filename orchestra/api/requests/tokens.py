@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.base.errors import BadRequest, Forbidden
-from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
+from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, ApiObject, kind_of
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_of, projected_tokens
 from orchestra.objects.pods.static_pods import mirrored_hash
@@ -109,7 +109,7 @@ def signed_token(
     return sign(claims, keys.keyring.token_keys[key]), claims
 
 
-def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -> FirstToken:
+def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -> PodTokenSigner:
     """Returns what signs the tokens that go to the calling node with its new pods, which saves a call each.
 
     It signs what CreateToken would answer. Where that takes a read, a wait or a webhook, it signs nothing,

@@ -154,7 +154,7 @@ def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:
         allocatable_cpu_millis=allocatable.get("cpu", 0),
         allocatable_memory_bytes=allocatable.get("memory", 0),
     )
-    if (free := hub.resources.space.free_bytes.get(node.metadata.name)) is not None:
+    if (free := hub.resources.capacity.free_bytes.get(node.metadata.name)) is not None:
         usage.disk_free_bytes = free
     heartbeat = hub.usage(node.metadata.name)
     if heartbeat is not None:

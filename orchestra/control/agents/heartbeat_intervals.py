@@ -1,6 +1,8 @@
-"""How often agents and masters exchange signs of life, by the size of the cluster. Pure.
+"""Chooses how often agents and masters exchange heartbeats and pings, by the size of the cluster. No I/O.
 
-A ping and a heartbeat each cost about 0.1 ms, so those of a small cluster would take a core at 5,000 nodes.
+A ping and a heartbeat each cost a master about 0.1 ms, so the intervals of a small cluster would use a whole
+CPU core at 5,000 nodes. A *pace* is the set of intervals for one range of cluster sizes. The leader sends it
+to each agent in the Welcome message (see `feeds/cluster_info.py`). `docs/sessions.md` has the table.
 """
 
 from typing import Final
@@ -12,29 +14,33 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # The most agents that one master serves.
 SESSIONS_MAX: Final = 10_000
-# A cluster with more nodes is large: all its masters hold agents' connections.
+# A cluster with more nodes than this is large. Its agents connect to any master, and followers relay the
+# sessions to the leader.
 LARGE_NODES: Final = ControllerSettings().large_nodes
-# A cluster that shrinks keeps its pace down to this share of the size that brought it.
-_KEPT_PERCENT: Final = 80
+# A shrinking cluster keeps its pace until it is down to this percentage of that pace's size threshold.
+_HYSTERESIS_PERCENT: Final = 80
 
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """The intervals of one size of cluster."""
+    """The heartbeat and keep-alive intervals for one range of cluster sizes."""
 
+    # The interval between an agent's Heartbeat messages.
     heartbeat_ms: int
+    # The interval and the timeout of HTTP/2 pings on the agent's connection.
     keepalive: Keepalive
     is_large: bool = True
-    # What is added to a node's lease, for the time that all agents need to reach a new leader.
+    # Added to the duration of each node's lease, to cover the time that all agents need to reach a new
+    # leader.
     lease_extension_ms: int = 0
 
     @property
     def slack_ms(self) -> int:
-        """How much later than in a small cluster the silence of either end is noticed."""
-        return _silence_ms(self.keepalive) - _silence_ms(SESSION_KEEPALIVE)
+        """How much later than in a small cluster a master or an agent notices that its peer is dead."""
+        return _failure_detection_ms(self.keepalive) - _failure_detection_ms(SESSION_KEEPALIVE)
 
     def message(self) -> agent.Pace | None:
-        """The pace as an agent is told it."""
+        """Returns the pace as it is sent to an agent, or None for a small cluster."""
         if not self.is_large:
             return None
         return agent.Pace(
@@ -43,31 +49,33 @@ class Pace:
 
 
 LEASE_EXTENSION_MS_MAX: Final = 90_000
-SMALL: Final = Pace(5000, SESSION_KEEPALIVE, is_large=False)
-# Each pace of a large cluster, after the multiple of LARGE_NODES above which it holds.
-_STEPS: Final = (
+SMALL_CLUSTER_PACE: Final = Pace(5000, SESSION_KEEPALIVE, is_large=False)
+# The paces of large clusters, largest first. Each applies above the given multiple of LARGE_NODES.
+_LARGE_PACES: Final = (
     (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
     (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True), lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(2000, 3000, without_calls=True))),
-    # Even this one has some slack, which gives agents the patience to wait behind each other's handshakes.
+    # Even this pace has a `slack_ms` above zero, because agents derive from it how long they wait for a
+    # master that is busy with the TLS handshakes of other agents.
     (1, Pace(5000, Keepalive(1000, 2500, without_calls=True))),
 )
 
 
-def pace_of(nodes: int, before: Pace = SMALL, large_nodes: int = LARGE_NODES) -> Pace:
-    """The pace of a cluster that had the pace `before`."""
-    for multiple, pace in _STEPS:
-        if nodes * 100 > multiple * large_nodes * (_KEPT_PERCENT if pace is before else 100):
+def pace_of(nodes: int, previous: Pace = SMALL_CLUSTER_PACE, large_nodes: int = LARGE_NODES) -> Pace:
+    """Returns the pace for a cluster with this many nodes, given the pace that it has had so far."""
+    for multiple, pace in _LARGE_PACES:
+        threshold_percent = _HYSTERESIS_PERCENT if pace is previous else 100
+        if nodes * 100 > multiple * large_nodes * threshold_percent:
             return pace
-    return SMALL
+    return SMALL_CLUSTER_PACE
 
 
 def keepalive_of(pace: agent.Pace) -> Keepalive | None:
-    """The keep-alive that a message asks for, or None if it is unset."""
+    """Returns the keep-alive settings in a Pace message, or None if the message is empty."""
     if pace.ping_interval_ms <= 0 or pace.ping_timeout_ms <= 0:
         return None
     return Keepalive(pace.ping_interval_ms, pace.ping_timeout_ms, without_calls=True)
 
 
-def _silence_ms(keepalive: Keepalive) -> int:
+def _failure_detection_ms(keepalive: Keepalive) -> int:
     return keepalive.interval_ms + keepalive.timeout_ms

@@ -1,4 +1,9 @@
-"""Takes what agents send in their sessions to the parts of the leader that it concerns."""
+"""Dispatches the messages that agents send to the leading master, each to the component that handles it.
+
+`hub.AgentHub` runs `Inbox.read` for each *session*, which is an agent's gRPC stream. The messages are the
+alternatives of `AgentMessage` in `agent_v1.proto`. A session is *synced* once its agent has acknowledged the
+initial snapshot of the objects that it needs.
+"""
 
 from collections.abc import AsyncIterator, Callable
 from typing import Final
@@ -9,15 +14,15 @@ from orchestra.base.errors import BadRequest
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents.feeds.cluster_info import Welcomes
-from orchestra.control.agents.feeds.dispatcher import Feed
+from orchestra.control.agents.feeds.cluster_info import WelcomeSender
+from orchestra.control.agents.feeds.dispatcher import ObjectFeed
 from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.loads import LoadFeed
 from orchestra.control.agents.feeds.receipts import Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
 from orchestra.control.agents.feeds.routes import RouteFeed
-from orchestra.control.agents.health.crash_detection import Vouching
-from orchestra.control.agents.health.leases import Leases
+from orchestra.control.agents.health.crash_detection import CrashDetector
+from orchestra.control.agents.health.leases import LeaseRenewer
 from orchestra.control.agents.reports.events import record_events
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.session import AgentSession
@@ -25,6 +30,7 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer
 
@@ -33,30 +39,38 @@ log = get_logger("agents")
 RESTART_SECONDS_MAX: Final = 600
 
 
-def restart_seconds(asked: int) -> int:
-    """How long the master waits for an agent that asks for this time."""
-    return min(max(asked, 0), RESTART_SECONDS_MAX)
+def clamp_wait_seconds(requested_seconds: int) -> int:
+    """Returns how long the master waits for an agent that asks for this many seconds to restart or stop."""
+    return min(max(requested_seconds, 0), RESTART_SECONDS_MAX)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Inbox:
-    """Handles the messages after the Register, for all sessions of a hub."""
+    """Handles all messages after the first (Register), for all sessions of a hub."""
 
     clock: Clock
+    # Records which agents are connected, for the node lifecycle controller.
     liveness: Liveness
-    vouching: Vouching
-    welcomes: Welcomes
-    leases: Leases
+    crash_detector: CrashDetector
+    # Sends the masters' addresses and the heartbeat interval when they change.
+    welcomes: WelcomeSender
+    leases: LeaseRenewer
+    # Issues digests of a node's pods, with which an agent can reconnect without exchanging them all again.
     receipts: Receipts
-    feed: Feed
-    draining: DrainNotifier
+    feed: ObjectFeed
+    # Notifies an agent when no node routes to its terminating pod any more.
+    drain_notifier: DrainNotifier
     resources: ResourceFeed
+    # Receives the status of the nodes' ingress proxies.
     routes: RouteFeed
+    # Receives the CPU and memory usage of autoscaled pods.
     loads: LoadFeed
+    # Records which nodes can serve which images to other nodes.
     image_peers: ImagePeers
+    # Receives the demand for Services that can scale to zero.
     service_use: ServiceUse
     recorder: Recorder
-    nodes: Informer
+    nodes: Informer[core.Node]
 
     async def read(self, session: AgentSession, requests: AsyncIterator[agent.AgentMessage]) -> None:
         """Handles the agent's messages until it closes the stream, which ends the session."""
@@ -78,7 +92,7 @@ class Inbox:
         if kind == "heartbeat":
             self._heartbeat(session, message.heartbeat)
         elif kind == "status_report":
-            session.pod_reports.take(message.status_report.pods)
+            session.pod_reports.enqueue(message.status_report.pods)
         elif kind == "applied":
             version = session.outbox.acknowledge(message.applied.sequence)
             if version is not None:
@@ -87,16 +101,16 @@ class Inbox:
             goodbye = message.goodbye
             self.liveness.mark_leaving(node)
             if goodbye.restarting:
-                session.restarting_seconds = restart_seconds(goodbye.restart_seconds)
+                session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
                 session.spawner_calls = goodbye.attended
         elif kind == "leaving":
             self._leaving(node, message.leaving)
         elif kind == "node_report":
-            session.take_node_report(message.node_report)
+            session.queue_node_report(message.node_report)
             if message.node_report.HasField("images"):
-                self.image_peers.take(node, message.node_report.images)
+                self.image_peers.record_report(node, message.node_report.images)
         elif kind == "volume_report":
-            session.take_volume_report(message.volume_report)
+            session.queue_volume_report(message.volume_report)
         elif kind == "wake":
             for service in message.wake.services:
                 self.service_use.want(service)
@@ -105,57 +119,66 @@ class Inbox:
         elif kind == "load_report":
             self.loads.record_report(node, message.load_report)
         elif kind == "disk_report":
-            self.resources.take_report(node, message.disk_report)
+            self.resources.record_report(node, message.disk_report)
         elif kind == "proxy_report":
-            self.routes.take_report(node, message.proxy_report)
+            self.routes.record_report(node, message.proxy_report)
         elif kind == "event_report":
-            end_at = self.feed.policies.end_at
-            known = self.nodes.get("", node)
-            uid = "" if known is None else known.metadata.uid
-            record_events(self.recorder, node, uid, message.event_report, self._is_own_pod(node), end_at)
+            owner_of_address = self.feed.policies.owner_of_address
+            node_object = self.nodes.get("", node)
+            uid = "" if node_object is None else node_object.metadata.uid
+            record_events(
+                self.recorder, node, uid, message.event_report, self._is_own_pod(node), owner_of_address
+            )
         else:
             log.warning("unknown message from an agent", node=node, kind=kind)
 
     def _heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
         session.heartbeat = heartbeat
-        self.resources.take_heartbeat(session, heartbeat)
+        self.resources.record_heartbeat(session, heartbeat)
         if heartbeat.tried_masters and session.has_tried_masters is not None:
             session.has_tried_masters.set()
         self.liveness.heartbeat(session.node, self.clock.monotonic_ns())
-        self.welcomes.renew(session)
+        self.welcomes.send_if_changed(session)
         self._renew_lease(session)
         if heartbeat.receipt_id:
-            self.receipts.give(session, heartbeat.receipt_id)
-        session.rest()
+            self.receipts.issue(session, heartbeat.receipt_id)
+        session.stop_idle_writer()
 
     def _renew_lease(self, session: AgentSession) -> None:
-        """Until its session is synced a node may count as lost, and its lease as running out."""
+        """Renews the node's lease if the last heartbeat asks for that, and the session is synced.
+
+        Before that the node may still count as lost, and the controllers may be waiting for its lease to end.
+        """
         if session.synced and session.heartbeat is not None and session.heartbeat.asked_ns:
             self.leases.renew(session.outbox, session.heartbeat.asked_ns)
 
     def _leaving(self, node: str, leaving: agent.Leaving) -> None:
-        seconds = restart_seconds(leaving.seconds)
+        """Records that a node's machine is shutting down, with the deadlines for its pods to stop."""
+        seconds = clamp_wait_seconds(leaving.seconds)
         critical_ns = min(max(leaving.critical_seconds, 0), seconds) * NS_PER_SECOND
         log.info("machine shuts down", node=node, within_s=seconds)
         ends_ns = self.clock.monotonic_ns() + seconds * NS_PER_SECOND
         self.liveness.shutting_down(node, ShutdownDeadlines(ends_ns - critical_ns, ends_ns))
 
     def _applied(self, session: AgentSession, version: int) -> None:
-        """The agent has applied everything up to a version.
+        """Handles the acknowledgement of all updates up to a version (see `feeds.drains.Drains.version`).
 
-        Only from the initial snapshot on does its node count as alive: a Ready node serves its node ports.
+        The first acknowledgement is that of the initial snapshot. Only then does the node count as connected,
+        because a Ready node must be able to serve its node ports.
         """
         if not session.synced:
             session.synced = True
-            session.seat.leave()
+            session.registration_slot.release()
             now_ns = self.clock.monotonic_ns()
-            self.vouching.returned(session.node)
+            self.crash_detector.agent_synced(session.node)
             self.liveness.connected(session.node, session.instance, now_ns)
             session.pod_reports.begin()
             self._renew_lease(session)
-        self.draining.notify(self.draining.drains.applied(session.node, version))
+        self.drain_notifier.notify(self.drain_notifier.drains.applied(session.node, version))
 
     def _is_own_pod(self, node: str) -> Callable[[str, str], bool]:
+        """Returns a function that checks whether a pod is bound to the node. An unknown pod passes."""
+
         def is_own_pod(namespace: str, name: str) -> bool:
             pod = self.feed.pods.get(namespace, name)
             return pod is None or pod.spec.nodeName == node

@@ -1,6 +1,8 @@
-"""Notices that the store was restored from a backup, and so may be older than what the nodes run and hold.
+"""Detects that the store was restored from a backup, and so may be older than the pods and volumes on nodes.
 
-A restored store has a new cluster id. Each leader compares it with the one that the store itself names.
+A restored store gets a new cluster id. Each new leader calls `last_restore_ns`, which compares the current
+cluster id with the id recorded under a key in the store. If they differ, it marks all pods as not ready until
+their nodes report them again. Agents that connect shortly afterwards are notified of the restore.
 """
 
 import asyncio
@@ -28,18 +30,26 @@ from orchestra.store.objects.authors import EXEMPT, writing_as
 
 log = get_logger("agents")
 
-# The cluster's id, a space, and the time of the last restore if there has been one.
+# Its value is the cluster's id, a space, and the wall time of the last restore in nanoseconds, if any.
 _KEY: Final = b"/orchestra/origin"
-# Agents that connect later than this are not told.
+# Agents that connect later than this after a restore are not notified of it.
 _RECENT_MS: Final = 60_000
-# A Service that publishes unready addresses never drops them, so the wait for that has an end.
+# How long to wait until the EndpointSlices list the pods as not ready. The wait needs a limit, because that
+# never happens for a Service with `publishNotReadyAddresses`.
 _SLICES_SECONDS: Final = 2.0
-_DOUBTED_AT_ONCE: Final = 256
+# How many pods are collected before their statuses are written.
+_PODS_PER_BATCH: Final = 256
 
 
-def restore_orders(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes]:
-    """Returns the order that tells an agent of a restore, or none if that is long ago."""
-    if restored_ns is None or (age_ms := abs(now_ns - restored_ns) // NS_PER_MS) >= _RECENT_MS:
+def restore_updates(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes]:
+    """Returns the encoded update that notifies an agent of a recent restore, by its key in the outbox.
+
+    The result is empty if there was no recent restore. Both arguments are wall times.
+    """
+    if restored_ns is None:
+        return {}
+    age_ms = abs(now_ns - restored_ns) // NS_PER_MS
+    if age_ms >= _RECENT_MS:
         return {}
     order = agent.Order(object=agent.OrderedObject(restored=agent.Restored(age_ms=age_ms)))
     return {"restored": agent.Orders(orders=[order]).SerializeToString()}
@@ -48,45 +58,51 @@ def restore_orders(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes
 async def last_restore_ns(
     objects: ObjectStore, informers: Informers, guards: Sequence[Compare], cluster: str
 ) -> int | None:
-    """Returns the wall time of the last restore, if there has been one. Call it before any agent is served.
+    """Returns the wall time of the last restore, or None. Call it before any agent is served.
 
-    The first leader of a restored store takes all pods for not ready, until their nodes report otherwise.
+    The first leader of a restored store marks all pods as not ready, until their nodes report otherwise.
+    `guards` are transaction conditions that hold only while this master leads. `cluster` is the cluster's id.
     Raises: ApiError, StoreUnavailable.
     """
     found = (await objects.store.range(Range(_KEY))).kvs
-    named, _, time = (found[0].value.decode(errors="replace") if found else "").partition(" ")
-    if named == cluster:
-        return int(time) if re.fullmatch("[0-9]{1,20}", time) else None
+    value = found[0].value.decode(errors="replace") if found else ""
+    recorded_cluster, _, recorded_time = value.partition(" ")
+    if recorded_cluster == cluster:
+        return int(recorded_time) if re.fullmatch("[0-9]{1,20}", recorded_time) else None
     restored_ns = None
-    if named:
+    # A new cluster has no recorded id.
+    if recorded_cluster:
         log.warning("the store was restored from a backup: asking the nodes what they run and hold")
         with writing_as(EXEMPT):
-            await _doubt_pods(objects, informers)
+            await _mark_pods_not_ready(objects, informers)
         restored_ns = objects.clock.wall_ns()
     put = Put(_KEY, f"{cluster} {restored_ns or ''}".encode())
-    # Agents are served also with a full disk. The next leader then does all this again.
+    # A full store must not keep agents from being served. The next leader then repeats all of this.
     with contextlib.suppress(NoSpace):
         if not (await objects.store.txn(Txn(guards, [put]))).succeeded:
             raise StoreUnavailable("another master leads")
     return restored_ns
 
 
-async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
-    def doubt(pod: core.Pod) -> None:
-        for ready in (
-            each for each in pod.status.conditions if (each.type, each.status) == ("Ready", "True")
-        ):
-            ready.status = "False"
-            ready.reason = NODE_NOT_READY
-            ready.message = (
-                "the store was restored from a backup, and the node has not reported the pod since"
-            )
-            ready.lastTransitionTime.CopyFrom(time_from_ns(objects.clock.wall_ns()))
+async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> None:
+    """Marks all ready pods as not ready, and waits briefly until the EndpointSlices reflect that."""
+
+    def mark_not_ready(pod: core.Pod) -> None:
+        for condition in pod.status.conditions:
+            if (condition.type, condition.status) == ("Ready", "True"):
+                condition.status = "False"
+                condition.reason = NODE_NOT_READY
+                condition.message = (
+                    "the store was restored from a backup, and the node has not reported the pod since"
+                )
+                condition.lastTransitionTime.CopyFrom(time_from_ns(objects.clock.wall_ns()))
 
     async def write(pod: core.Pod) -> None:
-        its = pod.metadata
+        metadata = pod.metadata
         await unless_gone(
-            objects.mutate(POD, its.namespace, its.name, doubt, subresource="status", uid=its.uid)
+            objects.mutate(
+                POD, metadata.namespace, metadata.name, mark_not_ready, subresource="status", uid=metadata.uid
+            )
         )
 
     uids: set[str] = set()
@@ -96,17 +112,20 @@ async def _doubt_pods(objects: ObjectStore, informers: Informers) -> None:
             uids.add(pod.metadata.uid)
         if is_ready(pod):
             ready.append(pod)
-        if len(ready) == _DOUBTED_AT_ONCE:
+        if len(ready) == _PODS_PER_BATCH:
             await run_in_batches([partial(write, each) for each in ready])
             ready.clear()
     await run_in_batches([partial(write, each) for each in ready])
-    # The keys of the slices that still have one of the pods as ready.
+    # The keys of the EndpointSlices that still list one of these pods as ready.
     outdated: set[tuple[str, str]] = set()
     changed = asyncio.Event()
 
     def slice_changed(old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None) -> None:
-        is_outdated = new is not None and not uids.isdisjoint(ready_uids(new))
-        (outdated.add if is_outdated else outdated.discard)(key_of(latest(old, new)))
+        key = key_of(latest(old, new))
+        if new is not None and not uids.isdisjoint(ready_uids(new)):
+            outdated.add(key)
+        else:
+            outdated.discard(key)
         changed.set()
 
     unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)

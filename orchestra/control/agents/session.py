@@ -1,4 +1,10 @@
-"""One agent's session: its identity, its last reports, and the parts that serve it."""
+"""The leader's state for one agent's session, the long-lived gRPC stream between the agent and the leader.
+
+`hub.AgentHub` creates an `AgentSession` when an agent registers. It holds the agent's identity and
+capabilities, the outbox of messages for the agent, and the tasks that write the agent's reports to the API.
+Register, Heartbeat, Goodbye and the other messages named here are defined in `agent_v1.proto`. The *spawner*
+is the process on a node that starts containers and outlives the agent.
+"""
 
 import asyncio
 import contextlib
@@ -8,10 +14,10 @@ from collections.abc import Callable
 from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.delivery.outbox import Outbox
-from orchestra.control.agents.delivery.pod_token import FirstToken, no_token
-from orchestra.control.agents.heartbeat_intervals import SMALL
-from orchestra.control.agents.nodes.registration import home_of
-from orchestra.control.agents.nodes.registration_queue import Seat
+from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
+from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE
+from orchestra.control.agents.nodes.registration import data_directory_id
+from orchestra.control.agents.nodes.registration_queue import RegistrationSlot
 from orchestra.control.agents.reports.node_clock import NodeClock
 from orchestra.control.agents.reports.node_status import NodeStatusWriter
 from orchestra.control.agents.reports.pods import PodReportWriter
@@ -22,15 +28,15 @@ from orchestra.pb import agent_v1_pb2 as agent
 class AgentSession:
     """An agent that has registered, for as long as its Session call is open.
 
-    Its tasks run inside `async with`. A writer runs only once the agent has reported something, because most
-    sessions of a large cluster are idle.
+    The session's tasks run inside `async with session`. Each report writer starts only once the agent has
+    sent such a report, because most sessions of a large cluster are idle.
     """
 
     def __init__(
         self,
         register: agent.Register,
         clock: NodeClock,
-        seat: Seat,
+        registration_slot: RegistrationSlot,
         tasks: Supervisor,
         outbox: Outbox,
         pod_reports: PodReportWriter,
@@ -38,18 +44,28 @@ class AgentSession:
         new_volume_reports: Callable[[], VolumeReportWriter],
     ) -> None:
         self.node = register.name
+        # The id of the agent's process. A restarted agent has a new one.
         self.instance = register.instance
-        self.home = home_of(register)
-        # Whether the agent's spawner calls the master when the agent dies (see Vouching).
+        # Identifies the agent's data directory and the machine's boot, which a restarted agent keeps.
+        self.data_directory_id = data_directory_id(register)
+        # Whether the node's spawner calls the master when the agent dies (see `health/crash_detection.py`).
         self.attended = register.attended
+        # The next five flags say which features the agent supports; older releases lack some of them.
+        # Commands to list, pull and remove images.
         self.has_images = register.HasField("images")
+        # FollowLoads, with which the leader subscribes to the usage of autoscaled pods.
         self.follows_loads = register.follows_loads
+        # Requests for the node's own log files.
         self.serves_node_logs = register.serves_node_logs
+        # NodeResources, which lists extended resources and the folders of StorageClasses.
         self.follows_resources = register.HasField("disk_free_bytes")
-        self.first_token: FirstToken = no_token
+        # The longer heartbeat and ping intervals of large clusters.
         self.follows_pace = register.follows_pace
+        # Signs the ServiceAccount token that is sent along with a new pod.
+        self.sign_pod_token: PodTokenSigner = no_token
         self.clock = clock
-        self.seat = seat
+        # Counts against the limit of concurrent registrations. It is released once the session is synced.
+        self.registration_slot = registration_slot
         self.tasks = tasks
         self.outbox = outbox
         self.pod_reports = pod_reports
@@ -57,91 +73,102 @@ class AgentSession:
         self._new_volume_reports = new_volume_reports
         self._node_status: NodeStatusWriter | None = None
         self._volume_reports: VolumeReportWriter | None = None
-        # The name of the task that writes pod reports while one runs, and how many there have been.
-        self._statuses = ""
-        self._starts = 0
+        # The name of the running task that writes pod reports, or "" if none runs.
+        self._status_task_name = ""
+        # How many such tasks were started. It makes their names unique.
+        self._status_task_count = 0
+        # The context of the agent's call, which identifies the agent as the caller.
         self._context = contextvars.copy_context()
-        # The master that relays this session, "" if the agent has dialled this one.
+        # The name of the master that relays this session, or "" if the agent is connected directly.
         self.relay = ""
-        # The agent's own connection to this master, if it has one.
+        # The agent's connection to this master. It is None for a relayed session.
         self.origin: RequestOrigin | None = None
-        # Whether the stream has ended in an orderly way, and whether the same agent has opened another one.
-        self.is_closed_by_peer = self.is_replaced = False
-        # The last one; it carries the node's usage.
+        # Whether the agent has closed the stream cleanly.
+        self.is_closed_by_peer = False
+        # Whether the same agent process has opened a newer session.
+        self.is_replaced = False
+        # The last heartbeat, which carries the node's resource usage.
         self.heartbeat: agent.Heartbeat | None = None
         # Whether the agent has applied the initial snapshot.
         self.synced = False
-        # The masters' addresses, as the agent has them.
+        # The masters' addresses, and the heartbeat and ping intervals, that the agent was last sent.
         self.masters: tuple[str, ...] = ()
-        self.pace = SMALL
-        # The id and the digest of the last Receipt.
+        self.pace = SMALL_CLUSTER_PACE
+        # The id and the digest of the last Receipt that the agent was sent (see `feeds/receipts.py`).
         self.receipt = 0, b""
-        # Why the node has no pod ranges, as the agent has it.
+        # The last explanation that the agent was sent of why its node has no pod CIDRs.
         self.why_no_cidrs = ""
-        # From the agent's Goodbye: when its successor is due, and whether its spawner calls meanwhile.
+        # From the agent's Goodbye: within how many seconds the restarted agent will connect (None if no
+        # restart was announced), and whether the spawner will call the master in the meantime.
         self.restarting_seconds: int | None = None
         self.spawner_calls = False
-        # Other instances that have asked for this node's name, and when each did first (monotonic).
-        self.rivals: dict[str, int] = {}
-        # Set when the agent has answered the last request to dial every master.
+        # Other agent processes that have tried to register under this node's name: the monotonic time of the
+        # first attempt in nanoseconds, by their `instance`.
+        self.competing_instances: dict[str, int] = {}
+        # Set when the agent has answered the last request to test its connectivity to every master.
         self.has_tried_masters: asyncio.Event | None = None
         self._is_over = False
         self._ended: asyncio.Event | None = None
 
     @property
     def is_agent_expected(self) -> bool:
-        """Whether this session ends although its agent does not: that is back, or only its relay broke."""
+        """Whether the agent is probably still running although this session ends.
+
+        Either it has opened a newer session already, or the stream broke on its way through a relaying
+        master.
+        """
         if self.restarting_seconds is not None:
             return False
         return self.is_replaced or (bool(self.relay) and not self.is_closed_by_peer)
 
     async def __aenter__(self) -> None:
-        self.pod_reports.on_work = self._write_statuses
+        self.pod_reports.on_work = self._start_status_writer
 
     async def __aexit__(self, *_: object) -> None:
         self.pod_reports.on_work = None
         try:
             await self.tasks.stop()
         finally:
-            # They refer to this session. A master frees old objects only if they are in no cycle.
+            # The tasks refer back to this session. A master rarely runs the cycle collector on old objects,
+            # so the reference cycle is broken here.
             for task in self.tasks.status():
                 self.tasks.forget(task.name)
 
-    def _write_statuses(self) -> None:
-        if not self._statuses:
-            self._starts += 1
-            self._statuses = f"statuses-{self._starts}"
-            # The caller may be an informer, and the writes are made in the name of the agent.
-            self._context.run(self.tasks.start, self._statuses, self.pod_reports.run)
+    def _start_status_writer(self) -> None:
+        if not self._status_task_name:
+            self._status_task_count += 1
+            self._status_task_name = f"statuses-{self._status_task_count}"
+            # This may be called from an informer's handler, but the writes must be made as the agent.
+            self._context.run(self.tasks.start, self._status_task_name, self.pod_reports.run)
 
-    def rest(self) -> None:
-        """Ends the tasks that write pod reports if they are idle. The next report starts them again."""
-        if self._statuses and self.pod_reports.is_idle:
-            self.tasks.cancel(self._statuses)
-            self._statuses = ""
+    def stop_idle_writer(self) -> None:
+        """Stops the task that writes pod reports if it is idle. The next report starts it again."""
+        if self._status_task_name and self.pod_reports.is_idle:
+            self.tasks.cancel(self._status_task_name)
+            self._status_task_name = ""
 
-    def take_node_report(self, report: agent.NodeReport) -> None:
-        """Has a report written. The first one starts the writer."""
+    def queue_node_report(self, report: agent.NodeReport) -> None:
+        """Queues a report for writing. The first report starts the writer."""
         if self._node_status is None:
             self._node_status = self._new_node_status()
             self.tasks.start("conditions", self._node_status.run)
-        self._node_status.take(report)
+        self._node_status.enqueue(report)
 
-    def take_volume_report(self, report: agent.VolumeReport) -> None:
-        """Has a report written. The first one starts the writer."""
+    def queue_volume_report(self, report: agent.VolumeReport) -> None:
+        """Queues a report for writing. The first report starts the writer."""
         if self._volume_reports is None:
             self._volume_reports = self._new_volume_reports()
             self.tasks.start("volumes", self._volume_reports.run)
-        self._volume_reports.take(report)
+        self._volume_reports.enqueue(report)
 
     def end(self) -> None:
-        """The session has ended."""
+        """Marks the session as ended, and wakes the tasks that wait for that."""
         self._is_over = True
         if self._ended is not None:
             self._ended.set()
 
-    async def has_ended(self, within_seconds: float) -> bool:
-        """Whether the session ends within a time."""
+    async def wait_until_ended(self, within_seconds: float) -> bool:
+        """Waits for the session to end, for at most the given time. Returns whether it has ended."""
         if not self._is_over:
             self._ended = self._ended or asyncio.Event()
             with contextlib.suppress(TimeoutError):

@@ -1,4 +1,8 @@
-"""All open sessions, by node name; decides whether an agent may take over a name."""
+"""The leader's table of open agent sessions, by node name. It also resolves conflicts over a name.
+
+A *session* is the long-lived gRPC stream of one node's agent. `hub.AgentHub` adds and removes sessions, and
+the feeds look them up to send updates. An *instance* is the id of one agent process.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -6,21 +10,21 @@ from typing import Final
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Unavailable
 from orchestra.control.agents.heartbeat_intervals import SESSIONS_MAX
-from orchestra.control.agents.nodes.registration import home_of
+from orchestra.control.agents.nodes.registration import data_directory_id
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
 
 # How long a new session of the same agent waits for its old one to end.
 REPLACE_SECONDS: Final = 5.0
-# How long after an agent was killed its stream may still look open, while its successor already dials.
+# How long the stream of a killed agent may still appear open while the restarted agent already connects.
 NOTICE_SECONDS: Final = 0.2
-# Instances remembered that ask for the name of one connected node.
-RIVALS_MAX: Final = 16
+# How many competing instances are remembered for the name of one connected node.
+COMPETING_INSTANCES_MAX: Final = 16
 
 
-class Sessions:
-    """One session for each node name. Bound: SESSIONS_MAX."""
+class SessionTable:
+    """Holds at most one session for each node name, and at most SESSIONS_MAX in all."""
 
     def __init__(self, liveness: Liveness, clock: Clock) -> None:
         self._liveness = liveness
@@ -31,54 +35,57 @@ class Sessions:
         return iter(self._sessions.values())
 
     def get(self, node: str) -> AgentSession | None:
-        """The node's session, also while it is closing."""
+        """Returns the node's session, even if it is closing."""
         return self._sessions.get(node)
 
     def add(self, session: AgentSession) -> None:
-        """Registers a session whose name claim() found free, in the same turn of the event loop."""
+        """Adds a session. Call it in the same event loop iteration in which `reserve_name` has succeeded."""
         self._sessions[session.node] = session
 
     def remove(self, session: AgentSession) -> None:
-        """The session has ended."""
+        """Removes a session that has ended, unless a newer session has replaced it."""
         if self._sessions.get(session.node) is session:
             del self._sessions[session.node]
 
-    async def claim(self, register: agent.Register) -> str:
-        """Why the agent cannot have its node name; "" if it can.
+    async def reserve_name(self, register: agent.Register) -> str:
+        """Frees a node's name for a registering agent. Returns "", or the reason why that is not possible.
 
-        Ends an old session of the same agent first.
+        An older session of the same agent, or of its predecessor on the same machine, is ended first.
         """
         if len(self._sessions) >= SESSIONS_MAX:
             return f"this master already serves {SESSIONS_MAX} agents"
         old = self._sessions.get(register.name)
         if old is None:
             return ""
-        # Only one agent at a time runs on a data directory, so that a new one there replaces the old.
-        is_successor = old.instance == register.instance or old.home == home_of(register) != ""
-        if not is_successor and not old.outbox.closed and not await old.has_ended(NOTICE_SECONDS):
-            if len(old.rivals) >= RIVALS_MAX:
-                old.rivals.clear()
-            old.rivals.setdefault(register.instance, self._clock.monotonic_ns())
+        # Only one agent at a time can run on a data directory, so a new agent there has replaced the old one.
+        has_same_data_directory = old.data_directory_id != "" and old.data_directory_id == data_directory_id(
+            register
+        )
+        is_successor = old.instance == register.instance or has_same_data_directory
+        if not is_successor and not old.outbox.closed and not await old.wait_until_ended(NOTICE_SECONDS):
+            if len(old.competing_instances) >= COMPETING_INSTANCES_MAX:
+                old.competing_instances.clear()
+            old.competing_instances.setdefault(register.instance, self._clock.monotonic_ns())
             return (
                 f'another agent named "{register.name}" is connected: give this one a name of its own '
                 "(--name), or stop the other"
             )
         old.is_replaced = old.instance == register.instance
         old.outbox.close(Unavailable("the agent has dialled again: this session is over"))
-        if not await old.has_ended(REPLACE_SECONDS):
+        if not await old.wait_until_ended(REPLACE_SECONDS):
             return f'the old session of "{register.name}" has not ended yet'
         if register.name in self._sessions:
             return f'another agent named "{register.name}" was faster'
         return ""
 
     def is_displaced(self, register: agent.Register) -> bool:
-        """Whether the agent that has the name has sent heartbeats since this one first asked for it.
+        """Whether the agent that holds the name has sent a heartbeat since this agent first asked for it.
 
-        Then two machines run under one name; otherwise the connected one may be dead.
+        If so, two machines run under one name. Otherwise the connected agent may be dead.
         """
         state = self._liveness.state(register.name)
         holder = self._sessions.get(register.name)
-        asked_ns = holder.rivals.get(register.instance) if holder is not None else None
+        asked_ns = holder.competing_instances.get(register.instance) if holder is not None else None
         return (
             state is not None
             and asked_ns is not None

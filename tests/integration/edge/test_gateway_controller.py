@@ -8,7 +8,7 @@ import yaml
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.feeds.routes import RouteFeed
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.edge.loader import EdgeLoader
 from orchestra.objects.codec.content import content_of
@@ -58,7 +58,7 @@ async def world():
 @asynccontextmanager
 async def leading(world):
     """One term of a leader. Yields its waker and its feed, once the model is complete."""
-    feed = RouteFeed(Sessions(world.liveness, world.clock))
+    feed = RouteFeed(SessionTable(world.liveness, world.clock))
     waker = EdgeLoader(world.group.context, feed)
     async with Supervisor("term") as tasks:
         tasks.start("edge", waker.run)
@@ -94,7 +94,7 @@ async def test_life_of_a_gateway(world):
             service = await world.until(SERVICE, "default", "g-orchestra", bool)
             ports = {"nodes/80": 80, "default/g/80": service.spec.ports[0].targetPort.intVal}
             report = routes.ProxyReport(ports=ports).SerializeToString()
-            feed.take_report("n1", report)
+            feed.record_report("n1", report)
             served = await status(world, "Gateway", "g", lambda found: "addresses" in found)
             assert [each["value"] for each in served["addresses"]] == ["192.0.2.1", service.spec.clusterIP]
             await client.apply(manifest("Gateway", "g", gateway.replace("LABELS", "{new: x}")))
@@ -114,7 +114,7 @@ async def test_life_of_a_gateway(world):
         async with leading(world) as (waker, feed):
             assert feed.snapshot("n1") == pieces
             assert await world.settle() == revision
-            feed.take_report("n1", report)
+            feed.record_report("n1", report)
             assert await world.settle() == revision
 
             await world.objects.delete(world.objects.kinds.in_group(GROUP, "GatewayClass"), "", "orchestra")

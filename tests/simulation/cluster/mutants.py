@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.control.agents.feeds import loads
-from orchestra.control.agents.feeds.load_resampling import Recounts
+from orchestra.control.agents.feeds.load_resampling import LoadResampler
 from orchestra.control.controllers.autoscaling.plans import behavior, replica_calculator
 from orchestra.control.controllers.autoscaling.plans.history import AutoscalerHistory
 from orchestra.control.controllers.custom_resources.definitions import (
@@ -95,9 +95,13 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
     "a deposed leader keeps its agents": ((AgentsService, "close", lambda real: _doors_stay_open),),
     "new pods count beside old measurements": (
         (replica_calculator, "_latecomers", lambda real: lambda *_: []),
-        # A recount or a steady report would replace the old ones.
+        # A resample or a steady report would replace the old ones.
         (loads, "POLL_SECONDS", lambda real: 2 * real),
-        (Recounts, "take", lambda real: lambda self, node, report: self._loads.record_report(node, report)),
+        (
+            LoadResampler,
+            "record_report",
+            lambda real: lambda self, node, report: self._loads.record_report(node, report),
+        ),
     ),
     "pods that have left are forgotten": (
         (

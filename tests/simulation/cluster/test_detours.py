@@ -22,7 +22,7 @@ def leader(world: World) -> Master:
 def detours(world: World) -> dict[str, tuple[list[str], str]]:
     plane = leader(world).control_plane
     assert plane is not None
-    return {each.node: (list(each.unreached), each.relay) for each in plane.hub.reach.detours()}
+    return {each.node: (list(each.unreached), each.relay) for each in plane.hub.reachability.detours()}
 
 
 async def with_pods(world: World) -> None:
@@ -117,7 +117,7 @@ def test_a_node_that_misses_a_follower_says_so_when_it_is_asked_and_until_that_i
         assert first.process is not None
         assert first.control_plane is not None
         world.network.cut("n1", follower.name)
-        asking = first.process.start(first.control_plane.hub.reach.try_masters(), "doctor")
+        asking = first.process.start(first.control_plane.hub.reachability.try_masters(), "doctor")
         await world.until(wants(asking.done, "the answers"), 4.0)
         assert detours(world) == {"n1": ([follower.address], "")}
         world.network.join("n1")

@@ -1,5 +1,6 @@
-"""Queues, merges and encodes the updates that the feeds produce for agents.
+"""Queues, merges and encodes the updates (new, changed or removed objects) that the leader sends to agents.
 
-Each session has an `outbox` for the updates that concern only its node. Objects that all agents need, such as
-Services, are kept once in `shared_table`, encoded once by `shared_chunks`, and passed on in `rounds`.
+The modules in `../feeds` produce the updates. Each agent's session has an `outbox` for those that concern
+only its node. Objects that all agents need, such as Services, are kept once in `shared_table` and encoded
+once by `shared_chunks`. `rounds` limits the rate at which their changes are sent in a large cluster.
 """

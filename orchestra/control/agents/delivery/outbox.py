@@ -1,4 +1,19 @@
-"""What waits to be sent to one agent: orders, merged and numbered, and other messages."""
+"""The queue of everything that the leader has yet to send to one agent.
+
+The feeds push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream.
+Terms:
+
+- An *update* is a new, changed or removed object, encoded as an entry of `Orders.orders` (`agent_v1.proto`).
+  Updates are sent in *batches*, which have sequence numbers that the agent acknowledges.
+- *Shared* objects, such as Services, go to all agents. They are not queued here: the outbox keeps only the
+  agent's *position* in `shared_table.SharedTable`, and fetches the *chunks* of changes since that position.
+- A *preview* is a change of a shared object that is not in a chunk yet, and is sent early because a queued
+  pod may depend on it.
+- A *bookmark* is an encoded position, with which an agent resumes in its next session.
+- A *Pack* is a compressed group of updates. Agents of 0.4.0 and older support neither Packs nor bookmarks.
+
+The protobuf wire format is written by hand, so that an update is encoded only once for all its recipients.
+"""
 
 import asyncio
 from collections import deque
@@ -12,7 +27,7 @@ from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.varint import varint
 from orchestra.control.agents.delivery.rounds import Rounds
-from orchestra.control.agents.delivery.shared_chunks import Chunk, Mark
+from orchestra.control.agents.delivery.shared_chunks import Chunk, TablePosition
 from orchestra.control.agents.delivery.shared_table import ALL_PODS
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -20,35 +35,42 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
 
-# An Orders message ends with the order that reaches this size.
+# An Orders message ends with the update that brings it to this size.
 ORDERS_BYTES: Final = 1024 * 1024
-# The same for a message with Packs, which grow severalfold at the agent.
+# The same limit for a message with Packs, which are several times as large once the agent decompresses them.
 PACKED_ORDERS_BYTES: Final = 64 * 1024
-# Messages other than orders that wait for a slow agent.
+# How many messages other than updates may wait for a slow agent.
 MESSAGES_MAX: Final = 4096
-# Batches of orders that an agent has not acknowledged, remembered one by one.
+# How many unacknowledged batches are tracked separately. Further batches are merged into the last entry.
 UNACKNOWLEDGED_MAX: Final = 1024
-# How long an agent may not read before it is disconnected.
+# How long a write to the stream may block before the agent is disconnected.
 STALL_SECONDS: Final = 10.0
 
+# Encoded protobuf field tags, some with their value.
 _REMOVED: Final = b"\x08\x01"  # Order.removed: true
 _TOKEN: Final = b"\xe2\x03"  # Order.token
 _SYNCED: Final = b"\x18\x01"  # Orders.synced: true
 _BOOKMARK: Final = b"\xc2\x02"  # Orders.bookmark
 _RESUMED: Final = b"\xc8\x02\x01"  # Orders.resumed: true
 _DRAIN_DELAY: Final = b"\xd0\x02"  # Orders.drain_delay_ms
-_SECOND: Final = b"\x12"  # Order.object, Orders.orders, MasterMessage.orders
+_SEQUENCE: Final = b"\x08"  # Orders.sequence
+_FIELD_2: Final = b"\x12"  # Order.object, Orders.orders, MasterMessage.orders
 
 
 def object_key(obj: ApiObject) -> Hashable:
-    """Returns an order's key by uid, so that a recreated object does not replace the old one's removal."""
+    """Returns the key under which an object's update is queued.
+
+    It contains the uid, so that the update of a recreated object does not replace the old object's removal.
+    """
     return kind_of(obj).number, obj.metadata.uid
 
 
-def order(obj: ApiObject, *, removed: bool = False, token: bytes = b"", deterministic: bool = False) -> bytes:
-    """One encoded entry of agent.Orders.orders; a removed object is reduced to name, namespace and uid.
+def encode_update(
+    obj: ApiObject, *, removed: bool = False, token: bytes = b"", deterministic: bool = False
+) -> bytes:
+    """Encodes an object as one entry of `Orders.orders`. A removed object keeps only name, namespace and uid.
 
-    With `deterministic`, all masters make the same bytes.
+    `token` is the ServiceAccount token for a pod. With `deterministic`, all masters produce the same bytes.
     """
     if removed:
         reference = kind_of(obj).new()
@@ -56,43 +78,50 @@ def order(obj: ApiObject, *, removed: bool = False, token: bytes = b"", determin
             setattr(reference.metadata, field, getattr(obj.metadata, field))
         obj = reference
     wrapped = envelope(kind_of(obj), obj.SerializeToString(deterministic=deterministic))
-    body = b"".join((_REMOVED if removed else b"", _SECOND, varint(len(wrapped)), wrapped))
+    body = b"".join((_REMOVED if removed else b"", _FIELD_2, varint(len(wrapped)), wrapped))
     if token:
         body += _TOKEN + varint(len(token)) + token
-    return b"".join((_SECOND, varint(len(body)), body))
+    return b"".join((_FIELD_2, varint(len(body)), body))
 
 
 class Outbox:
-    """Queues what an agent is sent. A newer order for an object replaces one that is not sent yet.
+    """Queues the updates and messages for one agent. A newer update replaces an unsent one with the same key.
 
-    Of the objects that all agents get it holds only the agent's position, and `rounds` has the rest.
-    `bookmark` is Register.bookmark, which is None for an agent that knows no Packs.
-    Made in the task of the agent's call, which it ends when the agent stops reading.
-    Bound: one order for each object that only this agent has to know; MESSAGES_MAX messages; STALL_SECONDS
-    for each write.
+    `rounds` provides the shared objects, and schedules the wake-ups of all outboxes. `bookmark` comes from
+    the agent's Register message, and is None if the agent does not support Packs.
+
+    Create the outbox in the task that serves the agent's call: it ends that call if the agent stops reading.
+    It holds at most one update for each of the node's own objects, and MESSAGES_MAX other messages.
     """
 
     def __init__(self, node: str, rounds: Rounds, bookmark: bytes | None = None) -> None:
         self._node = node
         self._rounds = rounds
         self._bookmark = bookmark
-        self._orders: dict[Hashable, bytes] = {}
-        self._ahead: dict[Hashable, bytes] = {}
+        # The queued updates, by key. A batch has `_priority_updates`, then shared objects, then `_updates`.
+        self._updates: dict[Hashable, bytes] = {}
+        self._priority_updates: dict[Hashable, bytes] = {}
         self._messages: deque[agent.MasterMessage] = deque()
-        # The shared objects that the agent has been sent. It is None before the initial snapshot.
-        self._mark: Mark | None = None
-        # The namespaces of the queued pods, and how many previews of each scope were sent since the mark.
+        # The state of the shared objects that the agent has been sent. It is None before the initial
+        # snapshot.
+        self._position: TablePosition | None = None
+        # The namespaces of the queued pods, as an ordered set.
         self._namespaces: dict[str, None] = {}
-        self._previewed: dict[str, int] = {}
+        # By namespace, or ALL_PODS: how many previews were sent since the agent's position last moved.
+        self._previews_sent: dict[str, int] = {}
         self._wake = asyncio.Event()
+        # The last sequence number that was sent.
         self._sequence = 0
-        # The sequence, version and waiters of each batch that the agent has yet to acknowledge.
+        # For each batch that the agent has yet to acknowledge: its last sequence number, the version of
+        # endpoint removals that it contains (`TablePosition.drain_version`), and the futures that wait for
+        # it.
         self._unacknowledged: deque[tuple[int, int, list[asyncio.Future[None]]]] = deque()
-        # The calls of applied() that have no batch yet, each with the number of the mark that it needs.
+        # The futures of applied() that belong to no batch yet, each after the number of the position it
+        # needs.
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         # Whether the agent was asked to acknowledge the last batch.
-        self._has_asked = False
-        # Whether the initial snapshot is queued.
+        self._is_ack_requested = False
+        # Whether begin() has queued the initial snapshot.
         self.has_begun = False
         self._closed = False
         self._reason: ApiError | None = None
@@ -105,16 +134,16 @@ class Outbox:
         return self._closed
 
     @property
-    def has_orders(self) -> bool:
-        """Whether an order for this agent alone is still queued."""
-        return bool(self._orders or self._ahead)
+    def has_updates(self) -> bool:
+        """Whether any update for this agent alone is still queued."""
+        return bool(self._updates or self._priority_updates)
 
     def begin(self, snapshot: Mapping[Hashable, bytes], *, may_resume: bool = True) -> None:
-        """Queues the node's own part of the initial snapshot. Orders pushed before are newer and win.
+        """Queues the node's own part of the initial snapshot. Updates pushed earlier are newer, and are kept.
 
-        Unless it `may_resume`, the agent gets all shared objects, whichever it has.
+        If `may_resume` is false, the agent's bookmark is ignored, and it is sent all shared objects.
         """
-        self._orders = {**snapshot, **self._orders}
+        self._updates = {**snapshot, **self._updates}
         if self._bookmark and not may_resume:
             self._bookmark = b""
         self.has_begun = True
@@ -122,52 +151,54 @@ class Outbox:
             self._rounds.join(self._wake)
         self._rounds.wake(self._wake)
 
-    def push(self, key: Hashable, entry: bytes) -> None:
-        """Queues an order made by order()."""
-        self._orders[key] = entry
+    def push(self, key: Hashable, update: bytes) -> None:
+        """Queues an encoded update."""
+        self._updates[key] = update
         self._rounds.wake(self._wake)
 
-    def push_pod(self, key: Hashable, entry: bytes, namespace: str) -> None:
-        """Queues the order of a pod, behind the Services and image tags that it may depend on."""
+    def push_pod(self, key: Hashable, update: bytes, namespace: str) -> None:
+        """Queues a pod's update, behind the changed Services and image tags that the pod may depend on."""
         self._namespaces[namespace] = None
-        self.push(key, entry)
+        self.push(key, update)
 
     def expect_pods(self, namespaces: Iterable[str]) -> None:
-        """Does the same for the pods of the initial snapshot."""
+        """Sends these namespaces' changed Services, and image tags, before the initial snapshot's pods."""
         self._namespaces.update(dict.fromkeys(namespaces))
 
     def push_all(self, entries: Mapping[Hashable, bytes]) -> None:
-        """Queues orders behind all that are queued, also where they replace one."""
-        for key in self._orders.keys() & entries.keys():
-            del self._orders[key]
-        self._orders.update(entries)
+        """Appends updates to the queue. Unlike push(), it also moves replaced updates to the end."""
+        for key in self._updates.keys() & entries.keys():
+            del self._updates[key]
+        self._updates.update(entries)
         self._rounds.wake(self._wake)
 
     def applied(self) -> asyncio.Future[None]:
-        """Returns a future that ends once the agent has applied all orders so far, or its session is over.
+        """Returns a future that completes once the agent has applied all updates so far, or has disconnected.
 
-        In a large cluster that may take until the end of the next round.
+        In a large cluster that may take until the end of the next round of updates (see `rounds.py`).
         """
         done: asyncio.Future[None] = self._loop.create_future()
         table = self._rounds.table
-        is_current = self._mark is table.mark and not (table.unsealed or self._orders or self._ahead)
-        if self._closed or (is_current and self._has_asked and not self._unacknowledged):
+        is_current = self._position is table.position and not (
+            table.unsealed_count or self._updates or self._priority_updates
+        )
+        if self._closed or (is_current and self._is_ack_requested and not self._unacknowledged):
             done.set_result(None)
         else:
             self._waiters = [each for each in self._waiters if not each[1].done()]
-            self._waiters.append((table.mark.number + bool(table.unsealed), done))
-            self._rounds.hurry()
+            self._waiters.append((table.next_position_number(), done))
+            self._rounds.expedite()
             self._rounds.wake(self._wake)
         return done
 
-    def push_ahead(self, key: Hashable, entry: bytes) -> None:
-        """Queues an order before all shared ones and all that push() has queued, and behind all others."""
-        self._ahead.pop(key, None)
-        self._ahead[key] = entry
+    def push_ahead(self, key: Hashable, update: bytes) -> None:
+        """Queues an update to be sent before the shared objects and before all updates queued by push()."""
+        self._priority_updates.pop(key, None)
+        self._priority_updates[key] = update
         self._rounds.wake(self._wake)
 
     def send(self, message: agent.MasterMessage) -> None:
-        """Queues a message, behind all orders queued so far."""
+        """Queues a message other than an update, behind all updates queued so far."""
         if len(self._messages) >= MESSAGES_MAX:
             self.close(Unavailable("the agent reads too slowly: session ended, dial again"))
             return
@@ -180,20 +211,23 @@ class Outbox:
             self._closed = True
             self._reason = reason
             self._rounds.leave(self._wake)
-            _release(waiter for _, waiter in self._waiters)
-            _release(waiter for _, _, waiters in self._unacknowledged for waiter in waiters)
+            _complete_futures(waiter for _, waiter in self._waiters)
+            _complete_futures(waiter for _, _, waiters in self._unacknowledged for waiter in waiters)
             self._wake.set()
 
     def acknowledge(self, sequence: int) -> int | None:
-        """The version that an agent has applied when it acknowledges a sequence number; None: nothing new."""
+        """Handles the agent's acknowledgement of all batches up to a sequence number.
+
+        Returns the `TablePosition.drain_version` that the agent has now applied, or None if nothing is new.
+        """
         version = None
         while self._unacknowledged and self._unacknowledged[0][0] <= sequence:
             _, version, waiters = self._unacknowledged.popleft()
-            _release(waiters)
+            _complete_futures(waiters)
         return version
 
     async def outgoing(self) -> AsyncGenerator[bytes | agent.MasterMessage, None]:
-        """What to write to the stream, until close(). Raises: the reason given to close()."""
+        """Yields the messages to write to the stream, until close(). Raises: the reason given to close()."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -201,97 +235,117 @@ class Outbox:
                 if self._reason is not None:
                     raise self._take_reason()
                 return
-            # Later messages have to stay behind later orders.
-            messages = len(self._messages)
+            # A message that is queued during the writes below must wait for the updates queued before it.
+            message_count = len(self._messages)
             for message in await self._take_orders():
                 if len(message) >= PACKED_ORDERS_BYTES and self._rounds.is_large:
                     await yield_if_due()
                 with self._stall_timer():
                     yield message
-            for _ in range(messages):
+            for _ in range(message_count):
                 with self._stall_timer():
                     yield self._messages.popleft()
 
     def _take_reason(self) -> ApiError:
-        """Its traceback will refer to this outbox, which therefore must not refer to it."""
+        """Returns and forgets the reason for closing, whose traceback would form a cycle with this outbox."""
         reason, self._reason = self._reason, None
         assert reason is not None
         return reason
 
     async def _take_orders(self) -> Iterable[bytes]:
-        """Returns all that the agent lacks, as encoded MasterMessages."""
-        before = self._mark
+        """Empties the queues of updates, and returns the next batch as encoded MasterMessages."""
+        previous_position = self._position
         chunks, is_resumed = self._take_chunks()
-        mark = self._rounds.table.mark
-        knows_packs = self._bookmark is not None
+        position = self._rounds.table.position
+        supports_packs = self._bookmark is not None
         previews = self._take_previews()
-        waiters = [waiter for number, waiter in self._waiters if number <= mark.number]
-        if self._closed or not (chunks or previews or waiters or self._orders or self._ahead):
+        waiters = [waiter for number, waiter in self._waiters if number <= position.number]
+        if self._closed or not (chunks or previews or waiters or self._updates or self._priority_updates):
             return ()
-        entries = [*self._ahead.values()]
-        own = [*previews, *self._orders.values()]
-        self._ahead = {}
-        self._orders = {}
-        self._has_asked = False
-        each = b""
-        last = _SYNCED if before is None else b""
-        others = b""
-        if knows_packs:
-            delay_ms = self._rounds.delay_ms()
-            each = (_RESUMED if is_resumed else b"") + (_DRAIN_DELAY + varint(delay_ms) if delay_ms else b"")
+        entries = [*self._priority_updates.values()]
+        node_updates = [*previews, *self._updates.values()]
+        self._priority_updates = {}
+        self._updates = {}
+        self._is_ack_requested = False
+        # The encoded fields of Orders for all messages of the batch, for its last, and for all but its last.
+        common_fields = b""
+        last_fields = _SYNCED if previous_position is None else b""
+        earlier_fields = b""
+        if supports_packs:
+            if is_resumed:
+                common_fields += _RESUMED
+            if delay_ms := self._rounds.delay_ms():
+                common_fields += _DRAIN_DELAY + varint(delay_ms)
             if chunks or previews:
-                bookmark = self._rounds.table.bookmark(has_previews=bool(self._previewed))
-                last = last + _BOOKMARK + varint(len(bookmark)) + bookmark
-                others = _BOOKMARK + varint(0)
-        # The batch is settled, so that nothing that changes while this waits can get into it.
+                bookmark = self._rounds.table.bookmark(has_previews=bool(self._previews_sent))
+                last_fields += _BOOKMARK + varint(len(bookmark)) + bookmark
+                # An agent that has applied only a part of the batch has no valid bookmark.
+                earlier_fields = _BOOKMARK + varint(0)
+        # The batch's content is fixed by now, so changes during the following awaits go into the next batch.
         for chunk in chunks:
-            entries += await chunk.packed() if knows_packs else chunk.plain
-        groups = _grouped(entries + own, PACKED_ORDERS_BYTES if knows_packs and chunks else ORDERS_BYTES)
+            entries += await chunk.packed() if supports_packs else chunk.plain
+        limit_bytes = PACKED_ORDERS_BYTES if supports_packs and chunks else ORDERS_BYTES
+        groups = _split_by_size(entries + node_updates, limit_bytes)
+        # An agent acknowledges only new sequence numbers. An acknowledgement costs the master as much as the
+        # batch, so the last number is repeated unless something waits for the acknowledgement.
         sequences: Iterable[int] = repeat(self._sequence)
-        # An acknowledgement costs as much as the orders, so an agent is asked only if something waits for it.
-        if not knows_packs or before is None or before.version != mark.version or waiters:
+        if (
+            not supports_packs
+            or previous_position is None
+            or previous_position.drain_version != position.drain_version
+            or waiters
+        ):
             sequences = count(self._sequence + 1)
             self._sequence += len(groups)
-            self._ask(mark.version, waiters)
+            self._expect_acknowledgement(position.drain_version, waiters)
         return (
-            _message(sequence, group, each + (last if group is groups[-1] else others))
+            _encode_message(
+                sequence, group, common_fields + (last_fields if group is groups[-1] else earlier_fields)
+            )
             for sequence, group in zip(sequences, groups, strict=False)
         )
 
     def _take_chunks(self) -> tuple[list[Chunk], bool]:
-        """Moves the agent's position to the table's mark. Returns the way there, and whether it resumes."""
+        """Advances the agent to the shared table's current position.
+
+        Returns the chunks that take it there, and whether they are an initial snapshot resumed from a
+        bookmark.
+        """
         self._rounds.refresh()
         table = self._rounds.table
-        before = self._mark
-        if before is table.mark:
+        previous_position = self._position
+        if previous_position is table.position:
             return [], False
-        self._mark = table.mark
-        self._previewed.clear()
-        if before is None:
-            return table.start(self._bookmark or b"")
-        if (chunks := table.after(before)) is None:
+        self._position = table.position
+        self._previews_sent.clear()
+        if previous_position is None:
+            return table.initial_chunks(self._bookmark or b"")
+        if (chunks := table.chunks_after(previous_position)) is None:
             self.close(Unavailable("the agent has missed too many changes: session ended, dial again"))
         return chunks or [], False
 
     def _take_previews(self) -> list[bytes]:
-        """Returns the changes that precede the queued pods and are not sealed yet. A chunk repeats them."""
-        found: list[bytes] = []
-        for scope in (ALL_PODS, *self._namespaces) if self._namespaces else ():
-            orders, sent = self._rounds.table.previews(scope, self._previewed.get(scope, 0))
-            if orders:
-                found += orders
-                self._previewed[scope] = sent
+        """Returns the unsent previews that must precede the queued pods. A later chunk repeats them."""
+        if not self._namespaces:
+            return []
+        previews: list[bytes] = []
+        for scope in (ALL_PODS, *self._namespaces):
+            updates, sent_count = self._rounds.table.previews(scope, self._previews_sent.get(scope, 0))
+            if updates:
+                previews += updates
+                self._previews_sent[scope] = sent_count
         self._namespaces.clear()
-        return found
+        return previews
 
-    def _ask(self, version: int, waiters: list[asyncio.Future[None]]) -> None:
-        """Remembers what the acknowledgement of the newest sequence number will mean."""
-        self._has_asked = True
+    def _expect_acknowledgement(self, version: int, waiters: list[asyncio.Future[None]]) -> None:
+        """Records the version and the waiters that the newest sequence number's acknowledgement settles."""
+        self._is_ack_requested = True
         if waiters:
             self._waiters = [each for each in self._waiters if each[1] not in waiters]
         if len(self._unacknowledged) >= UNACKNOWLEDGED_MAX:
-            # An agent this far behind matters only once it has caught up with the newest batch.
-            waiters += (waiter for waiter in self._unacknowledged.pop()[2] if not waiter.done())
+            # Merges the last entry into the new one: its waiters now wait for the newest batch.
+            _, _, earlier_waiters = self._unacknowledged.pop()
+            waiters += (waiter for waiter in earlier_waiters if not waiter.done())
         self._unacknowledged.append((self._sequence, version, waiters))
 
     def _stall_timer(self) -> "_StallTimer":
@@ -305,7 +359,7 @@ class Outbox:
 
 
 class _StallTimer:
-    """Calls back when the with block takes longer than STALL_SECONDS."""
+    """A context manager that calls `stalled` if its block takes longer than STALL_SECONDS."""
 
     __slots__ = ("_handle",)
 
@@ -318,27 +372,27 @@ class _StallTimer:
         self._handle.cancel()
 
 
-def _release(waiters: Iterable[asyncio.Future[None]]) -> None:
+def _complete_futures(waiters: Iterable[asyncio.Future[None]]) -> None:
     for waiter in waiters:
         if not waiter.done():
             waiter.set_result(None)
 
 
-def _grouped(entries: list[bytes], limit: int) -> list[list[bytes]]:
-    """Splits orders into one or more messages, each of which ends with the order that reaches the limit."""
+def _split_by_size(entries: list[bytes], limit: int) -> list[list[bytes]]:
+    """Splits updates into one or more groups, each ending with the update that brings it to `limit` bytes."""
     groups: list[list[bytes]] = [[]]
     size = 0
-    for entry in entries:
+    for update in entries:
         if size >= limit:
             groups.append([])
             size = 0
-        groups[-1].append(entry)
-        size += len(entry)
+        groups[-1].append(update)
+        size += len(update)
     return groups
 
 
-def _message(sequence: int, entries: list[bytes], fields: bytes) -> bytes:
-    """Returns an encoded MasterMessage with Orders."""
-    head = b"\x08" + varint(sequence)
+def _encode_message(sequence: int, entries: list[bytes], fields: bytes) -> bytes:
+    """Returns an encoded MasterMessage with Orders. `fields` are further encoded fields of Orders."""
+    head = _SEQUENCE + varint(sequence)
     size = len(head) + sum(map(len, entries)) + len(fields)
-    return b"".join((_SECOND, varint(size), head, *entries, fields))
+    return b"".join((_FIELD_2, varint(size), head, *entries, fields))

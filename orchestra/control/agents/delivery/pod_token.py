@@ -1,13 +1,17 @@
-"""The ServiceAccount token that the leader sends to an agent together with a new pod."""
+"""The type of the function that signs the ServiceAccount token which the leader sends along with a new pod.
+
+Sending the token with the pod saves the agent a CreateToken call before it can start the pod.
+`api/requests/tokens.py` has the implementation.
+"""
 
 from collections.abc import Callable
 
 from orchestra.pb import core
 
-# Returns the token that goes with the order of a pod. It is empty if the agent is to ask, or needs none.
-FirstToken = Callable[[core.Pod], bytes]
+# Returns a pod's token. The result is empty if the pod needs no token, or the agent has to request it itself.
+PodTokenSigner = Callable[[core.Pod], bytes]
 
 
 def no_token(pod: core.Pod) -> bytes:
-    """The FirstToken of an agent that asks for all tokens."""
+    """Returns no token, so that the agent requests each token itself."""
     return b""

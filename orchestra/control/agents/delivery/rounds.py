@@ -1,7 +1,11 @@
-"""Offers the changes of the shared objects to all agents, in rounds whose pace follows their number.
+"""Limits the rate at which the leader sends changes of shared objects, such as Services, to all agents.
 
-In a small cluster a round is over at once. In a large one it takes AGENT_SECONDS for each agent, and the
-changes that come meanwhile share the next one. So the leader sends a bounded number of messages a second.
+Changes collect in a `SharedTable`. A *round* first *seals* them, which closes them into one chunk for all
+agents. It then wakes the outbox (the send queue) of each agent, which fetches the chunks that its agent
+lacks.
+
+In a small cluster a round finishes at once. In a large cluster it takes AGENT_SECONDS for each agent, and all
+changes that arrive meanwhile share the next round. So the leader sends a bounded number of messages a second.
 """
 
 import asyncio
@@ -9,97 +13,105 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from typing import Final
 
-from orchestra.control.agents.delivery.shared_chunks import Entry
+from orchestra.control.agents.delivery.shared_chunks import SharedEntry
 from orchestra.control.agents.delivery.shared_table import SharedTable
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import Store
 
-# How many agents a round wakes together. A cluster with no more than these is not paced.
+# How many outboxes a round wakes together. With no more agents than this, rounds are not rate-limited.
 AT_ONCE: Final = 32
+# How long a rate-limited round takes for each agent.
 AGENT_SECONDS: Final = 0.001
-# During a burst of pods, a round for which nothing waits takes this many times as long.
+# While many pods are being created, a round takes this many times as long, unless something waits for it.
 BURST_FACTOR: Final = 4
-# How many outboxes of a large cluster wake in one turn of the loop, for whatever reason.
+# How many outboxes of a large cluster are woken in one event loop iteration, by rounds or by other updates.
 _WAKES_MAX: Final = 64
-# A change waits for the rest of one round and then for its own. A third one allows for a busy master.
+# A change waits for the rest of the current round, and then for its own. A third allows for a busy master.
 _ROUNDS_TO_ARRIVE: Final = 3
-# Without agents, changes are sealed after this many, so that the table can forget removals.
+# While no agent is connected, the table is sealed after this many changes, so that it can drop old removals.
 _UNSEALED_MAX: Final = 256
 
 
 class Rounds:
-    """Takes the changes of `table`, seals them, and wakes the outboxes, which fetch what they lack.
+    """Records changes in `table`, seals them, and wakes the outboxes. Its task runs only while it has work.
 
-    `version` returns `Drains.last_withdrawal`. A task runs only while there are changes.
+    `drain_version` returns `Drains.last_withdrawal` (see `feeds/drains.py`), a counter that rises when a pod
+    is removed from a Service's ready endpoints. Terminating pods wait until all agents have that change.
     """
 
-    def __init__(self, store: Store, informers: Informers, version: Callable[[], int]) -> None:
+    def __init__(self, store: Store, informers: Informers, drain_version: Callable[[], int]) -> None:
         self.table = SharedTable()
         self._store = store
-        self._version = version
+        self._drain_version = drain_version
         self._nodes = informers.of(NODE)
         # The informers whose objects have revisions in the table.
-        self._sources = self._nodes, informers.of(SERVICE), informers.of(ENDPOINT_SLICE)
-        self._readers: dict[asyncio.Event, None] = {}
+        self._informers = self._nodes, informers.of(SERVICE), informers.of(ENDPOINT_SLICE)
+        # The wake-up events of all outboxes, as an ordered set.
+        self._outbox_events: dict[asyncio.Event, None] = {}
+        # The events that wait to be set in a later event loop iteration, as an ordered set.
         self._waking: OrderedDict[asyncio.Event, None] = OrderedDict()
         self._task: asyncio.Task[None] | None = None
+        # Whether a rate-limited round is in progress. Nothing is sealed meanwhile.
         self._is_pacing = False
-        self.is_burst: Callable[[], bool] = bool
-        # The last mark that all agents were offered, and the number of the last one that is waited for.
-        self._offered = self.table.mark
-        self._awaited = 0
+        # Returns whether controllers are creating many pods at once. The control plane sets it.
+        self.is_burst: Callable[[], bool] = lambda: False
+        # The table's position in the last completed round.
+        self._last_round_position = self.table.position
+        # The number of the newest position that a caller of hurry() waits for.
+        self._awaited_number = 0
 
     @property
     def is_large(self) -> bool:
-        """Whether there are too many agents to serve them all in one turn."""
-        return len(self._readers) > AT_ONCE
+        """Whether there are too many agents to serve them all in one event loop iteration."""
+        return len(self._outbox_events) > AT_ONCE
 
     def delay_ms(self) -> int:
         """Returns how much later than in a small cluster a change may arrive at the last agent."""
-        # After a change of leader, most agents are still on their way.
-        agents = max(len(self._nodes), len(self._readers))
+        # Nodes count too, because most agents have yet to connect after a change of leader.
+        agents = max(len(self._nodes), len(self._outbox_events))
         return round(max(0, agents - AT_ONCE) * AGENT_SECONDS * _ROUNDS_TO_ARRIVE * 1000)
 
-    def put(self, key: Hashable, order: bytes, revision: int, precedes: str | None = None) -> bool:
-        """Notes an object's new state, and returns whether it is a change. See `SharedTable.put`."""
-        return self._change(key, Entry(order, revision), precedes)
+    def put(self, key: Hashable, update: bytes, revision: int, precedes: str | None = None) -> bool:
+        """Records an object's encoded update, and returns whether it is a change. See `SharedTable.put`."""
+        return self._change(key, SharedEntry(update, revision), precedes)
 
-    def remove(self, key: Hashable, order: bytes, precedes: str | None = None) -> bool:
-        """Notes an object's removal, and returns whether it was there."""
-        return self._change(key, Entry(order, self._store.revision, is_removal=True), precedes)
+    def remove(self, key: Hashable, update: bytes, precedes: str | None = None) -> bool:
+        """Records an object's removal, and returns whether the object was in the table."""
+        return self._change(key, SharedEntry(update, self._store.revision, is_removal=True), precedes)
 
-    def _change(self, key: Hashable, entry: Entry, precedes: str | None) -> bool:
+    def _change(self, key: Hashable, entry: SharedEntry, precedes: str | None) -> bool:
         if not self.table.put(key, entry, precedes):
             return False
-        if not self._readers:
-            if self.table.unsealed >= _UNSEALED_MAX:
-                # An informer is in the middle of a batch now, so its revision is left alone.
-                self.table.seal(0, self._version())
+        if not self._outbox_events:
+            if self.table.unsealed_count >= _UNSEALED_MAX:
+                # The calling informer may have delivered only a part of a revision's changes. Revision 0
+                # keeps the table's revision as it is.
+                self.table.seal(0, self._drain_version())
         elif self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._run(), name="rounds")
         return True
 
-    def subscribed(self) -> None:
-        """Notes that the sources' changes are seen from now on."""
-        self.table.listed_at(max(source.revision for source in self._sources))
+    def record_subscription(self) -> None:
+        """Records that the table receives all changes of the informers from their current revisions on."""
+        self.table.record_list(max(source.revision for source in self._informers))
 
     def join(self, wake: asyncio.Event) -> None:
-        """Sets an outbox's event in each round. The sources must have caught up with the store."""
-        if not self._readers:
+        """Adds an outbox, whose event each round will set. The informers must be up to date."""
+        if not self._outbox_events:
             self._seal()
-        self._readers[wake] = None
+        self._outbox_events[wake] = None
 
     def leave(self, wake: asyncio.Event) -> None:
-        """Forgets an outbox."""
-        self._readers.pop(wake, None)
-        if not self._readers and self._task is not None:
+        """Removes an outbox."""
+        self._outbox_events.pop(wake, None)
+        if not self._outbox_events and self._task is not None:
             self._task.cancel()
             self._task = None
             self._is_pacing = False
 
     def wake(self, wake: asyncio.Event) -> None:
-        """Sets an outbox's event. In a large cluster it queues for that, so that no turn has many writes."""
+        """Sets an outbox's event: at once in a small cluster, and otherwise through a rate-limited queue."""
         if not self.is_large:
             wake.set()
         elif not wake.is_set():
@@ -109,48 +121,54 @@ class Rounds:
 
     def _wake_some(self) -> None:
         for _ in range(min(_WAKES_MAX, len(self._waking))):
-            self._waking.popitem(last=False)[0].set()
+            wake, _ = self._waking.popitem(last=False)
+            wake.set()
         if self._waking:
             asyncio.get_running_loop().call_soon(self._wake_some)
 
-    def hurry(self) -> None:
-        """Keeps the full pace until all agents have been offered the changes so far."""
-        self._awaited = self.table.mark.number + bool(self.table.unsealed)
+    def expedite(self) -> None:
+        """Suspends the slowdown by BURST_FACTOR until all changes so far have been through a round."""
+        self._awaited_number = self.table.next_position_number()
 
     def _agent_seconds(self) -> float:
-        is_awaited = self._offered.number < self._awaited or self._offered.version != self._version()
+        is_awaited = (
+            self._last_round_position.number < self._awaited_number
+            or self._last_round_position.drain_version != self._drain_version()
+        )
         return AGENT_SECONDS * (BURST_FACTOR if not is_awaited and self.is_burst() else 1)
 
     def refresh(self) -> None:
         """Seals the changes so far, unless they have to wait for the end of a round."""
-        if self.table.unsealed and not self._is_pacing:
+        if self.table.unsealed_count and not self._is_pacing:
             self._seal()
 
     def _seal(self) -> None:
-        newest = seen = self._store.revision
-        for source in self._sources:
-            self.table.listed_at(source.listed_revision)
-            if not source.has_seen(newest):
-                seen = min(seen, source.revision)
-        self.table.seal(seen, self._version())
+        """Seals the table, with the newest revision up to which all informers have delivered changes."""
+        store_revision = self._store.revision
+        complete_revision = store_revision
+        for source in self._informers:
+            self.table.record_list(source.listed_revision)
+            if not source.has_seen(store_revision):
+                complete_revision = min(complete_revision, source.revision)
+        self.table.seal(complete_revision, self._drain_version())
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
         while True:
             self.refresh()
-            readers = list(self._readers)
+            outboxes = list(self._outbox_events)
             self._is_pacing = self.is_large
-            mark = self.table.mark
-            for first in range(0, len(readers), AT_ONCE):
-                batch = readers[first : first + AT_ONCE]
+            position = self.table.position
+            for first in range(0, len(outboxes), AT_ONCE):
+                batch = outboxes[first : first + AT_ONCE]
                 began = loop.time()
                 for wake in batch:
                     self.wake(wake)
                 if self._is_pacing:
-                    # The outboxes write in the next turns, and that time counts.
+                    # The time that the outboxes take to write counts as a part of this pause.
                     await asyncio.sleep(began + len(batch) * self._agent_seconds() - loop.time())
             self._is_pacing = False
-            self._offered = mark
-            if not self.table.unsealed:
+            self._last_round_position = position
+            if not self.table.unsealed_count:
                 self._task = None
                 return

@@ -1,7 +1,12 @@
-"""Chunks of the orders that every agent is sent. Each is encoded once, and all agents share the bytes.
+"""Encodes changes of the objects that the leader sends to every agent, such as Services and EndpointSlices.
 
-An agent of 0.4.0 or older gets plain orders. Any other gets compressed Packs, in which objects have only the
-fields that agents read, and a changed EndpointSlice is a patch of its last state.
+`shared_table.SharedTable` periodically *seals* the changes so far into a *chunk*. A chunk is encoded once,
+and all agents are sent the same bytes. An *update* is one encoded entry of `Orders.orders` in
+`agent_v1.proto`.
+
+An agent of 0.4.0 or older gets the plain updates. A newer agent gets `Pack` messages, compressed with zlib.
+In a Pack, objects have only the fields that agents read, and a changed EndpointSlice is a binary patch of its
+previous state.
 """
 
 import zlib
@@ -16,73 +21,82 @@ from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import discovery
 
-# A Pack ends with the object that reaches this size. An agent unpacks it in one step.
+# A Pack ends with the object that brings it to this size. An agent unpacks it without yielding.
 PACK_BYTES: Final = 128 * 1024
-# The encoding gives way after this many bytes of plain orders.
+# The encoder may yield to the event loop after this many bytes of plain updates.
 _STEP_BYTES: Final = 8192
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 
 
-class Mark(NamedTuple):
-    """A sealed state of the shared objects."""
+class TablePosition(NamedTuple):
+    """Identifies the state of all shared objects after one seal of the table."""
 
-    # Counts the seals of one table.
+    # How many times the table has been sealed. It is comparable only within one table.
     number: int
-    # The state has every change up to this revision of the store, and maybe later ones.
+    # The state includes every change up to this revision of the store, and possibly later changes.
     revision: int
+    # The XOR of the hashes of all objects. Two masters compute the same value for the same objects.
     digest: int
-    # The state has every withdrawal of an endpoint up to this version of Drains.
-    version: int
+    # The state includes every removal of a ready endpoint up to this version of `feeds.drains.Drains`.
+    drain_version: int
 
 
 @dataclass(slots=True)
-class Entry:
+class SharedEntry:
     """One state of a shared object, or its removal."""
 
     # An encoded entry of Orders.orders.
-    order: bytes
+    update: bytes
     # The change has happened at this revision of the store, or before it.
     revision: int
     is_removal: bool = False
-    # The table sets it.
+    # The hash of `update`, which the table sets. It stays 0 for a removal, and for an object without
+    # revisions.
     digest: int = 0
 
 
 class Chunk:
-    """Changes that lead to a mark, each as the state that agents have, if that is known, and the new one."""
+    """The changes that bring an agent to a position of the table.
 
-    def __init__(self, mark: Mark, changes: Sequence[tuple[Entry | None, Entry]]) -> None:
-        self.mark = mark
-        self.plain = [new.order for _, new in changes]
+    Each change is a pair: the object's previous state (None if agents may not have it), and its new state.
+    """
+
+    def __init__(
+        self, position: TablePosition, changes: Sequence[tuple[SharedEntry | None, SharedEntry]]
+    ) -> None:
+        self.position = position
+        # The uncompressed updates, for agents that do not support Packs.
+        self.plain = [new.update for _, new in changes]
         self._packs: list[bytes] = []
         self._steps = self._pack(changes)
         self._is_packed = False
 
     async def packed(self) -> list[bytes]:
-        """Returns the Packs as entries of Orders.orders. All callers take turns at encoding them."""
+        """Returns the Packs as entries of `Orders.orders`. Concurrent callers share the work of encoding."""
         for _ in self._steps:
             await yield_if_due()
         if not self._is_packed:
             raise RuntimeError("an earlier attempt to encode these orders has failed")
         return self._packs
 
-    def _pack(self, changes: Sequence[tuple[Entry | None, Entry]]) -> Iterator[None]:
-        """Fills `_packs`, and yields between small steps."""
-        position = work = 0
-        while position < len(changes):
+    def _pack(self, changes: Sequence[tuple[SharedEntry | None, SharedEntry]]) -> Iterator[None]:
+        """Fills `_packs`. It is a generator that yields after each small amount of work."""
+        index = 0
+        bytes_since_yield = 0
+        while index < len(changes):
             compressor = zlib.compressobj()
             parts = []
             size = 0
             checksum = 0
-            while position < len(changes) and size < PACK_BYTES:
-                if work >= _STEP_BYTES:
-                    work = 0
+            while index < len(changes) and size < PACK_BYTES:
+                if bytes_since_yield >= _STEP_BYTES:
+                    bytes_since_yield = 0
                     yield
-                old, new = changes[position]
-                position += 1
-                work += len(new.order)
-                # The concatenation of encoded messages is their union.
-                part, encoded_slice = _part(old, new)
+                old, new = changes[index]
+                index += 1
+                bytes_since_yield += len(new.update)
+                # In protobuf, the concatenation of encoded messages decodes as the merged message.
+                part, encoded_slice = _encode_change(old, new)
                 parts.append(compressor.compress(part))
                 size += len(encoded_slice or part)
                 checksum = zlib.crc32(encoded_slice, checksum)
@@ -92,47 +106,51 @@ class Chunk:
         self._is_packed = True
 
 
-def _part(old: Entry | None, new: Entry) -> tuple[bytes, bytes]:
-    """Returns an encoded Pack with one change and, if that is a patch, the slice that results from it."""
-    # Pack.orders has the field number of Orders.orders.
+def _encode_change(old: SharedEntry | None, new: SharedEntry) -> tuple[bytes, bytes]:
+    """Returns an encoded Pack with one change, and the encoded EndpointSlice that results from it, or b""."""
+    # An update is also a valid Pack, because Pack.orders has the same field number as Orders.orders.
     if new.is_removal:
-        return new.order, b""
-    pack = agent.Pack.FromString(new.order)
+        return new.update, b""
+    pack = agent.Pack.FromString(new.update)
     obj = pack.orders[0].object
     if obj.HasField("service"):
         obj.service.metadata.ClearField("managedFields")
         obj.service.metadata.annotations.pop(_LAST_APPLIED, None)
         return pack.SerializeToString(), b""
     if not obj.HasField("endpoint_slice"):
-        return new.order, b""
+        return new.update, b""
     metadata = obj.endpoint_slice.metadata
     patch = agent.SlicePatch(key=f"{metadata.namespace}/{metadata.name}")
-    after = _slim(obj.endpoint_slice)
+    after = _reduce_and_encode(obj.endpoint_slice)
     if old is None:
         patch.added = after
     else:
-        before = _slim(agent.Pack.FromString(old.order).orders[0].object.endpoint_slice)
+        before = _reduce_and_encode(agent.Pack.FromString(old.update).orders[0].object.endpoint_slice)
         patch.steps[:], patch.added = _difference(before, after)
     return agent.Pack(slices=[patch]).SerializeToString(), after
 
 
-def _slim(found: discovery.EndpointSlice) -> bytes:
-    """Reduces a slice, in place, to what agents read, and returns its encoding."""
-    full = found.metadata
-    kept = type(full)(namespace=full.namespace, name=full.name)
-    if SERVICE_NAME_LABEL in full.labels:
-        kept.labels[SERVICE_NAME_LABEL] = full.labels[SERVICE_NAME_LABEL]
-    if WAKES in full.annotations:
-        kept.annotations[WAKES] = full.annotations[WAKES]
-    full.CopyFrom(kept)
-    for endpoint in found.endpoints:
+def _reduce_and_encode(endpoint_slice: discovery.EndpointSlice) -> bytes:
+    """Reduces an EndpointSlice, in place, to the fields that agents read, and returns its encoding."""
+    metadata = endpoint_slice.metadata
+    reduced = type(metadata)(namespace=metadata.namespace, name=metadata.name)
+    if SERVICE_NAME_LABEL in metadata.labels:
+        reduced.labels[SERVICE_NAME_LABEL] = metadata.labels[SERVICE_NAME_LABEL]
+    # This annotation marks the slices of a Service that can scale to zero.
+    if WAKES in metadata.annotations:
+        reduced.annotations[WAKES] = metadata.annotations[WAKES]
+    metadata.CopyFrom(reduced)
+    for endpoint in endpoint_slice.endpoints:
         endpoint.ClearField("targetRef")
-    encoded: bytes = found.SerializeToString(deterministic=True)
+    encoded: bytes = endpoint_slice.SerializeToString(deterministic=True)
     return encoded
 
 
 def _fields(encoded: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yields each field of a slice with its offset. All of them have a tag of one byte, and a length."""
+    """Yields the offset and the bytes of each top-level field of an encoded EndpointSlice.
+
+    All these fields are length-delimited, and have a tag of one byte.
+    """
     start = 0
     while start < len(encoded):
         length, content = read_varint(encoded, start + 1)
@@ -141,21 +159,27 @@ def _fields(encoded: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def _difference(before: bytes, after: bytes) -> tuple[list[int], bytes]:
-    """Returns SlicePatch.steps and SlicePatch.added."""
+    """Returns `SlicePatch.steps` and `SlicePatch.added` for the patch that turns `before` into `after`.
+
+    A step is three numbers: how many bytes to take from `added`, how far to move in `before`, and how many
+    bytes to copy from there. The rest of `added` follows the last step.
+    """
     offsets = {field: offset for offset, field in _fields(before)}
     steps: list[int] = []
     added: list[bytes] = []
-    # The bytes that were added since the last step, and where that step has ended in `before`.
-    fresh = end = 0
+    # How many bytes were added since the last step.
+    added_bytes = 0
+    # The offset in `before` at which the last step has stopped copying.
+    end = 0
     for _, field in _fields(after):
         offset = offsets.get(field)
         if offset is None:
             added.append(field)
-            fresh += len(field)
+            added_bytes += len(field)
             continue
-        if fresh or offset != end or not steps:
-            steps += fresh, offset - end, 0
+        if added_bytes or offset != end or not steps:
+            steps += added_bytes, offset - end, 0
         steps[-1] += len(field)
-        fresh = 0
+        added_bytes = 0
         end = offset + len(field)
     return steps, b"".join(added)

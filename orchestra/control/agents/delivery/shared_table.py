@@ -1,11 +1,17 @@
-"""The objects that every agent is sent, and which of them an agent lacks.
+"""The leader's table of the objects that every agent needs, such as Services, with their recent changes.
 
-A change costs the same with any number of agents: it is noted once, in place of an earlier one of the same
-object. `seal` makes one chunk of the changes so far, and an agent's position is the mark of its last chunk.
+`rounds.Rounds` writes to the table, and each agent's outbox reads from it the changes that its agent lacks.
+An
+*update* is an object or its removal, encoded for agents. A change costs the same with any number of agents:
+it is recorded once, and replaces an earlier change of the same object. `seal` closes the changes so far into
+a *chunk*, and advances the table's *position*. An agent's position is that of the last chunk it was sent.
 
-An agent brings that position to its next session as a bookmark, which any master can read. It has a revision
-of the store, from which a master finds the newer objects and removals. It also has a digest of all objects,
-for a master that has not followed the store since that revision.
+An agent presents its position to the leader of its next session as a *bookmark*, which any master can read. A
+bookmark has a store revision, from which a master finds the newer objects and removals. It also has a digest
+of all objects, for a master that has not been watching the store since that revision.
+
+A pod must not reach its node before the changed Services of its namespace. So unsealed changes can be sent
+early, as *previews*. The *scope* of a change names the pods that it must precede: a namespace, or ALL_PODS.
 """
 
 from collections import OrderedDict, deque
@@ -13,22 +19,25 @@ from collections.abc import Hashable
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from orchestra.control.agents.delivery.shared_chunks import Chunk, Entry, Mark
+from orchestra.control.agents.delivery.shared_chunks import Chunk, SharedEntry, TablePosition
 
-# The revision of an object whose changes have none. Each new session gets such an object.
-ALWAYS: Final = 1 << 62
-# The scope of an object that precedes the pods of all namespaces.
+# The revision for an object that has none in the store. It is newer than any bookmark, so the object is sent
+# in every new session.
+ALWAYS_NEW: Final = 1 << 62
+# The scope of an object that must precede the pods of all namespaces.
 ALL_PODS: Final = ""
+# How many removed objects are remembered for agents that are behind.
 REMOVALS_MAX: Final = 8192
-# An agent that is further behind gets the newest state of each changed object, without patches.
+# How many chunks are kept. An agent that is further behind gets the newest state of each changed object.
 CHUNKS_MAX: Final = 4
+# How many chunks for such agents are cached.
 _CATCH_UPS_MAX: Final = 8
 _DIGEST_BYTES: Final = 16
 _REVISION_BYTES: Final = 8
 
 
-class Start(NamedTuple):
-    """The first chunks of a session. With `is_resumed` they lack what the agent already has."""
+class InitialChunks(NamedTuple):
+    """The first chunks of a session. If `is_resumed`, they omit the objects that the agent already has."""
 
     chunks: list[Chunk]
     is_resumed: bool
@@ -39,120 +48,149 @@ def _hash(data: bytes) -> bytes:
 
 
 class SharedTable:
-    """Holds the encoded order of each shared object.
+    """Holds the encoded update of each shared object.
 
-    Bound: two entries for each object, REMOVALS_MAX removals, and CHUNKS_MAX chunks of changes.
+    It keeps at most two entries for each object, REMOVALS_MAX removals, and CHUNKS_MAX chunks of changes.
     """
 
     def __init__(self) -> None:
-        self.mark = Mark(0, 0, 0, 0)
+        self.position = TablePosition(0, 0, 0, 0)
         # The id of the store's cluster, within which revisions can be compared. Empty if it has none.
         self.cluster = ""
         # How many changes there have been since the last seal.
-        self.unsealed = 0
-        self._changed: dict[Hashable, Entry] = {}
-        # By scope: the key of each unsealed change that precedes its pods.
+        self.unsealed_count = 0
+        # The changes since the last seal, by the object's key.
+        self._changed: dict[Hashable, SharedEntry] = {}
+        # By scope: the keys of the unsealed changes that must precede its pods, in order and with
+        # repetitions.
         self._previews: dict[str, list[Hashable]] = {}
-        self._live: dict[Hashable, Entry] = {}
-        self._removed: OrderedDict[Hashable, Entry] = OrderedDict()
+        # The existing objects and the removed objects (oldest first) as of the last seal. No key is in both.
+        self._existing: dict[Hashable, SharedEntry] = {}
+        self._removed: OrderedDict[Hashable, SharedEntry] = OrderedDict()
         # The XOR of the hashes of all objects, sealed or not.
         self._digest = 0
-        # Every removal after this revision is remembered.
-        self._remembers_after = 0
-        # Every removal after this revision was seen.
-        self._follows_after = 0
+        # No removal after this revision has been dropped from `_removed`.
+        self._removals_kept_after = 0
+        # The informers have delivered every removal after this revision. Earlier ones may have been missed.
+        self._removals_seen_after = 0
         self._recent: deque[Chunk] = deque(maxlen=CHUNKS_MAX)
-        self._whole: Chunk | None = None
+        # A cached chunk with all objects, for new agents. It is kept while `_recent` has all later chunks.
+        self._full_chunk: Chunk | None = None
+        # By revision: a cached chunk with all changes after that revision. Each seal clears this.
         self._catch_ups: dict[int, Chunk] = {}
 
-    def put(self, key: Hashable, entry: Entry, precedes: str | None = None) -> bool:
-        """Notes an object or its removal, and returns whether that is a change.
+    def next_position_number(self) -> int:
+        """Returns the number of the first position that includes all changes so far."""
+        return self.position.number + 1 if self.unsealed_count else self.position.number
+
+    def put(self, key: Hashable, entry: SharedEntry, precedes: str | None = None) -> bool:
+        """Records an object or its removal, and returns whether that is a change.
 
         `precedes` is the namespace whose pods must not reach their nodes before this change, or ALL_PODS.
         """
-        old = self._changed.get(key) or self._live.get(key)
-        if entry.is_removal if old is None else old.order == entry.order:
+        old = self._changed.get(key) or self._existing.get(key)
+        is_unchanged = entry.is_removal if old is None else old.update == entry.update
+        if is_unchanged:
             return False
-        if not entry.is_removal and entry.revision != ALWAYS:
-            entry.digest = int.from_bytes(_hash(entry.order))
+        if not entry.is_removal and entry.revision != ALWAYS_NEW:
+            entry.digest = int.from_bytes(_hash(entry.update))
         self._digest ^= entry.digest ^ (old.digest if old is not None else 0)
         self._changed[key] = entry
-        self.unsealed += 1
+        self.unsealed_count += 1
         if precedes is not None:
             self._previews.setdefault(precedes, []).append(key)
         return True
 
-    def order(self, key: Hashable) -> bytes:
-        """Returns the newest order for an object, which is empty if there is no such object."""
-        entry = self._changed.get(key) or self._live.get(key)
-        return b"" if entry is None or entry.is_removal else entry.order
+    def latest_update(self, key: Hashable) -> bytes:
+        """Returns the newest update for an object, or b"" if there is no such object."""
+        entry = self._changed.get(key) or self._existing.get(key)
+        return b"" if entry is None or entry.is_removal else entry.update
 
-    def previews(self, scope: str, sent: int) -> tuple[list[bytes], int]:
-        """Returns the orders for the unsealed changes that precede a scope's pods, and the count of these.
+    def previews(self, scope: str, sent_count: int) -> tuple[list[bytes], int]:
+        """Returns the updates of the unsealed changes in a scope, without the first `sent_count` changes.
 
-        It leaves out the first `sent` changes.
+        The second result is the number of all changes in the scope, to pass as `sent_count` in the next call.
         """
         keys = self._previews.get(scope, ())
-        return [self._changed[key].order for key in dict.fromkeys(keys[sent:])], len(keys)
+        return [self._changed[key].update for key in dict.fromkeys(keys[sent_count:])], len(keys)
 
-    def listed_at(self, revision: int) -> None:
-        """Notes that objects may have come and gone unseen up to a revision."""
-        self._follows_after = max(self._follows_after, revision)
+    def record_list(self, revision: int) -> None:
+        """Records that an informer has listed at a revision, and so may have missed earlier removals."""
+        self._removals_seen_after = max(self._removals_seen_after, revision)
 
-    def seal(self, revision: int, version: int) -> None:
-        """Makes a chunk of the changes so far, which include all up to a revision. `version` is Drains'."""
-        changes: list[tuple[Entry | None, Entry]] = []
+    def seal(self, revision: int, drain_version: int) -> None:
+        """Closes the changes so far into a chunk. The arguments become fields of the new `TablePosition`."""
+        changes: list[tuple[SharedEntry | None, SharedEntry]] = []
         for key, entry in self._changed.items():
-            changes.append((self._live.pop(key, None), entry))
+            changes.append((self._existing.pop(key, None), entry))
             self._removed.pop(key, None)
-            (self._removed if entry.is_removal else self._live)[key] = entry
+            if entry.is_removal:
+                self._removed[key] = entry
+            else:
+                self._existing[key] = entry
         while len(self._removed) > REMOVALS_MAX:
-            self._remembers_after = max(self._remembers_after, self._removed.popitem(last=False)[1].revision)
+            _, oldest = self._removed.popitem(last=False)
+            self._removals_kept_after = max(self._removals_kept_after, oldest.revision)
         self._changed = {}
         self._previews = {}
         self._catch_ups = {}
-        self.unsealed = 0
-        self.mark = Mark(self.mark.number + 1, max(revision, self.mark.revision), self._digest, version)
-        self._recent.append(Chunk(self.mark, changes))
-        if self._whole is not None and self._following(self._whole.mark) is None:
-            self._whole = None
+        self.unsealed_count = 0
+        self.position = TablePosition(
+            self.position.number + 1, max(revision, self.position.revision), self._digest, drain_version
+        )
+        self._recent.append(Chunk(self.position, changes))
+        if self._full_chunk is not None and self._chunks_since(self._full_chunk.position) is None:
+            self._full_chunk = None
 
     def bookmark(self, *, has_previews: bool) -> bytes:
-        """Encodes the mark for an agent. The digest does not describe an agent that has previews."""
-        digest = b"" if has_previews else self.mark.digest.to_bytes(_DIGEST_BYTES)
-        return _hash(self.cluster.encode()) + self.mark.revision.to_bytes(_REVISION_BYTES) + digest
+        """Encodes the current position: the hash of the cluster's id, the revision, and the digest.
 
-    def start(self, bookmark: bytes) -> Start:
-        """Returns what brings the agent of a new session to `mark`. It may bring any bytes as a bookmark."""
+        The digest is left out for an agent that has previews, because it would not match the agent's objects.
+        """
+        digest = b"" if has_previews else self.position.digest.to_bytes(_DIGEST_BYTES)
+        return _hash(self.cluster.encode()) + self.position.revision.to_bytes(_REVISION_BYTES) + digest
+
+    def initial_chunks(self, bookmark: bytes) -> InitialChunks:
+        """Returns the chunks that bring a new session's agent up to date. `bookmark` may be any bytes."""
         cluster = bookmark[:_DIGEST_BYTES]
         rest = bookmark[_DIGEST_BYTES:]
         revision = int.from_bytes(rest[:_REVISION_BYTES])
         digest = rest[_REVISION_BYTES:]
-        if digest == self.mark.digest.to_bytes(_DIGEST_BYTES):
-            return Start([self._newer_than(ALWAYS - 1)], True)
+        if digest == self.position.digest.to_bytes(_DIGEST_BYTES):
+            # The agent lacks at most the objects that the digest does not cover.
+            return InitialChunks([self._newer_than(ALWAYS_NEW - 1)], True)
         is_comparable = self.cluster and cluster == _hash(self.cluster.encode())
-        oldest = max(self._follows_after, self._remembers_after)
-        if is_comparable and len(rest) >= _REVISION_BYTES and oldest <= revision <= self.mark.revision:
-            return Start([self._newer_than(revision)], True)
-        if self._whole is None:
-            self._whole = Chunk(self.mark, [(None, entry) for entry in self._live.values()])
-        return Start([self._whole, *(self._following(self._whole.mark) or ())], False)
+        oldest = max(self._removals_seen_after, self._removals_kept_after)
+        if is_comparable and len(rest) >= _REVISION_BYTES and oldest <= revision <= self.position.revision:
+            return InitialChunks([self._newer_than(revision)], True)
+        if self._full_chunk is None:
+            self._full_chunk = Chunk(self.position, [(None, entry) for entry in self._existing.values()])
+        return InitialChunks(
+            [self._full_chunk, *(self._chunks_since(self._full_chunk.position) or ())], False
+        )
 
-    def after(self, mark: Mark) -> list[Chunk] | None:
-        """Returns what brings an agent from an earlier mark to `mark`, or None if removals are forgotten."""
-        if (chunks := self._following(mark)) is not None:
+    def chunks_after(self, position: TablePosition) -> list[Chunk] | None:
+        """Returns the chunks from an earlier position to the current one.
+
+        Returns None if the table has dropped a removal that an agent at that position may lack.
+        """
+        if (chunks := self._chunks_since(position)) is not None:
             return chunks
-        return [self._newer_than(mark.revision)] if mark.revision >= self._remembers_after else None
+        return (
+            [self._newer_than(position.revision)] if position.revision >= self._removals_kept_after else None
+        )
 
-    def _following(self, mark: Mark) -> list[Chunk] | None:
-        behind = self.mark.number - mark.number
+    def _chunks_since(self, position: TablePosition) -> list[Chunk] | None:
+        """Returns the chunks that were sealed after a position, or None if they are not all kept."""
+        behind = self.position.number - position.number
         return [self._recent[at] for at in range(-behind, 0)] if behind <= len(self._recent) else None
 
     def _newer_than(self, revision: int) -> Chunk:
+        """Returns one chunk with all objects and removals that are newer than a store revision."""
         if revision not in self._catch_ups:
             if len(self._catch_ups) >= _CATCH_UPS_MAX:
                 del self._catch_ups[next(iter(self._catch_ups))]
-            entries = (*self._removed.values(), *self._live.values())
+            entries = (*self._removed.values(), *self._existing.values())
             newer = [(None, entry) for entry in entries if entry.revision > revision]
-            self._catch_ups[revision] = Chunk(self.mark, newer)
+            self._catch_ups[revision] = Chunk(self.position, newer)
         return self._catch_ups[revision]

@@ -1,10 +1,16 @@
-"""What agents are told about the cluster: its masters, and the pace that goes with its size."""
+"""Builds the Welcome messages, which give an agent the masters' addresses and its heartbeat interval.
+
+The hub sends the first Welcome when it accepts an agent's session. After each heartbeat, the agent gets
+another if the content has changed. The *pace* is the set of heartbeat and ping intervals for the cluster's
+size (see `heartbeat_intervals.py`). In a *large* cluster, agents connect to any master, which relays to the
+leader.
+"""
 
 from collections.abc import Callable, Sequence
 
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
-from orchestra.control.agents.heartbeat_intervals import SMALL, Pace, pace_of
+from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE, Pace, pace_of
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
@@ -12,10 +18,15 @@ from orchestra.pb import agent_v1_pb2 as agent
 log = get_logger("agents")
 
 
-class Welcomes:
-    """Makes the first Welcome of each session, and a further one when its content has changed.
+class WelcomeSender:
+    """Builds the first Welcome of each session, and sends another when its content has changed.
 
-    masters: every master's API address. nodes: the size of the cluster. large_nodes: see pace.LARGE_NODES.
+    Args:
+        master: this master's name.
+        masters: returns the API addresses of all masters.
+        lease_ms: the duration of a node's lease.
+        nodes: returns the number of nodes in the cluster.
+        large_nodes: the number of nodes above which the cluster is large.
     """
 
     def __init__(
@@ -33,10 +44,10 @@ class Welcomes:
         self._nodes = nodes
         self._large_nodes = large_nodes
         self._liveness = liveness
-        self._pace = SMALL
+        self._pace = SMALL_CLUSTER_PACE
 
     def pace(self) -> Pace:
-        """The pace for the cluster's present size."""
+        """Returns the pace for the cluster's current size, and passes a changed pace on to `Liveness`."""
         nodes = self._nodes()
         pace = pace_of(nodes, self._pace, self._large_nodes)
         if pace is not self._pace:
@@ -48,26 +59,39 @@ class Welcomes:
             )  # fmt: skip
         return pace
 
-    def choice(self, register: agent.Register) -> agent.MasterMessage | None:
-        """The refusal with which a new agent of a large cluster chooses its master, so that they spread."""
-        if not register.may_choose_master or not (pace := self.pace()).is_large:
+    def redirect_to_any_master(self, register: agent.Register) -> agent.MasterMessage | None:
+        """Returns a refusal that makes a new agent pick a master at random, or None if it may stay.
+
+        This spreads the connections of a large cluster over all masters.
+        """
+        if not register.may_choose_master:
+            return None
+        pace = self.pace()
+        if not pace.is_large:
             return None
         why = "the cluster is large: register through any master"
         refused = agent.Refused(reason=why, masters=self._masters(), pace=pace.message())
         return agent.MasterMessage(refused=refused)
 
-    def first(self, session: AgentSession, *, takes_receipt: bool) -> agent.MasterMessage:
-        """The Welcome that accepts an agent."""
+    def first_welcome(self, session: AgentSession, *, takes_receipt: bool) -> agent.MasterMessage:
+        """Returns the Welcome that accepts an agent.
+
+        `takes_receipt` means that the agent's pods are unchanged, so it need not report them (`receipts.py`).
+        """
         message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
         welcome = message.welcome
         welcome.master = self._master
         welcome.lease_ms = self._lease_ms
+        # This master supports the Attend call (see `health/crash_detection.py`).
         welcome.attends = True
         welcome.takes_receipt = takes_receipt
         return message
 
-    def renew(self, session: AgentSession) -> None:
-        """Tells an agent what has changed. One that has joined a lone master would know no other."""
+    def send_if_changed(self, session: AgentSession) -> None:
+        """Sends a Welcome if the masters or the pace have changed.
+
+        Without it, an agent that joined a cluster with one master would never learn of further masters.
+        """
         masters = tuple(self._masters())
         pace = self._pace_for(session)
         if masters != session.masters or pace is not session.pace:
@@ -75,10 +99,11 @@ class Welcomes:
 
     def _pace_for(self, session: AgentSession) -> Pace:
         pace = self.pace()
-        return pace if session.follows_pace else SMALL
+        return pace if session.follows_pace else SMALL_CLUSTER_PACE
 
     @staticmethod
     def _welcome(session: AgentSession, masters: tuple[str, ...], pace: Pace) -> agent.MasterMessage:
+        """Builds a Welcome, records its content in the session, and applies the pace to the connection."""
         if session.origin is not None:
             session.origin.keepalive = pace.keepalive if pace.is_large else None
         session.masters = masters

@@ -1,23 +1,27 @@
-"""Sends each agent the ConfigMaps and Secrets that its pods refer to. No other node gets them."""
+"""Sends each agent the ConfigMaps and Secrets that its pods refer to. No other node gets them.
+
+`dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it. A *config* is either kind of
+object. ClusterTrustBundles that a pod mounts are sent as synthetic ConfigMaps (see `trust_bundles.py`).
+"""
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable
 
-from orchestra.control.agents.delivery.outbox import object_key, order
+from orchestra.control.agents.delivery.outbox import encode_update, object_key
 from orchestra.control.agents.feeds.trust_bundles import TrustBundles
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, kind_of
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.trust_bundles import bundle_config_map_name, projected_bundles
 from orchestra.pb import certificates, core
-from orchestra.store.informer import Informer, Informers
+from orchestra.store.informer import Informer, Informers, latest
 
-# The singular name of the kind, the namespace and the name.
-_Config = tuple[str, str, str]
+# Identifies a config: the singular name of its kind, its namespace and its name.
+_ConfigKey = tuple[str, str, str]
 
 
-def _projections_of(pod: core.Pod) -> dict[_Config, core.ClusterTrustBundleProjection]:
-    """Returns a pod's projections of trust bundles, each by the ConfigMap that stands for it."""
+def _projections_of(pod: core.Pod) -> dict[_ConfigKey, core.ClusterTrustBundleProjection]:
+    """Returns a pod's clusterTrustBundle projections, by the key of the synthetic ConfigMap for each."""
     namespace = pod.metadata.namespace
     return {
         (CONFIG_MAP.singular, namespace, bundle_config_map_name(each)): each
@@ -25,100 +29,104 @@ def _projections_of(pod: core.Pod) -> dict[_Config, core.ClusterTrustBundleProje
     }
 
 
-def _configs_of(pod: core.Pod | None) -> set[tuple[str, _Config]]:
-    """Returns a pair of the pod's node and the object for each reference of a scheduled pod."""
-    if pod is None or not (node := pod.spec.nodeName):
+def _configs_of(pod: core.Pod | None) -> set[tuple[str, _ConfigKey]]:
+    """Returns (node, config key) for each config that a pod refers to, or nothing if it has no node."""
+    node = pod.spec.nodeName if pod is not None else ""
+    if pod is None or not node:
         return set()
     return {(node, (kind, pod.metadata.namespace, name)) for kind, name in config_references(pod)}
 
 
 class ConfigFeed:
-    """Counts the references of each node's pods, so that neither a change nor a new session reads pods."""
+    """Counts the references of each node's pods, so that no change and no new session has to scan pods."""
 
-    def __init__(self, informers: Informers, sessions: Sessions) -> None:
+    def __init__(self, informers: Informers, sessions: SessionTable) -> None:
         self._sessions = sessions
-        self._stored = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
+        self._informer_by_kind = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
         self._bundles = TrustBundles(informers)
-        self.informers: tuple[Informer, ...] = (self._bundles.informer, *self._stored.values())
-        # For each object, how many pods of each node refer to it; and for each node, those objects.
-        self._users: dict[_Config, Counter[str]] = {}
-        self._used: dict[str, dict[_Config, None]] = {}
-        # The ConfigMaps in use that stand for ClusterTrustBundles.
-        self._projections: dict[_Config, core.ClusterTrustBundleProjection] = {}
+        self.informers: tuple[Informer, ...] = (self._bundles.informer, *self._informer_by_kind.values())
+        # For each config: how many pods of each node refer to it.
+        self._reference_counts: dict[_ConfigKey, Counter[str]] = {}
+        # The reverse index. For each node: the configs that its pods refer to, as an ordered set.
+        self._configs_by_node: dict[str, dict[_ConfigKey, None]] = {}
+        # For each synthetic ConfigMap in use: the projection that selects its certificates.
+        self._projections: dict[_ConfigKey, core.ClusterTrustBundleProjection] = {}
 
     def subscribe(self) -> list[Callable[[], None]]:
         """Subscribes to the informers, and returns the functions that unsubscribe."""
         return [
-            *(informer.subscribe(self._stored_changed) for informer in self._stored.values()),
+            *(informer.subscribe(self._stored_changed) for informer in self._informer_by_kind.values()),
             self._bundles.informer.subscribe(self._bundle_changed),
         ]
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
-        """Returns the orders for a newly connected agent."""
-        found = filter(None, map(self._get, self._used.get(node, ())))
-        return {object_key(each): order(each) for each in found}
+        """Returns the encoded updates for a newly connected agent, by their keys in its outbox."""
+        found = filter(None, map(self._get, self._configs_by_node.get(node, ())))
+        return {object_key(each): encode_update(each) for each in found}
 
     def spec_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Sends a node what its pod refers to now, and removes what none of its pods refers to any more."""
-        before = _configs_of(old) if old is not None and old.spec.nodeName in self._used else set()
+        """Sends the configs that a new or changed pod needs, and removes those that no pod needs now."""
+        before = _configs_of(old) if old is not None and old.spec.nodeName in self._configs_by_node else set()
         after = _configs_of(new)
         added = sorted(after - before)
         projections = _projections_of(new) if added and new is not None else {}
         for node, config in added:
-            if config not in self._users:
-                self._users[config] = Counter()
-                if (wanted := projections.get(config)) is not None:
-                    # A copy, because a part of a message keeps all of it in memory.
-                    self._projections[config] = type(wanted).FromString(wanted.SerializeToString())
-            self._users[config][node] += 1
-            if config not in (used := self._used.setdefault(node, {})):
+            if config not in self._reference_counts:
+                self._reference_counts[config] = Counter()
+                if (projection := projections.get(config)) is not None:
+                    # Copied, because a reference to a part of the pod would keep the whole pod in memory.
+                    self._projections[config] = type(projection).FromString(projection.SerializeToString())
+            self._reference_counts[config][node] += 1
+            used = self._configs_by_node.setdefault(node, {})
+            if config not in used:
                 used[config] = None
                 self._send_config([node], config)
         for node, config in sorted(before - after):
-            users = self._users[config]
+            users = self._reference_counts[config]
             users[node] -= 1
             if not users[node]:
                 self._send_config([node], config, removed=True)
                 self._forget(node, config)
 
-    def _forget(self, node: str, config: _Config) -> None:
-        del self._users[config][node], self._used[node][config]
-        if not self._used[node]:
-            del self._used[node]
-        if not self._users[config]:
-            del self._users[config]
+    def _forget(self, node: str, config: _ConfigKey) -> None:
+        del self._reference_counts[config][node], self._configs_by_node[node][config]
+        if not self._configs_by_node[node]:
+            del self._configs_by_node[node]
+        if not self._reference_counts[config]:
+            del self._reference_counts[config]
             self._projections.pop(config, None)
 
-    def _get(self, config: _Config) -> ApiObject | None:
+    def _get(self, config: _ConfigKey) -> ApiObject | None:
         kind, namespace, name = config
-        if (wanted := self._projections.get(config)) is not None:
-            return self._bundles.config_of(namespace, wanted)
-        return self._stored[kind].get(namespace, name)
+        if (projection := self._projections.get(config)) is not None:
+            return self._bundles.config_map_for(namespace, projection)
+        return self._informer_by_kind[kind].get(namespace, name)
 
     def _stored_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        obj = new or old
-        assert obj is not None
-        users = self._users.get((kind_of(obj).singular, obj.metadata.namespace, obj.metadata.name), ())
+        obj = latest(old, new)
+        users = self._reference_counts.get(
+            (kind_of(obj).singular, obj.metadata.namespace, obj.metadata.name), ()
+        )
         self._send(users, lambda: obj, removed=new is None)
 
     def _bundle_changed(
         self, old: certificates.ClusterTrustBundle | None, new: certificates.ClusterTrustBundle | None
     ) -> None:
-        bundle = new or old
-        assert bundle is not None
-        self._bundles.changed()
-        for config, wanted in self._projections.items():
-            if (wanted.name or wanted.signerName) in (bundle.metadata.name, bundle.spec.signerName):
-                self._send_config(self._users[config], config)
+        bundle = latest(old, new)
+        self._bundles.clear_cache()
+        for config, projection in self._projections.items():
+            if (projection.name or projection.signerName) in (bundle.metadata.name, bundle.spec.signerName):
+                self._send_config(self._reference_counts[config], config)
 
-    def _send_config(self, nodes: Iterable[str], config: _Config, *, removed: bool = False) -> None:
+    def _send_config(self, nodes: Iterable[str], config: _ConfigKey, *, removed: bool = False) -> None:
         self._send(nodes, lambda: self._get(config), removed=removed)
 
     def _send(self, nodes: Iterable[str], get: Callable[[], ApiObject | None], *, removed: bool) -> None:
         """Queues the object that `get` returns, if one of the nodes is connected and the object exists."""
         sessions = [session for node in nodes if (session := self._sessions.get(node)) is not None]
-        if sessions and (obj := get()) is not None:
+        obj = get() if sessions else None
+        if obj is not None:
             key = object_key(obj)
-            entry = order(obj, removed=removed)
+            update = encode_update(obj, removed=removed)
             for session in sessions:
-                session.outbox.push(key, entry)
+                session.outbox.push(key, update)

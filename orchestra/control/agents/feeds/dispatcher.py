@@ -1,22 +1,27 @@
-"""Sends agents what they need to know of the cluster, as orders.
+"""The leader's main feed: turns changes of pods, Services and EndpointSlices into updates for agents.
 
-A pod goes to its node's agent, after its policies and the ConfigMaps and Secrets that it refers to; no other
-node gets these. Services, EndpointSlices and the pod network go to every agent, by `Rounds`.
+`hub.AgentHub` owns it. An *update* is an object or its removal, encoded for an agent's outbox. A pod goes
+only to the agent of its node, after the NetworkPolicies, volumes, ConfigMaps and Secrets that it needs; this
+module drives the feeds for those. Services, EndpointSlices and the nodes' pod CIDRs go to every agent,
+through `Rounds`, which limits the rate in a large cluster.
+
+The feed also starts the *drain* of each terminating pod: the wait until no node routes new connections to the
+pod, after which its agent may stop it (see `drains.py`).
 """
 
 from collections.abc import Callable, Hashable, Iterable
 from typing import Final
 
-from orchestra.control.agents.delivery.outbox import object_key, order
+from orchestra.control.agents.delivery.outbox import encode_update, object_key
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS
 from orchestra.control.agents.feeds.config import ConfigFeed
 from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
-from orchestra.control.agents.feeds.drains import ready_uids, stopping_uids
+from orchestra.control.agents.feeds.drains import ready_uids, terminating_uids
 from orchestra.control.agents.feeds.network import NetworkFeed
 from orchestra.control.agents.feeds.policies import PolicyFeed
 from orchestra.control.agents.feeds.volumes import VolumeFeed
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.network.plans.service_selectors import Selections
 from orchestra.control.controllers.plans import pods as podq
@@ -36,14 +41,14 @@ from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.objects.workloads.scale_to_zero import WAKES, service_may_sleep
 from orchestra.pb import core, discovery
-from orchestra.store.informer import BY_NODE, Informer, Informers
+from orchestra.store.informer import BY_NODE, Informer, Informers, latest
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
-_BY_STOPPING: Final = "stopping"
+_BY_TERMINATING_POD: Final = "stopping"
 
 
-def _stopping(endpoints: discovery.EndpointSlice) -> Iterable[str]:
-    return sorted(stopping_uids(endpoints))
+def _terminating_index_keys(endpoints: discovery.EndpointSlice) -> Iterable[str]:
+    return sorted(terminating_uids(endpoints))
 
 
 def _owner(obj: ApiObject, owners: Informer[ObjectT]) -> ObjectT | None:
@@ -57,33 +62,34 @@ def _owner(obj: ApiObject, owners: Informer[ObjectT]) -> ObjectT | None:
     return found
 
 
-class Feed:
-    """Turns the informers' changes into orders, and tells the DrainNotifier of pods and slices."""
+class ObjectFeed:
+    """Turns the informers' changes into updates, and reports pods and EndpointSlices to the DrainNotifier."""
 
     def __init__(
-        self, informers: Informers, sessions: Sessions, rounds: Rounds, draining: DrainNotifier
+        self, informers: Informers, sessions: SessionTable, rounds: Rounds, drain_notifier: DrainNotifier
     ) -> None:
         self.pods = informers.of(POD)
         self.network = NetworkFeed(informers, sessions, rounds)
         self._volumes = VolumeFeed(informers, sessions)
         self.policies = PolicyFeed(informers, sessions, lambda pod: self._send_pod(pod.spec.nodeName, pod))
         self._services = informers.of(SERVICE)
+        # Finds the Services whose selectors match a pod.
         self._selections = Selections()
         self._slices = informers.of(ENDPOINT_SLICE)
-        self._slices.add_index(_BY_STOPPING, _stopping)
+        self._slices.add_index(_BY_TERMINATING_POD, _terminating_index_keys)
         self._slices.add_index(BY_SERVICE, service_of)
         self._replica_sets = informers.of(REPLICA_SET)
         self._deployments = informers.of(DEPLOYMENT)
         self._configs = ConfigFeed(informers, sessions)
         self._sessions = sessions
-        self._draining = draining
+        self._drain_notifier = drain_notifier
         self._rounds = rounds
         self._unsubscribe: list[Callable[[], None]] = []
-        # By uid: the pods that are being deleted, until this master leads. It is None from then on.
-        self._found_stopping: dict[str, core.Pod] | None = {}
+        # The terminating pods seen before this master leads, by uid. It is None once the master leads.
+        self._terminating_before_leading: dict[str, core.Pod] | None = {}
 
     def start(self) -> None:
-        """Subscribes to the informers; objects that exist count as new."""
+        """Subscribes to the informers, which replay the existing objects as new."""
         self._unsubscribe = [
             *self.network.subscribe(),
             *self._volumes.subscribe(),
@@ -94,14 +100,14 @@ class Feed:
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
-        self._rounds.subscribed()
+        self._rounds.record_subscription()
 
-    def lead(self) -> None:
-        """Begins to drain the pods whose deletion began before this master led."""
-        self._draining.lead()
-        found, self._found_stopping = self._found_stopping or {}, None
+    def start_leading(self) -> None:
+        """Starts to drain the pods that were already terminating when this master became the leader."""
+        self._drain_notifier.start_leading()
+        found, self._terminating_before_leading = self._terminating_before_leading or {}, None
         for pod in found.values():
-            self._pod_stopping(pod, is_first_sight=True)
+            self._pod_stopping(pod, was_terminating=True)
 
     def stop(self) -> None:
         """Unsubscribes."""
@@ -122,23 +128,27 @@ class Feed:
         )
         for informer in informers:
             await informer.wait_revision(revision)
-        await self.policies.settled()
+        await self.policies.wait_until_applied()
 
     def snapshot(self, node: str, *, keeps_pods: bool = False) -> dict[Hashable, bytes]:
-        """Returns the orders that a newly connected agent needs, and other agents do not.
+        """Returns the updates of a node's own objects for its newly connected agent, by their outbox keys.
 
-        With `keeps_pods`, the agent has its pods, and needs only what they refer to.
+        With `keeps_pods`, the agent already has its pods, and needs only the objects that they refer to.
         """
-        # Before the pods, which could not start without them.
+        # These come before the pods, which could not start without them.
         snapshot = self.network.snapshot(node) | self._volumes.snapshot(node) | self._configs.snapshot(node)
         if keeps_pods:
             return snapshot
         pods = self.pods.by_index(BY_NODE, node)
         session = self._sessions.get(node)
-        if session is not None and self._rounds.table.unsealed:
+        if session is not None and self._rounds.table.unsealed_count:
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
-        for pod in map(for_agent, filter(None, map(self.policies.released, pods))):
-            snapshot[object_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
+        for stored_pod in pods:
+            released_pod = self.policies.visible_state(stored_pod)
+            if released_pod is not None:
+                pod = for_agent(released_pod)
+                sent = session.clock.pod_for_node(pod) if session is not None else pod
+                snapshot[object_key(pod)] = encode_update(sent)
         return snapshot
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -146,6 +156,7 @@ class Feed:
         after = new.spec.nodeName if new is not None else ""
         if not before and not after:
             return
+        # A held pod waits for its NetworkPolicies. The policy feed sends it later.
         is_held = self.policies.pod_changed(old, new)
         if old is not None and before and before != after:
             self._send_pod(before, old, removed=True)
@@ -153,46 +164,47 @@ class Feed:
         if has_new_spec:
             self._volumes.spec_changed(old, new)
             self._configs.spec_changed(old, new)
-        is_wanted = not is_held and self._sessions.get(after) is not None
-        if new is not None and is_wanted and (has_new_spec or old is None or _concerns_agent(old, new)):
+        may_send = not is_held and self._sessions.get(after) is not None
+        if new is not None and may_send and (has_new_spec or old is None or _needs_resend(old, new)):
             self._send_pod(after, new)
         if new is None:
             assert old is not None
             self._pod_gone(old)
         elif new.metadata.HasField("deletionTimestamp") and after:
-            self._pod_stopping(new, is_first_sight=old is None)
+            self._pod_stopping(new, was_terminating=old is None)
 
-    def _pod_stopping(self, pod: core.Pod, *, is_first_sight: bool) -> None:
-        """Tells the report writer and the DrainNotifier that a pod is being deleted.
+    def _pod_stopping(self, pod: core.Pod, *, was_terminating: bool) -> None:
+        """Reports a terminating pod to the DrainNotifier, and to the writer of its node's pod reports.
 
-        `is_first_sight` means that the pod was already being deleted when this master began to lead.
+        `was_terminating` means that the pod was already terminating when this leader first saw it.
         """
-        if self._found_stopping is not None:
-            self._found_stopping[pod.metadata.uid] = pod
+        if self._terminating_before_leading is not None:
+            self._terminating_before_leading[pod.metadata.uid] = pod
             return
         session = self._sessions.get(pod.spec.nodeName)
-        slice_due = self._is_slice_due(pod)
+        awaits_slice = self._needs_slice_update(pod)
         if session is not None:
             session.pod_reports.pod_stopping(pod)
-        self._draining.pod_stopping(pod, until_deadline=is_first_sight, slice_due=slice_due)
+        self._drain_notifier.pod_stopping(pod, until_deadline=was_terminating, awaits_slice=awaits_slice)
 
     def _pod_gone(self, pod: core.Pod) -> None:
-        if self._found_stopping:
-            self._found_stopping.pop(pod.metadata.uid, None)
-        self._draining.drains.pod_gone(pod.metadata.uid)
+        if self._terminating_before_leading:
+            self._terminating_before_leading.pop(pod.metadata.uid, None)
+        self._drain_notifier.drains.pod_gone(pod.metadata.uid)
         session = self._sessions.get(pod.spec.nodeName)
         if session is not None:
             session.pod_reports.pod_gone(pod.metadata.uid)
 
-    def _is_slice_due(self, pod: core.Pod) -> bool:
-        """Whether a slice has yet to list the pod as terminating, and may list it as ready before that.
+    def _needs_slice_update(self, pod: core.Pod) -> bool:
+        """Whether the drain must wait for an EndpointSlice that lists a terminating pod as terminating.
 
-        So it is when the pod is ready, a Service selects it, and no known slice lists it as terminating.
+        The EndpointSlice controller may lag, and still add the pod as ready. That is possible if the pod is
+        ready, a Service selects it, and no slice lists it yet as either ready or terminating.
         """
         uid = pod.metadata.uid
-        if self._draining.drains.is_listed(uid) or not podq.is_ready(pod) or not pod.status.podIP:
+        if self._drain_notifier.drains.is_listed(uid) or not podq.is_ready(pod) or not pod.status.podIP:
             return False
-        if self._slices.by_index(_BY_STOPPING, uid):
+        if self._slices.by_index(_BY_TERMINATING_POD, uid):
             return False
         return bool(self._selections.of(pod))
 
@@ -200,47 +212,49 @@ class Feed:
         session = self._sessions.get(node)
         if session is not None:
             sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
-            token = b"" if removed else session.first_token(sent)
+            token = b"" if removed else session.sign_pod_token(sent)
             session.outbox.push_pod(
-                object_key(pod), order(sent, removed=removed, token=token), pod.metadata.namespace
+                object_key(pod), encode_update(sent, removed=removed, token=token), pod.metadata.namespace
             )
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
-        # A pod has variables for the Services of its namespace, and for that of the masters.
-        service = new or old
-        assert service is not None
+        # A pod gets environment variables for the Services of its namespace and for default/kubernetes, so a
+        # changed Service must reach a node before these pods.
+        service = latest(old, new)
         namespace = service.metadata.namespace
         name = service.metadata.name
-        self._share(old, new, ALL_PODS if (namespace, name) == ("default", "kubernetes") else namespace)
+        self._send_to_all(old, new, ALL_PODS if (namespace, name) == ("default", "kubernetes") else namespace)
 
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
-        changed = new or old
-        assert changed is not None
-        service = next(iter(service_of(changed)), "")
+        service = next(iter(service_of(latest(old, new))), "")
         stand_ins = set() if ready_uids(new) else self._stand_ins(service)
-        # First: orders carry the version that contains them.
-        drained = self._draining.drains.slice_changed(old, new, service, stand_ins)
-        self._share(old, new)
+        # This comes before _share(), so that the update is sent with the drain version that includes it.
+        drained = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
+        self._send_to_all(old, new)
         if new is not None and WAKES in new.metadata.annotations:
-            # Agents may hold connections for its first endpoint.
-            self._rounds.hurry()
-        self._draining.notify(drained)
+            # The Service can scale to zero, so agents may be holding connections until it has an endpoint.
+            self._rounds.expedite()
+        self._drain_notifier.notify(drained)
 
     def _stand_ins(self, service: str) -> set[str]:
-        """Returns the uids of the terminating pods that a Service falls back on until they are replaced."""
+        """Returns the uids of the terminating pods that must serve a Service until they are replaced.
+
+        There are none if the Service has a ready endpoint, or can scale to zero. `service` is namespace/name.
+        """
         slices = self._slices.by_index(BY_SERVICE, service)
-        if any(is_ready(endpoint) for each in slices for endpoint in each.endpoints) or service_may_sleep(
-            slices
-        ):
+        has_ready_endpoint = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
+        if has_ready_endpoint or service_may_sleep(slices):
             return set()
-        targets = (it.targetRef for each in slices for it in each.endpoints if is_last_resort(it))
+        targets = (
+            endpoint.targetRef for each in slices for endpoint in each.endpoints if is_last_resort(endpoint)
+        )
         pods = (self.pods.get(target.namespace, target.name) for target in targets)
         return {pod.metadata.uid for pod in pods if pod is not None and self._is_replaced_at_once(pod)}
 
     def _is_replaced_at_once(self, pod: core.Pod) -> bool:
-        """Whether another pod takes a deleted pod's place, without waiting for it to end."""
+        """Whether a controller replaces a deleted pod without waiting for the pod to stop."""
         replica_set = _owner(pod, self._replica_sets)
         if replica_set is None:
             return False
@@ -250,21 +264,26 @@ class Feed:
         # In a rolling update, the replacement belongs to another ReplicaSet.
         return bool(deployment.spec.replicas)
 
-    def _share(self, old: ApiObject | None, new: ApiObject | None, precedes: str | None = None) -> None:
-        """Passes a change on to every agent. It goes by name, because agents keep these objects by name."""
-        obj = new or old
-        assert obj is not None
+    def _send_to_all(self, old: ApiObject | None, new: ApiObject | None, precedes: str | None = None) -> None:
+        """Queues a change for every agent. Its key has the name, not the uid: agents index these by name.
+
+        `precedes` is the namespace whose pods must not reach their nodes before this change, or ALL_PODS.
+        """
+        obj = latest(old, new)
         key = kind_of(obj).number, obj.metadata.namespace, obj.metadata.name
         if new is None:
-            self._rounds.remove(key, order(obj, removed=True), precedes)
+            self._rounds.remove(key, encode_update(obj, removed=True), precedes)
         else:
-            self._rounds.put(key, order(obj, deterministic=True), int(obj.metadata.resourceVersion), precedes)
+            self._rounds.put(
+                key, encode_update(obj, deterministic=True), int(obj.metadata.resourceVersion), precedes
+            )
 
 
-def _concerns_agent(old: core.Pod, new: core.Pod) -> bool:
-    """Whether, with the same spec, more has changed than the status that the agent itself reported.
+def _needs_resend(old: core.Pod, new: core.Pod) -> bool:
+    """Whether a pod with an unchanged spec must be sent again: more has changed than its agent has reported.
 
-    When the master marks a pod's status as doubtful, the agent has to report it again.
+    That includes the master marking the pod as not ready for a lost node, since the agent must then report
+    the pod's status again.
     """
     before = old.metadata
     after = new.metadata

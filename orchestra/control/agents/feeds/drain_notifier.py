@@ -1,4 +1,8 @@
-"""Tells agents which of their pods are drained, so that they may stop them."""
+"""Notifies agents when their terminating pods are drained, so that they may stop them.
+
+A pod is *drained* once no node routes new connections to it, or a deadline has passed. `drains.Drains`
+decides that without I/O. This module adds the timers, and sends the Drained messages.
+"""
 
 import asyncio
 from collections import deque
@@ -8,48 +12,51 @@ from typing import Final
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.agents.feeds.drains import Drains
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
-# How many pods are announced in one turn of the loop.
+# How many Drained messages are queued in one event loop iteration.
 _AT_ONCE: Final = 128
-# It stands for the agents that have yet to connect. No node has this name.
-_ABSENT: Final = ""
+# A placeholder node name that stands for all agents that have yet to connect to a new leader.
+_UNCONNECTED_AGENTS: Final = ""
 
 
 class DrainNotifier:
-    """Sends what `drains` decides, and runs its deadlines with one timer, set only while a pod waits.
+    """Sends the decisions of `drains`, and enforces its deadlines with one timer, set only while a pod waits.
 
-    `delay_ms` is `Rounds.delay_ms`.
+    `delay_ms` returns how much longer than in a small cluster a change may take to reach all agents.
     """
 
-    def __init__(self, sessions: Sessions, clock: Clock, delay_ms: Callable[[], int]) -> None:
+    def __init__(self, sessions: SessionTable, clock: Clock, delay_ms: Callable[[], int]) -> None:
         self.drains = Drains()
         self._sessions = sessions
         self._clock = clock
         self._delay_ms = delay_ms
+        # The (node, pod uid) of the drained pods whose messages are not queued yet.
         self._unsent: deque[tuple[str, str]] = deque()
+        # Fires at the earliest deadline of a drain.
         self._timer: asyncio.TimerHandle | None = None
-        self._arrival: asyncio.TimerHandle | None = None
+        # Fires when a new leader stops waiting for agents that have not connected.
+        self._arrival_timer: asyncio.TimerHandle | None = None
         self._stopped = False
 
-    def lead(self) -> None:
-        """Lets pods wait for the agents of a large cluster, which take some time to find a new leader."""
+    def start_leading(self) -> None:
+        """Makes drains wait for the agents of a large cluster, which need time to find a new leader."""
         if delay_ms := self._delay_ms():
-            self.drains.session_opened(_ABSENT)
-            self._arrival = asyncio.get_running_loop().call_later(
-                delay_ms / 1000, lambda: self.notify(self.drains.session_closed(_ABSENT))
+            self.drains.session_opened(_UNCONNECTED_AGENTS)
+            self._arrival_timer = asyncio.get_running_loop().call_later(
+                delay_ms / 1000, lambda: self.notify(self.drains.session_closed(_UNCONNECTED_AGENTS))
             )
 
     def stop(self) -> None:
-        """Cancels the timers for good."""
+        """Cancels the timers permanently."""
         self._stopped = True
-        for timer in filter(None, (self._timer, self._arrival)):
+        for timer in filter(None, (self._timer, self._arrival_timer)):
             timer.cancel()
 
     def notify(self, drained: list[tuple[str, str]]) -> None:
-        """Sends Drained to each pod's agent, if it is connected."""
+        """Sends Drained for each (node, pod uid) to that node's agent, if it is connected."""
         is_sending = bool(self._unsent)
         self._unsent.extend(drained)
         if drained and not is_sending:
@@ -64,7 +71,7 @@ class DrainNotifier:
             if session is not None:
                 session.outbox.send(agent.MasterMessage(drained=agent.Drained(uid=uid)))
 
-    def pod_stopping(self, pod: core.Pod, *, until_deadline: bool, slice_due: bool) -> None:
+    def pod_stopping(self, pod: core.Pod, *, until_deadline: bool, awaits_slice: bool) -> None:
         """Begins the drain of a pod that is being deleted. `Drains.pod_stopping` explains the flags."""
         now_ns = self._clock.monotonic_ns()
         delay_ns = self._delay_ms() * NS_PER_MS
@@ -74,7 +81,7 @@ class DrainNotifier:
                 pod.metadata.uid,
                 now_ns,
                 until_deadline=until_deadline,
-                slice_due=slice_due,
+                awaits_slice=awaits_slice,
                 delay_ns=delay_ns,
             )
         )

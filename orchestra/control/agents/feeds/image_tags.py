@@ -1,21 +1,25 @@
-"""Tells agents where the tags of the masters' registry point, so that none goes on using an older image."""
+"""Sends every agent the digest of each tag in the image registry that is built into the masters.
+
+A node that has cached another image under the same tag then pulls it again, instead of running the older
+image. The control plane runs `TagFeed.run` while this master leads.
+"""
 
 from orchestra.control.agents.delivery.rounds import Rounds
-from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS
+from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store import image_records
 from orchestra.store.kv.contract import Store
 
 
 class TagFeed:
-    """Follows the tags in the store, and sends each change to all agents."""
+    """Watches the tags in the store, and passes each change to `rounds`, which sends it to all agents."""
 
     def __init__(self, store: Store, rounds: Rounds) -> None:
         self._store = store
         self._rounds = rounds
 
     async def run(self) -> None:
-        """Follows the store until it is cancelled."""
+        """Watches the store until it is cancelled."""
         async for key, record in image_records.follow(self._store, image_records.TAGS):
             if record is None:
                 # A deleted tag is not announced: nodes keep the image that they have under this name.
@@ -23,4 +27,6 @@ class TagFeed:
                 continue
             tag = agent.ImageTag(name=f"{record.repository}:{record.name}", digest=record.digest)
             order = agent.Order(object=agent.OrderedObject(image_tag=tag))
-            self._rounds.put(key, agent.Orders(orders=[order]).SerializeToString(), ALWAYS, ALL_PODS)
+            # ALWAYS_NEW: every new session gets the tag. ALL_PODS: the change reaches a node before any later
+            # pod.
+            self._rounds.put(key, agent.Orders(orders=[order]).SerializeToString(), ALWAYS_NEW, ALL_PODS)

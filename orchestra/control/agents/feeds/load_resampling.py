@@ -1,7 +1,11 @@
-"""Measures all pods of an autoscaler over one window, when one of them rises or has its first measurement.
+"""Measures all pods of a HorizontalPodAutoscaler over the same time window, when the usage of one pod jumps.
 
-Load moves between pods. A new value of one pod beside older values of the others would count the moved load
-twice, and the autoscaler would add pods that nothing needs.
+A pod's *load* is its CPU and memory usage. An agent reports on its own initiative a pod whose load has
+*risen* sharply, or that is *fresh* (measured for the first time). But load moves between pods: a new value of
+one pod beside older values of the others would count the moved load twice, and the autoscaler would add
+needless pods. So such a report triggers a *resample*, which queries all pods of the autoscaler, and stores
+the answers together. `loads.LoadFeed` passes every report through this module. A *key* identifies an
+autoscaler.
 """
 
 import asyncio
@@ -12,103 +16,119 @@ from dataclasses import field
 from typing import Final
 
 from orchestra.base.records import dataclass
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.session import AgentSession
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent
 
-# The pods of a node that answers later keep their older values until its answer comes.
+# How long a resample waits for answers. The pods of a slower node keep their older values until it answers.
 ANSWER_SECONDS: Final = 0.5
-# An agent answers from its last sample, which may be so old. A window that is shorter by this time thus
-# begins no earlier than that of the pod that has risen.
+# An agent answers from its last sample, which may be this old. Other nodes are asked for a window that is
+# shorter by this time, so that it begins no earlier than the window of the pod that has risen.
 SAMPLE_MS: Final = 500
-# The pause after a recount, and its part for each pod. A rollout of many pods asks for one all the time.
+# The pause after a resample: a fixed part, and a part for each pod. Without it, a rollout of many pods would
+# cause resamples all the time.
 PAUSE_SECONDS: Final = 0.5
-PAUSE_SECONDS_EACH: Final = 0.002
+PAUSE_SECONDS_PER_POD: Final = 0.002
 
 
 @dataclass(slots=True)
-class _Wish:
-    """Why the pods of an autoscaler are to be measured."""
+class _ResampleRequest:
+    """A pending request to resample the pods of one autoscaler."""
 
+    # The shortest window among the reports that have caused the request.
     window_ms: int
-    # The nodes that have asked for it, each with its pods that have risen.
+    # For each node whose report has caused the request: the uids of its pods that have risen.
     risen: dict[str, list[str]] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
-class _Recount:
+class _Resample:
+    """A resample in progress."""
+
+    # The nodes that have yet to answer.
     awaited: set[str]
+    # By node.
     answers: dict[str, agent.LoadReport] = field(default_factory=dict)
     is_complete: asyncio.Event = field(default_factory=asyncio.Event)
 
 
-class Recounts:
-    """Passes the agents' reports on to PodLoads. Bound: one recount at a time for each autoscaler."""
+class LoadResampler:
+    """Passes the agents' reports on to PodLoads. It runs at most one resample at a time for an autoscaler."""
 
-    def __init__(self, loads: PodLoads, sessions: Sessions) -> None:
+    def __init__(self, loads: PodLoads, sessions: SessionTable) -> None:
         self._loads = loads
         self._sessions = sessions
-        self._wishes: dict[Hashable, _Wish] = {}
+        # Both by the autoscaler's key.
+        self._requests: dict[Hashable, _ResampleRequest] = {}
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
-        # By the id of their LoadQuery.
-        self._open: dict[int, _Recount] = {}
+        # The resamples in progress, by the id of their LoadQuery.
+        self._in_progress: dict[int, _Resample] = {}
         self._ids = itertools.count(1)
 
     def stop(self) -> None:
-        """Ends all recounts."""
+        """Cancels all resamples."""
         for task in self._tasks.values():
             task.cancel()
 
-    def take(self, node: str, report: agent.LoadReport) -> None:
-        """Takes what a node's agent reports."""
-        recount = self._open.get(report.id)
-        if recount is not None and node in recount.awaited:
-            recount.awaited.remove(node)
-            recount.answers[node] = report
-            if not recount.awaited:
-                recount.is_complete.set()
+    def record_report(self, node: str, report: agent.LoadReport) -> None:
+        """Handles a report. The values of risen and fresh pods are not stored, but trigger a resample."""
+        resample = self._in_progress.get(report.id)
+        if resample is not None and node in resample.awaited:
+            resample.awaited.remove(node)
+            resample.answers[node] = report
+            if not resample.awaited:
+                resample.is_complete.set()
             return
         risen = set(report.risen)
-        if news := risen.union(report.fresh):
+        if triggers := risen.union(report.fresh):
             for pod in report.pods:
-                for key in self._loads.followers(node, pod.uid) if pod.uid in news else ():
-                    wish = self._wish(key, pod.window_ms)
-                    wish.risen.setdefault(node, []).extend([pod.uid] * (pod.uid in risen))
-            report = agent.LoadReport(pods=[pod for pod in report.pods if pod.uid not in news])
+                if pod.uid not in triggers:
+                    continue
+                for key in self._loads.followers(node, pod.uid):
+                    risen_on_node = self._request_resample(key, pod.window_ms).risen.setdefault(node, [])
+                    if pod.uid in risen:
+                        risen_on_node.append(pod.uid)
+            report = agent.LoadReport(pods=[pod for pod in report.pods if pod.uid not in triggers])
         self._loads.record_report(node, report)
 
-    def _wish(self, key: Hashable, window_ms: int) -> _Wish:
-        wish = self._wishes.setdefault(key, _Wish(window_ms))
-        wish.window_ms = min(wish.window_ms, window_ms)
+    def _request_resample(self, key: Hashable, window_ms: int) -> _ResampleRequest:
+        request = self._requests.setdefault(key, _ResampleRequest(window_ms))
+        request.window_ms = min(request.window_ms, window_ms)
         if key not in self._tasks:
-            self._tasks[key] = asyncio.get_running_loop().create_task(self._serve(key), name="recount")
-        return wish
+            self._tasks[key] = asyncio.get_running_loop().create_task(self._serve(key), name="resample")
+        return request
 
     async def _serve(self, key: Hashable) -> None:
         try:
-            while (wish := self._wishes.pop(key, None)) is not None:
+            while (request := self._requests.pop(key, None)) is not None:
                 pods = self._loads.pods_of(key)
-                await self._recount(pods, wish)
-                await asyncio.sleep(PAUSE_SECONDS + PAUSE_SECONDS_EACH * sum(map(len, pods.values())))
+                await self._resample(pods, request)
+                await asyncio.sleep(PAUSE_SECONDS + PAUSE_SECONDS_PER_POD * sum(map(len, pods.values())))
         finally:
             del self._tasks[key]
 
-    async def _recount(self, pods: dict[str, list[str]], wish: _Wish) -> None:
+    async def _resample(self, pods: dict[str, list[str]], request: _ResampleRequest) -> None:
+        """Queries the pods, which are given as uids by node, and stores the answers that arrive in time."""
         id_ = next(self._ids)
-        recount = _Recount(set())
-        asked = {node: each for node in pods if (each := self._sessions.get(node)) and each.follows_loads}
+        resample = _Resample(set())
+        asked: dict[str, AgentSession] = {}
+        for node in pods:
+            session = self._sessions.get(node)
+            if session is not None and session.follows_loads:
+                asked[node] = session
         for node, session in asked.items():
-            window_ms = wish.window_ms - (0 if node in wish.risen else SAMPLE_MS)
+            window_ms = request.window_ms - (0 if node in request.risen else SAMPLE_MS)
             query = agent.LoadQuery(id=id_, uids=pods[node], window_ms=window_ms)
             session.outbox.send(agent.MasterMessage(load_query=query))
-            recount.awaited.add(node)
-        self._open[id_] = recount
+            resample.awaited.add(node)
+        self._in_progress[id_] = resample
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_SECONDS):
-                await recount.is_complete.wait()
-        del self._open[id_]
-        # In one turn of the event loop, so that no autoscaler sees a part of it.
-        for node, answer in recount.answers.items():
+                await resample.is_complete.wait()
+        del self._in_progress[id_]
+        # All answers are stored in one event loop iteration, so that no autoscaler sees only some of them.
+        for node, answer in resample.answers.items():
             if self._sessions.get(node) is asked[node]:
-                answer.risen[:] = wish.risen.get(node, ())
+                answer.risen[:] = request.risen.get(node, ())
                 self._loads.record_report(node, answer)

@@ -1,48 +1,54 @@
-"""Tells each agent which of its pods autoscalers follow, and asks for their loads at a steady pace."""
+"""Collects the CPU and memory usage ("load") of autoscaled pods from the agents.
+
+A HorizontalPodAutoscaler *follows* the pods whose usage it needs, by registering them in `PodLoads`. This
+feed sends each agent the list of followed pods on its node, queries their loads periodically, and stores the
+reports in `PodLoads`. `hub.AgentHub` owns it.
+"""
 
 import asyncio
 from typing import Final
 
-from orchestra.control.agents.feeds.load_resampling import Recounts
+from orchestra.control.agents.feeds.load_resampling import LoadResampler
 from orchestra.control.agents.requests.usage import UsageQueries
 from orchestra.control.agents.session import AgentSession
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent
 
-# Changes within this time share one list, because a workload grows by many pods at once.
+# Changes of a node's followed pods within this time are sent as one list, since pods often start in bulk.
 GATHER_SECONDS: Final = 0.1
-# It is the pace of metrics-server.
+# The interval between queries, which is that of Kubernetes' metrics-server.
 POLL_SECONDS: Final = 15
-# All nodes are asked together, so that their windows match. Their answers get this time each.
+# The pause between the queries to two nodes. It is short, so that all measurement windows nearly match.
 NODE_SECONDS: Final = 0.001
-# The first window of an agent of 0.4.0, which knows only Measure.
+# The first interval for an agent of 0.4.0, which supports only the Measure query and has to be polled.
 FIRST_POLL_SECONDS: Final = 5
 
 
 class LoadFeed:
-    """Connects PodLoads with the agents' sessions. Bound: one task for each session."""
+    """Connects PodLoads with the agents' sessions. It runs at most one task for each session."""
 
-    def __init__(self, loads: PodLoads, sessions: Sessions, queries: UsageQueries) -> None:
+    def __init__(self, loads: PodLoads, sessions: SessionTable, queries: UsageQueries) -> None:
         self._loads = loads
         self._sessions = sessions
         self._queries = queries
-        # By node: the task that is about to send its list, or that polls it.
+        # By node: the task that is about to send its list of followed pods, or that polls its older agent.
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        # The sessions that have been sent a list with pods, and the task that asks them.
+        # By node: the sessions whose last list of followed pods was not empty.
         self._following: dict[str, AgentSession] = {}
-        self._pace: asyncio.Task[None] | None = None
-        self._recounts = Recounts(loads, sessions)
+        # The task that queries these sessions periodically.
+        self._query_task: asyncio.Task[None] | None = None
+        self._resampler = LoadResampler(loads, sessions)
         loads.on_followed = self._changed
 
     def stop(self) -> None:
         """Ends all tasks."""
-        self._recounts.stop()
-        for task in filter(None, (self._pace, *self._tasks.values())):
+        self._resampler.stop()
+        for task in filter(None, (self._query_task, *self._tasks.values())):
             task.cancel()
 
     def session_opened(self, node: str) -> None:
-        """Tells an agent of its followed pods, if it has any."""
+        """Sends a newly connected agent the list of its followed pods, if it has any."""
         if self._loads.followed_on(node):
             self._changed(node)
 
@@ -54,8 +60,8 @@ class LoadFeed:
             task.cancel()
 
     def record_report(self, node: str, report: agent.LoadReport) -> None:
-        """Passes on what a node's agent reports."""
-        self._recounts.take(node, report)
+        """Handles a report from a node's agent."""
+        self._resampler.record_report(node, report)
 
     def _changed(self, node: str) -> None:
         session = self._sessions.get(node)
@@ -72,10 +78,12 @@ class LoadFeed:
             self._following.pop(session.node, None)
             return
         self._following[session.node] = session
-        if self._pace is None or self._pace.done():
-            self._pace = asyncio.get_running_loop().create_task(self._ask_steadily(), name="loads")
+        if self._query_task is None or self._query_task.done():
+            self._query_task = asyncio.get_running_loop().create_task(
+                self._query_periodically(), name="loads"
+            )
 
-    async def _ask_steadily(self) -> None:
+    async def _query_periodically(self) -> None:
         loop = asyncio.get_running_loop()
         query = agent.MasterMessage(load_query=agent.LoadQuery())
         began = loop.time()
@@ -87,22 +95,24 @@ class LoadFeed:
                 session.outbox.send(query)
 
     async def _poll(self, session: AgentSession) -> None:
-        """Asks an agent of 0.4.0 for its usage while it has followed pods.
+        """Polls an agent of 0.4.0 for its usage, for as long as it has followed pods.
 
-        It answers with the mean since it was last asked. That is right only for containers that were in its
-        last answer too.
+        Such an agent answers with the mean usage since the previous query. That is valid only for a pod that
+        had the same containers in the previous answer.
         """
-        known: dict[str, list[str]] = {}
+        # The names of the containers in the last answer, by pod uid.
+        containers: dict[str, list[str]] = {}
         pause_s = 0
         while self._loads.followed_on(session.node):
             answer = await self._queries.ask(session)
             if answer is not None:
                 pods = {pod.uid: pod for pod in answer.pods}
-                before, known = known, {uid: [c.name for c in pod.containers] for uid, pod in pods.items()}
+                previous_containers = containers
+                containers = {uid: [each.name for each in pod.containers] for uid, pod in pods.items()}
                 report = agent.LoadReport()
                 for uid in sorted(self._loads.followed_on(session.node)):
                     usage = report.pods.add(uid=uid, window_ms=pause_s * 1000)
-                    if uid in known and known[uid] == before.get(uid):
+                    if uid in containers and containers[uid] == previous_containers.get(uid):
                         usage.containers.extend(pods[uid].containers)
                 self._loads.record_report(session.node, report)
             pause_s = POLL_SECONDS if pause_s else FIRST_POLL_SECONDS

@@ -1,6 +1,8 @@
 """Sends every agent the cluster's address ranges, and each node's address and pod ranges.
 
-An agent needs them to route traffic to the pods of other nodes.
+An agent needs them to route traffic to the pods of other nodes. `dispatcher.ObjectFeed` owns this feed. The
+updates go through `Rounds`, which sends objects to all agents, in rate-limited rounds if the cluster is
+large.
 """
 
 from collections.abc import Callable, Hashable
@@ -8,16 +10,17 @@ from typing import Final
 
 from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.delivery.rounds import Rounds
-from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL, gives_pods_addresses
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, networking
-from orchestra.store.informer import Informers
+from orchestra.store.informer import Informers, latest
 
+# The key of the update with the cluster's ranges.
 _CLUSTER: Final = "cluster network"
 # Kubernetes' cluster autoscaler puts this taint on a node that it removes.
 _SCALED_DOWN_TAINT: Final = "ToBeDeletedByClusterAutoscaler"
@@ -27,14 +30,15 @@ def _key(node: str) -> Hashable:
     return "node network", node
 
 
-def _entry(obj: agent.OrderedObject, *, removed: bool = False) -> bytes:
+def _encode_update(obj: agent.OrderedObject, *, removed: bool = False) -> bytes:
     return agent.Orders(orders=[agent.Order(object=obj, removed=removed)]).SerializeToString()
 
 
-def is_awake(node: core.Node) -> bool:
-    """Whether other nodes may expect answers to their probes."""
+def answers_probes(node: core.Node) -> bool:
+    """Whether other nodes may expect a node to answer their probes of the pod network."""
     conditions = {each.type: each for each in node.status.conditions}
     is_ready = "Ready" in conditions and conditions["Ready"].status == "True"
+    # Agents of these releases do not answer probes.
     is_old = orchestra_version_of(node.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4."))
     return is_ready and not is_old and gives_pods_addresses(node)
 
@@ -48,7 +52,8 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         vxlan=labels.get(NETWORK_LABEL) == VXLAN,
         zone=labels.get(ZONE_LABEL, ""),
         why_no_cidrs=why_no_cidrs,
-        is_awake=is_awake(node),
+        is_awake=answers_probes(node),
+        # Only an agent that does not run as root sets the label with its range of user ids.
         is_rootless=IDS_LABEL in labels and labels.get(NETWORK_LABEL) == VXLAN,
         is_leaving=node.metadata.HasField("deletionTimestamp")
         or any(taint.key == _SCALED_DOWN_TAINT for taint in node.spec.taints),
@@ -57,12 +62,12 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
 
 
 class NetworkFeed:
-    """Turns changes of Nodes and ServiceCIDRs into orders, and sends one only if its content changed.
+    """Turns changes of Nodes and ServiceCIDRs into updates, and sends only those whose content has changed.
 
-    A node's own network also goes to its agent at once, because its pods cannot wait for a round.
+    A node's own ranges also go directly to its agent, because its pods cannot start until it has them.
     """
 
-    def __init__(self, informers: Informers, sessions: Sessions, rounds: Rounds) -> None:
+    def __init__(self, informers: Informers, sessions: SessionTable, rounds: Rounds) -> None:
         self._cidrs = informers.of(SERVICE_CIDR)
         self._nodes = informers.of(NODE)
         self._sessions = sessions
@@ -75,11 +80,11 @@ class NetworkFeed:
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
         """Returns the node's own network for a newly connected agent, if it has one."""
-        entry = self._rounds.table.order(_key(node))
-        return {_key(node): entry} if entry else {}
+        update = self._rounds.table.latest_update(_key(node))
+        return {_key(node): update} if update else {}
 
     def explain_wait(self, name: str, why: str) -> None:
-        """Tells a node's agent why the node has no ranges."""
+        """Sends a node's agent the reason why the node has no pod CIDRs yet, if that reason is new."""
         node = self._nodes.get("", name)
         session = self._sessions.get(name)
         if (
@@ -89,9 +94,10 @@ class NetworkFeed:
             and why != session.why_no_cidrs
         ):
             session.why_no_cidrs = why
-            session.outbox.push(_key(name), _entry(_network_of(node, why)))
+            session.outbox.push(_key(name), _encode_update(_network_of(node, why)))
 
     def _cidr_changed(self, old: networking.ServiceCIDR | None, new: networking.ServiceCIDR | None) -> None:
+        # The ServiceCIDR named "kubernetes" also has the cluster's pod ranges and domain, in annotations.
         if (default := self._cidrs.get("", KUBERNETES)) is not None:
             ranges = ranges_of(default)
             network = agent.ClusterNetwork(
@@ -100,17 +106,21 @@ class NetworkFeed:
                 domain=ranges.domain,
                 load_balancer_pool=ranges.pool,
             )
-            self._rounds.put(_CLUSTER, _entry(agent.OrderedObject(cluster_network=network)), ALWAYS, ALL_PODS)
+            # ALWAYS_NEW: every new session gets it. ALL_PODS: it reaches a node before any later pod.
+            self._rounds.put(
+                _CLUSTER, _encode_update(agent.OrderedObject(cluster_network=network)), ALWAYS_NEW, ALL_PODS
+            )
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        node = new or old
-        assert node is not None
-        name = node.metadata.name
+        name = latest(old, new).metadata.name
         if new is not None and new.spec.podCIDRs:
-            entry = _entry(_network_of(new))
-            has_changed = self._rounds.put(_key(name), entry, int(new.metadata.resourceVersion))
+            update = _encode_update(_network_of(new))
+            has_changed = self._rounds.put(_key(name), update, int(new.metadata.resourceVersion))
         else:
-            entry = _entry(agent.OrderedObject(node_network=agent.NodeNetwork(name=name)), removed=True)
-            has_changed = self._rounds.remove(_key(name), entry)
-        if has_changed and (session := self._sessions.get(name)) is not None:
-            session.outbox.push(_key(name), entry)
+            update = _encode_update(
+                agent.OrderedObject(node_network=agent.NodeNetwork(name=name)), removed=True
+            )
+            has_changed = self._rounds.remove(_key(name), update)
+        session = self._sessions.get(name)
+        if has_changed and session is not None:
+            session.outbox.push(_key(name), update)

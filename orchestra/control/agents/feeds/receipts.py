@@ -1,9 +1,11 @@
-"""Receipts, with which an agent and a new leader need not exchange the pods that have not changed.
+"""Receipts, which let an agent reconnect to a leader without exchanging its unchanged pods again.
 
-A receipt is a digest of the versions of a node's pods. The leader gives it only while it has written all that
-the agent has reported, and has sent all that it has ordered. The agent shows it only if it has had nothing to
-report since. So a leader that finds the same versions in its cache has nothing to write and nothing to order.
-In any other case the two exchange everything.
+A *receipt* is a digest of the resource versions of a node's pods. An agent asks for it in a heartbeat. The
+leader issues it only when it has written all the agent's pod reports, and has sent all updates queued for the
+agent. The agent presents the receipt when it next registers, unless it has had anything to report since.
+
+If the leader then finds the same versions in its cache, it has no status to write and no pod to send.
+Otherwise the agent reports all its pods, and is sent all its pods.
 """
 
 import hashlib
@@ -12,9 +14,10 @@ from typing import Final
 
 from orchestra.control.agents.session import AgentSession
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
 from orchestra.store.informer import BY_NODE, Informer
 
-# The order that stands for all of a node's pods in an initial snapshot.
+# The encoded update, by its outbox key, that replaces all of a node's pods in the agent's initial snapshot.
 KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
     "keeps-pods": agent.Orders(
         orders=[agent.Order(object=agent.OrderedObject(keeps_pods=True))]
@@ -23,38 +26,38 @@ KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
 
 
 class Receipts:
-    """Gives and checks receipts, without decoding a pod.
+    """Issues and checks receipts, without decoding any pod.
 
-    is_unsettled: whether a node may lack a pod although it has had all its orders.
+    `may_lack_pods` returns whether a node may lack a pod although its agent has been sent all queued updates.
     """
 
-    def __init__(self, pods: Informer, is_unsettled: Callable[[str], bool]) -> None:
+    def __init__(self, pods: Informer[core.Pod], may_lack_pods: Callable[[str], bool]) -> None:
         self._pods = pods
-        self._is_unsettled = is_unsettled
+        self._may_lack_pods = may_lack_pods
 
-    def give(self, session: AgentSession, id_: int) -> None:
-        """Answers a heartbeat that asks for a receipt, unless work is under way or the agent has it.
+    def issue(self, session: AgentSession, id_: int) -> None:
+        """Sends a receipt with the requested id, unless work is pending or the agent has it already.
 
-        If the cache lacks the last write, the receipt will not hold, and the next heartbeat gets a better
-        one.
+        If the informer lags behind the last write, the receipt will not be valid later. The agent's next
+        heartbeat then gets a newer receipt.
         """
-        if not session.synced or not session.pod_reports.is_idle or session.outbox.has_orders:
+        if not session.synced or not session.pod_reports.is_idle or session.outbox.has_updates:
             return
         digest = self._digest(session.node)
-        if session.receipt != (id_, digest) and not self._is_unsettled(session.node):
+        if session.receipt != (id_, digest) and not self._may_lack_pods(session.node):
             session.receipt = id_, digest
             session.outbox.send(agent.MasterMessage(receipt=agent.Receipt(id=id_, digest=digest)))
 
-    def holds(self, register: agent.Register) -> bool:
-        """Whether an agent has a receipt for its node's pods as they are now, and has all these pods."""
+    def is_valid(self, register: agent.Register) -> bool:
+        """Whether a registering agent's receipt matches its node's current pods, and it has all of them."""
         node = register.name
         return (
             register.receipt == self._digest(node)
             and register.pod_count == self._pods.count_by_index(BY_NODE, node)
-            and not self._is_unsettled(node)
+            and not self._may_lack_pods(node)
         )
 
     def _digest(self, node: str) -> bytes:
-        """Revisions identify the pods too: a pod that has come or changed since has a newer one than all."""
+        """Hashes the revisions of a node's pods. That suffices: a new or changed pod has a new revision."""
         revisions = sorted(self._pods.revisions_by_index(BY_NODE, node))
         return hashlib.blake2b(repr(revisions).encode(), digest_size=16).digest()

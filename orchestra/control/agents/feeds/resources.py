@@ -1,10 +1,15 @@
-"""Tells agents of extended resources and of the folders of classes, and takes their free space."""
+"""Sends agents the NodeResources update, and records the free disk space that they report.
+
+NodeResources has two parts: the node's extended resources, by which the agent admits pods, and the folders in
+which StorageClasses keep their volumes. The agent measures the file systems of these folders. The results go
+to the `CapacityTracker`, with which the scheduler places volumes. `hub.AgentHub` owns this feed.
+"""
 
 from collections.abc import Callable
 from typing import Final
 
 from orchestra.control.agents.session import AgentSession
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, STORAGE_CLASS
 from orchestra.objects.pods.resources import amount_of, is_extended
@@ -13,63 +18,70 @@ from orchestra.pb import core, storage
 from orchestra.store.informer import Informers, latest
 from orchestra.store.storage_capacity import CapacityTracker
 
+# The key of the update in an agent's outbox.
 _KEY: Final = "node-resources"
 
 
 class ResourceFeed:
-    """Sends NodeResources to each agent that follows them, and keeps what agents measure in a Space."""
+    """Sends NodeResources to each agent that supports it, and records disk measurements in `capacity`."""
 
-    def __init__(self, informers: Informers, sessions: Sessions, space: CapacityTracker) -> None:
+    def __init__(self, informers: Informers, sessions: SessionTable, capacity: CapacityTracker) -> None:
         self._sessions = sessions
-        self.space = space
+        self.capacity = capacity
         self._nodes = informers.of(NODE)
         self._classes = informers.of(STORAGE_CLASS)
+        # The folders that StorageClasses name, without the default folder in the agent's data directory.
         self._folders: list[str] = []
         self._unsubscribe: list[Callable[[], None]] = []
 
     def start(self) -> None:
-        """Follows the nodes and the classes."""
+        """Subscribes to the informers of Nodes and StorageClasses."""
         self._unsubscribe = [
             self._nodes.subscribe(self._node_changed),
             self._classes.subscribe(self._class_changed),
         ]
 
     def stop(self) -> None:
-        """Stops following them."""
+        """Unsubscribes."""
         while self._unsubscribe:
             self._unsubscribe.pop()()
 
-    def begin(self, session: AgentSession, register: agent.Register) -> None:
-        """Takes the free space of a newly connected agent, and queues its order."""
+    def session_opened(self, session: AgentSession, register: agent.Register) -> None:
+        """Records the free space of a newly connected agent, and queues its NodeResources."""
         if session.follows_resources:
-            self.space.record_free_bytes(session.node, register.disk_free_bytes)
-            self.space.record_folder_sizes(session.node, self.space.folder_sizes(session.node) or {})
+            self.capacity.record_free_bytes(session.node, register.disk_free_bytes)
+            # Marks the node as one that reports its folders, and keeps any earlier measurements.
+            self.capacity.record_folder_sizes(session.node, self.capacity.folder_sizes(session.node) or {})
             self._send(session)
 
-    def take_heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
-        """Takes the free space of a node's data directory, unless its agent has no disk to measure."""
+    def record_heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
+        """Records the free space of a node's data directory, unless its agent has no disk to measure."""
         if heartbeat.disk_free_bytes or session.follows_resources:
-            self.space.record_free_bytes(session.node, heartbeat.disk_free_bytes)
+            self.capacity.record_free_bytes(session.node, heartbeat.disk_free_bytes)
 
-    def take_report(self, node: str, report: agent.DiskReport) -> None:
-        """Takes the measurements of those folders that a class names."""
+    def record_report(self, node: str, report: agent.DiskReport) -> None:
+        """Records the size and free space of those reported folders that a StorageClass names."""
         disks = {each.folder: (each.size_bytes, each.free_bytes) for each in report.disks}
-        self.space.record_folder_sizes(node, {name: disks[name] for name in self._folders if name in disks})
+        self.capacity.record_folder_sizes(
+            node, {name: disks[name] for name in self._folders if name in disks}
+        )
 
-    def _order(self, node: str) -> bytes:
-        resources = agent.NodeResources(extended=_extended(self._nodes.get("", node)), folders=self._folders)
+    def _encode_update(self, node: str) -> bytes:
+        resources = agent.NodeResources(
+            extended=_extended_resources(self._nodes.get("", node)), folders=self._folders
+        )
         order = agent.Order(object=agent.OrderedObject(node_resources=resources))
         return agent.Orders(orders=[order]).SerializeToString()
 
     def _send(self, session: AgentSession | None) -> None:
         if session is not None and session.follows_resources:
             # The agent has to know of a resource before it gets a pod that asks for it.
-            session.outbox.push_ahead(_KEY, self._order(session.node))
+            session.outbox.push_ahead(_KEY, self._encode_update(session.node))
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            self.space.forget_node(latest(old, new).metadata.name)
-        elif _extended(old) != _extended(new):
+            self.capacity.forget_node(latest(old, new).metadata.name)
+        elif _extended_resources(old) != _extended_resources(new):
             self._send(self._sessions.get(new.metadata.name))
 
     def _class_changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
@@ -81,6 +93,7 @@ class ResourceFeed:
                 self._send(session)
 
 
-def _extended(node: core.Node | None) -> dict[str, int]:
+def _extended_resources(node: core.Node | None) -> dict[str, int]:
+    """Returns a node's allocatable extended resources, capped so that they fit an int64."""
     amounts = node.status.allocatable.items() if node is not None else ()
     return {name: min(amount_of(name, each.string), 1 << 62) for name, each in amounts if is_extended(name)}

@@ -1,6 +1,8 @@
-"""Carries the pieces of the model of routes to agents, and their proxies' reports back.
+"""Carries the HTTP routes of Ingresses and Gateways to the agents, and their proxies' status reports back.
 
-It handles only bytes, so that a master without routes loads none of `control/edge`, which fills it.
+`control/edge` translates these objects into one *model* of routes, which it splits into *pieces* that can be
+updated separately. This feed handles pieces and reports only as encoded bytes, so that a master without
+routes never imports `control/edge`. `hub.AgentHub` owns the feed, and `control/edge` sets its callbacks.
 """
 
 import asyncio
@@ -8,7 +10,7 @@ from collections.abc import Callable, Hashable, Mapping
 from typing import Final
 
 from orchestra.control.agents.delivery.outbox import Outbox
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.pb import agent_v1_pb2 as agent
 
 
@@ -17,42 +19,46 @@ def _pending(*, removed: bool) -> bytes:
     return agent.Orders(orders=[order]).SerializeToString()
 
 
+# The first update makes an agent keep its current routes for now. The second ends the complete list of
+# routes.
 _PENDING: Final[Mapping[Hashable, bytes]] = {"routes pending": _pending(removed=False)}
 _COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending(removed=True)}
 
 
 class RouteFeed:
-    """An agent gets the whole model or none of it, because it stops serving what its snapshot lacks."""
+    """Sends an agent either all pieces or none, because an agent drops the routes that its snapshot lacks."""
 
-    def __init__(self, sessions: Sessions) -> None:
+    def __init__(self, sessions: SessionTable) -> None:
         self._sessions = sessions
-        # It is clear while a new leader reads the objects that the model is made of.
+        # Set while the model is complete. It is cleared while a new leader builds the model.
         self.completed = asyncio.Event()
         self.completed.set()
-        # Returns the orders of all pieces that a node is to have.
+        # Returns the encoded updates of all pieces that a node needs, by their outbox keys.
         self.pieces_for: Callable[[str], Mapping[Hashable, bytes]] = lambda node: {}
-        # Each node's last ProxyReport. It outlasts the session, as the proxy outlasts its agent.
+        # Each node's last encoded ProxyReport. It is kept after the session ends, since the proxy keeps
+        # running.
         self.reports: dict[str, bytes] = {}
+        # Called with a node's name when its report has changed.
         self.reported: Callable[[str], None] = lambda node: None
 
     def snapshot(self, node: str) -> Mapping[Hashable, bytes]:
-        """The orders for a newly connected agent."""
+        """Returns the updates for a newly connected agent."""
         return self.pieces_for(node) if self.completed.is_set() else _PENDING
 
     def complete(self) -> None:
-        """Sends the model to the agents that have connected before it was complete."""
+        """Marks the model as complete, and sends it to the agents that have connected in the meantime."""
         self.completed.set()
         for session in self._sessions:
             if session.outbox.has_begun:
                 session.outbox.push_all({**self.pieces_for(session.node), **_COMPLETE})
 
     def outbox(self, node: str) -> Outbox | None:
-        """Where a node's changed pieces go. None: the node has yet to get the whole model."""
+        """Returns the outbox for a node's changed pieces, or None until it has been sent the model."""
         session = self._sessions.get(node)
         return session.outbox if session and session.outbox.has_begun and self.completed.is_set() else None
 
-    def take_report(self, node: str, report: bytes) -> None:
-        """Keeps an agent's encoded ProxyReport."""
+    def record_report(self, node: str, report: bytes) -> None:
+        """Stores an agent's encoded ProxyReport."""
         if self.reports.get(node) != report:
             self.reports[node] = report
             self.reported(node)

@@ -1,4 +1,9 @@
-"""Makes the ConfigMaps that carry ClusterTrustBundles to nodes: see orchestra.objects.pods.trust_bundles."""
+"""Builds the synthetic ConfigMaps that carry ClusterTrustBundles to nodes.
+
+Agents do not know ClusterTrustBundles. For each clusterTrustBundle projection in a pod's volumes,
+`config.ConfigFeed` sends the pod's node a ConfigMap with the selected certificates, or with an error message.
+These ConfigMaps are not in the store. `orchestra.objects.pods.trust_bundles` defines their names and keys.
+"""
 
 from typing import Final
 
@@ -17,33 +22,35 @@ _CACHED_MAX: Final = 32
 class TrustBundles:
     """Builds a ConfigMap with the certificates that each clusterTrustBundle projection selects.
 
-    The owner of this object must call `changed` for each change in `informer`.
+    The owner of this object must call `clear_cache` for each change in `informer`.
     """
 
     def __init__(self, informers: Informers) -> None:
         self.informer = informers.of(CLUSTER_TRUST_BUNDLE)
         self.informer.add_index(_BY_SIGNER, lambda bundle: (bundle.spec.signerName,))
-        # The data is cached by the ConfigMap's name, because all pods of a workload ask for the same.
+        # The data of each ConfigMap, by its name. All pods of a workload have the same projection.
         self._cached: dict[str, dict[str, str]] = {}
 
-    def changed(self) -> None:
-        """Clears the cache."""
+    def clear_cache(self) -> None:
+        """Forgets the ConfigMaps built so far."""
         self._cached.clear()
 
-    def config_of(self, namespace: str, wanted: core.ClusterTrustBundleProjection) -> core.ConfigMap:
+    def config_map_for(self, namespace: str, projection: core.ClusterTrustBundleProjection) -> core.ConfigMap:
         """Returns the ConfigMap of a projection, for the pods of a namespace."""
-        name = bundle_config_map_name(wanted)
+        name = bundle_config_map_name(projection)
         if name not in self._cached:
             if len(self._cached) >= _CACHED_MAX:
                 self._cached.clear()
-            self._cached[name] = self._data(wanted)
+            self._cached[name] = self._data(projection)
         metadata = meta.ObjectMeta(namespace=namespace, name=name, uid=f"{namespace}/{name}")
         return core.ConfigMap(metadata=metadata, data=self._cached[name])
 
-    def _data(self, wanted: core.ClusterTrustBundleProjection) -> dict[str, str]:
+    def _data(self, projection: core.ClusterTrustBundleProjection) -> dict[str, str]:
         try:
             blocks = {
-                block for each in self._chosen(wanted) for block in certificates_in(each.spec.trustBundle)
+                block
+                for each in self._selected_bundles(projection)
+                for block in certificates_in(each.spec.trustBundle)
             }
         except BadRequest as error:
             return {trust_bundles.PROBLEM: error.message}
@@ -51,9 +58,11 @@ class TrustBundles:
             return {trust_bundles.PROBLEM: "the certificates are more than 1 MiB: select fewer bundles"}
         return {trust_bundles.CERTIFICATES: "".join(sorted(blocks))} if blocks else {}
 
-    def _chosen(self, wanted: core.ClusterTrustBundleProjection) -> list[certificates.ClusterTrustBundle]:
-        if wanted.name:
-            return list(filter(None, [self.informer.get("", wanted.name)]))
-        selector = selector_from(wanted.labelSelector if wanted.HasField("labelSelector") else None)
-        signed = self.informer.by_index(_BY_SIGNER, wanted.signerName)
+    def _selected_bundles(
+        self, projection: core.ClusterTrustBundleProjection
+    ) -> list[certificates.ClusterTrustBundle]:
+        if projection.name:
+            return list(filter(None, [self.informer.get("", projection.name)]))
+        selector = selector_from(projection.labelSelector if projection.HasField("labelSelector") else None)
+        signed = self.informer.by_index(_BY_SIGNER, projection.signerName)
         return [each for each in signed if selector.matches(each.metadata.labels)]

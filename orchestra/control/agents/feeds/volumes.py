@@ -1,10 +1,15 @@
-"""Sends each agent the persistent volumes that its node holds, and the claims and volumes of its pods."""
+"""Sends each agent the PersistentVolumes and PersistentVolumeClaims that concern its node.
+
+These are the claims of the node's pods with their volumes, and the volumes that the node *holds*: those whose
+data, or a copy of it, is on the node's disk. `dispatcher.ObjectFeed` owns this feed, and reports the changes
+of pods to it. A claim's *key* is its namespace/name.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Hashable
 
-from orchestra.control.agents.delivery.outbox import order
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.delivery.outbox import encode_update
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.volumes import holders
 from orchestra.objects.volumes.matching import claim_key, claim_keys, reservation_key
@@ -12,13 +17,14 @@ from orchestra.pb import core, storage
 from orchestra.store.informer import Informers
 from orchestra.store.volume_caches import VolumeCaches
 
+# Index of PersistentVolumes by the nodes that hold them.
 _BY_HOLDER = "holder"
 
 
 class VolumeFeed:
-    """Turns changes of claims, volumes and pods into orders."""
+    """Turns changes of claims, volumes and pods into updates for agents."""
 
-    def __init__(self, informers: Informers, sessions: Sessions) -> None:
+    def __init__(self, informers: Informers, sessions: SessionTable) -> None:
         self._sessions = sessions
         self._caches = VolumeCaches(informers)
         self._caches.volumes.add_index(_BY_HOLDER, holders)
@@ -31,42 +37,43 @@ class VolumeFeed:
         return [informer.subscribe(self._changed) for informer in self.informers]
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
-        """The orders for a newly connected agent."""
+        """Returns the encoded updates for a newly connected agent, by their keys in its outbox."""
         found: list[ApiObject] = [*self._caches.volumes.by_index(_BY_HOLDER, node)]
         for key in self._claims.get(node, ()):
-            found += self._behind(key)
-        return {_key(obj): order(obj) for obj in found}
+            found += self._claim_objects(key)
+        return {_key(obj): encode_update(obj) for obj in found}
 
-    def _behind(self, key: str) -> list[storage.PersistentVolume | storage.PersistentVolumeClaim]:
+    def _claim_objects(self, key: str) -> list[storage.PersistentVolume | storage.PersistentVolumeClaim]:
+        """Returns the volumes that are bound to a claim or reserved for it, and then the claim itself."""
         claim = self._caches.claim(key)
         return [*self._caches.volumes_for(key), *([] if claim is None else [claim])]
 
-    def _audience(self, obj: storage.PersistentVolume | storage.PersistentVolumeClaim | None) -> set[str]:
+    def _recipients(self, obj: storage.PersistentVolume | storage.PersistentVolumeClaim | None) -> set[str]:
+        """Returns the nodes that need a claim or a volume."""
         if obj is None:
             return set()
         if isinstance(obj, storage.PersistentVolumeClaim):
             return {pod.spec.nodeName for pod in self._caches.pods_using(claim_key(obj))}
-        return {pod.spec.nodeName for pod in self._caches.pods_using(reservation_key(obj))}.union(
-            holders(obj)
-        )
+        pods = self._caches.pods_using(reservation_key(obj))
+        return {pod.spec.nodeName for pod in pods}.union(holders(obj))
 
     def _changed(
         self,
         old: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
         new: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
     ) -> None:
-        audience = self._audience(new)
+        recipients = self._recipients(new)
         if old is not None:
-            for node in sorted(self._audience(old) - audience):
+            for node in sorted(self._recipients(old) - recipients):
                 self._send(node, old, removed=True)
         if new is not None:
-            for node in sorted(audience):
+            for node in sorted(recipients):
                 self._send(node, new, removed=False)
 
     def spec_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Sends a node the claims and volumes of a pod, or removes those that it needs no more."""
-        before = _uses(old) if old is not None and old.spec.nodeName in self._claims else set()
-        after = _uses(new)
+        """Handles a new or deleted pod: sends its claims and volumes, or removes those no longer needed."""
+        before = _claim_uses(old) if old is not None and old.spec.nodeName in self._claims else set()
+        after = _claim_uses(new)
         for node, key in sorted(before ^ after):
             claims = self._claims.setdefault(node, Counter())
             claims[key] += 1 if (node, key) in after else -1
@@ -74,15 +81,15 @@ class VolumeFeed:
                 del claims[key]
             if not claims:
                 del self._claims[node]
-            for obj in self._behind(key):
-                self._send(node, obj, removed=node not in self._audience(obj))
+            for obj in self._claim_objects(key):
+                self._send(node, obj, removed=node not in self._recipients(obj))
 
     def _send(self, node: str, obj: ApiObject, *, removed: bool) -> None:
         if (session := self._sessions.get(node)) is not None:
-            session.outbox.push(_key(obj), order(obj, removed=removed))
+            session.outbox.push(_key(obj), encode_update(obj, removed=removed))
 
 
-def _uses(pod: core.Pod | None) -> set[tuple[str, str]]:
+def _claim_uses(pod: core.Pod | None) -> set[tuple[str, str]]:
     """Returns a pair of the pod's node and the claim's key for each claim of a scheduled pod."""
     if pod is None or not pod.spec.volumes or not pod.spec.nodeName:
         return set()
@@ -90,5 +97,5 @@ def _uses(pod: core.Pod | None) -> set[tuple[str, str]]:
 
 
 def _key(obj: ApiObject) -> Hashable:
-    """Returns the key of an object's order. It goes by name, because agents keep the objects by name."""
+    """Returns an object's outbox key. It has the name, not the uid: agents index these objects by name."""
     return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name

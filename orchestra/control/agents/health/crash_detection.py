@@ -1,8 +1,15 @@
-"""Distinguishes an agent that died from a machine that is lost.
+"""Distinguishes a crashed agent, whose pods still run, from a lost machine.
 
-A node's spawner outlives its agent. When the agent dies, the spawner calls the master within moments: it
-vouches for the pods, which still run. Until then the node stays Ready, so that healthy pods keep their
-traffic.
+The *spawner* is the process on a node that starts containers and outlives the agent. When the agent dies, the
+spawner calls the master within moments to *vouch* for the pods: it confirms that they still run. It uses
+either the unary call Vouch, or the call Attend, which stays open until the next agent has connected.
+
+So when an agent's stream breaks, the hub reports that here, and the node stays Ready for a short time, so
+that healthy pods keep their traffic. Only if no spawner calls and no agent returns is the node reported as
+lost.
+
+An *instance* is the id of one agent process. The *slack* (`Liveness.slack_ns`) is how much longer than in a
+small cluster it takes to notice a dead connection. Times in nanoseconds are monotonic.
 """
 
 import asyncio
@@ -19,63 +26,70 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
 
-# How long a spawner has to call after its agent's stream broke: at least this, and this share of the grace
-# period.
+# How long a spawner has to call after its agent's stream broke: at least VOUCH_SECONDS, and at least this
+# fraction of the time for which a lost node keeps its pods.
 VOUCH_SECONDS: Final = 0.1
 VOUCH_SHARE: Final = 0.25
-# A dead node stays Ready meanwhile, and its pods get traffic.
+# The upper limit of that time, because a dead node stays Ready meanwhile, and its pods get traffic.
 VOUCH_SECONDS_MAX: Final = 5.0
-# On top of that, to load OpenSSL and shake hands.
+# Extra time for a spawner that has to load OpenSSL and do a TLS handshake.
 TLS_SECONDS: Final = 0.1
-# How long an agent that says Goodbye may take to end, and its spawner to call.
+# After an agent has announced its restart with Goodbye: how long it may take to exit, and its spawner to
+# call.
 ATTEND_SECONDS: Final = 5.0
-# How long an agent that takes another way to the leader has, from the end of its session until the next is in
-# sync.
+# How long an agent that reconnects, for example through another master, has from the end of its session until
+# it has applied the initial snapshot of the next.
 RETURN_SECONDS: Final = 6.0
-# The agent of a large cluster needs one slack to notice that its master has lost its power. It waits three
-# more for the next master that it dials, which may be gone too.
+# How many times the slack is added to that. An agent needs one slack to notice that its master has lost
+# power, and waits three more for the next master that it dials, which may be gone too.
 RETURN_SLACKS: Final = 4
-# That time goes on while other such agents arrive, because they keep each other waiting.
-# It ends after this pause between two of them, and in any case after the maximum.
+# The wait is extended while other reconnecting agents keep arriving, because they delay each other. It ends
+# when none has arrived for LULL_SECONDS, and after RETURN_SECONDS_MAX at the latest.
 LULL_SECONDS: Final = 3.0
 RETURN_SECONDS_MAX: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class _Broken:
-    """A stream that broke, and the timer after which the node counts as lost."""
+class _Wait:
+    """A node whose stream has ended, with the timer after which the node counts as lost."""
 
     timer: asyncio.TimerHandle
     instance: str
+    # When the stream ended.
     since_ns: int
-    # Whether it is the spawner's call that broke.
-    spawner: bool = False
-    # When the agent stops being expected back, by the loop's clock; 0 if it is not expected.
+    # Whether the agent is already reported as restarting, and only the spawner's Attend call is missing.
+    is_for_attend_call: bool = False
+    # The latest `loop.time()` up to which the wait for a reconnecting agent may be extended. 0 for other
+    # waits.
     expected_until: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Call:
-    """A spawner's open Attend call. seconds: how long its pods run on without an agent."""
+class _AttendCall:
+    """A spawner's open Attend call."""
 
+    # The agent process that has died.
     instance: str
+    # Within this time the next agent is due to connect.
     seconds: int
 
 
-class Vouching:
-    """Waits for spawners after agents' streams have broken, and reports the outcome to Liveness.
+class CrashDetector:
+    """Waits for spawners and agents after streams have broken, and reports the outcome to Liveness.
 
-    grace_seconds: how long a lost node keeps its pods. Bound: one entry for each node.
+    `grace_seconds` is how long a lost node keeps its pods. There is at most one wait for each node.
     """
 
     def __init__(self, liveness: Liveness, grace_seconds: float = 0.0) -> None:
         self._liveness = liveness
-        self._small_seconds = min(max(VOUCH_SECONDS, grace_seconds * VOUCH_SHARE), VOUCH_SECONDS_MAX)
-        self._broken: dict[str, _Broken] = {}
-        # The newest call of each node.
-        self._calls: dict[str, _Call] = {}
+        # How long a spawner has to call in a small cluster.
+        self._base_vouch_seconds = min(max(VOUCH_SECONDS, grace_seconds * VOUCH_SHARE), VOUCH_SECONDS_MAX)
+        # By node.
+        self._waits: dict[str, _Wait] = {}
+        # The newest Attend call of each node.
+        self._calls: dict[str, _AttendCall] = {}
         self._closed = False
-        # When an agent that was expected back has last arrived, by the loop's clock.
+        # The `loop.time()` at which a reconnecting agent has last arrived.
         self._returned_at = -math.inf
 
     @property
@@ -83,59 +97,62 @@ class Vouching:
         return self._liveness.slack_ns / NS_PER_SECOND
 
     @property
-    def _seconds(self) -> float:
-        """How long a spawner has to call. In a large cluster its call passes busy masters."""
-        return self._small_seconds + self._slack_seconds * VOUCH_SHARE
+    def _vouch_seconds(self) -> float:
+        """How long a spawner has to call. It is longer in a large cluster, whose masters are busy."""
+        return self._base_vouch_seconds + self._slack_seconds * VOUCH_SHARE
 
-    def broke(self, node: str, instance: str, now_ns: int, *, has_tls: bool = False) -> None:
-        """An agent's stream ended without a Goodbye. The agent counts as gone from now on."""
-        self.settle(node)
+    def stream_broke(self, node: str, instance: str, now_ns: int, *, has_tls: bool = False) -> None:
+        """Starts to wait for the spawner of an agent whose stream has ended without a Goodbye message."""
+        self.cancel_wait(node)
         call = self._calls.get(node)
         if call is not None and call.instance == instance:
             # The spawner's call can arrive first: a lost packet delays the end of a stream.
             self._liveness.disconnected(node, call.seconds, now_ns, instance)
             return
-        timer = asyncio.get_running_loop().call_later(self._seconds + TLS_SECONDS * has_tls, self._lost, node)
-        self._broken[node] = _Broken(timer, instance, now_ns)
+        seconds = self._vouch_seconds + (TLS_SECONDS if has_tls else 0)
+        timer = asyncio.get_running_loop().call_later(seconds, self._wait_expired, node)
+        self._waits[node] = _Wait(timer, instance, now_ns)
 
-    def expect(self, node: str, instance: str, now_ns: int) -> None:
-        """An agent's session has ended for a reason that says nothing about the agent."""
+    def expect_reconnect(self, node: str, instance: str, now_ns: int) -> None:
+        """Starts to wait for an agent whose session has ended although it is probably still running."""
         self._await_return(node, instance, now_ns, now_ns)
 
-    def returning(self, node: str, instance: str, now_ns: int) -> None:
-        """An agent has registered. If its last stream has only just broken, it gets the time to sync."""
-        broken = self._broken.get(node)
-        if broken is not None and broken.instance == instance and not broken.spawner:
-            self._await_return(node, instance, broken.since_ns, now_ns)
+    def agent_registered(self, node: str, instance: str, now_ns: int) -> None:
+        """Extends the wait if the registering agent is the process whose stream has just broken."""
+        wait = self._waits.get(node)
+        if wait is not None and wait.instance == instance and not wait.is_for_attend_call:
+            self._await_return(node, instance, wait.since_ns, now_ns)
 
     def _await_return(self, node: str, instance: str, since_ns: int, now_ns: int) -> None:
-        self.settle(node)
+        self.cancel_wait(node)
         loop = asyncio.get_running_loop()
         since = loop.time() - (now_ns - since_ns) / NS_PER_SECOND
-        timer = loop.call_at(since + RETURN_SECONDS + RETURN_SLACKS * self._slack_seconds, self._lost, node)
-        self._broken[node] = _Broken(timer, instance, since_ns, expected_until=since + RETURN_SECONDS_MAX)
+        timer = loop.call_at(
+            since + RETURN_SECONDS + RETURN_SLACKS * self._slack_seconds, self._wait_expired, node
+        )
+        self._waits[node] = _Wait(timer, instance, since_ns, expected_until=since + RETURN_SECONDS_MAX)
 
-    def returned(self, node: str) -> None:
-        """An agent's new session is in sync."""
-        broken = self._broken.get(node)
-        if broken is not None and broken.expected_until and self._slack_seconds:
+    def agent_synced(self, node: str) -> None:
+        """Ends the wait for an agent that has applied the initial snapshot of its new session."""
+        wait = self._waits.get(node)
+        if wait is not None and wait.expected_until and self._slack_seconds:
             self._returned_at = asyncio.get_running_loop().time()
-        self.settle(node)
+        self.cancel_wait(node)
 
     async def attend(
         self, request: agent.VouchRequest, seconds: int, monotonic_ns: Callable[[], int]
     ) -> None:
         """Serves a spawner's Attend call, which vouches for its pods for as long as it is open.
 
-        Returns when the next agent has connected, or after `seconds`. Cancelled when the spawner is gone, and
-        its pods with it.
+        Returns when the next agent has connected, or after `seconds`. The call is cancelled if the spawner
+        dies, which also ends its pods.
         """
         node = request.node
         instance = request.instance
-        call = self._calls[node] = _Call(instance, seconds)
+        call = self._calls[node] = _AttendCall(instance, seconds)
         changed = asyncio.Event()
         unsubscribe = self._liveness.subscribe(lambda name: changed.set() if name == node else None)
-        self.vouched(node, instance, seconds, monotonic_ns())
+        self.spawner_vouched(node, instance, seconds, monotonic_ns())
         try:
             async with asyncio.timeout(seconds):
                 while self._is_newest(node, instance):
@@ -147,7 +164,7 @@ class Vouching:
             # Meanwhile the spawner may have called again, or the next agent may have connected.
             if not self._closed and self._calls.get(node) is call and self._is_newest(node, instance):
                 log.warning("spawner lost: its call broke", node=node)
-                self.fell_silent(node, instance, monotonic_ns())
+                self.attend_call_broke(node, instance, monotonic_ns())
             raise
         finally:
             unsubscribe()
@@ -159,50 +176,51 @@ class Vouching:
         state = self._liveness.state(node)
         return state is not None and state.instance == instance
 
-    def fell_silent(self, node: str, instance: str, now_ns: int) -> None:
-        """A spawner's call broke: it has a moment to call again."""
-        self._await_spawner(node, instance, self._seconds, now_ns)
+    def attend_call_broke(self, node: str, instance: str, now_ns: int) -> None:
+        """Gives a spawner whose Attend call has broken a moment to call again."""
+        self._await_spawner(node, instance, self._vouch_seconds, now_ns)
 
-    def said_goodbye(self, node: str, instance: str, now_ns: int) -> None:
-        """An agent ended, and said that its spawner will call."""
+    def expect_attend_call(self, node: str, instance: str, now_ns: int) -> None:
+        """Starts to wait for the Attend call that a restarting agent has announced, unless it has arrived."""
         call = self._calls.get(node)
         if call is None or call.instance != instance:
             self._await_spawner(node, instance, ATTEND_SECONDS, now_ns)
 
     def _await_spawner(self, node: str, instance: str, seconds: float, now_ns: int) -> None:
-        self.settle(node)
-        timer = asyncio.get_running_loop().call_later(seconds, self._lost, node)
-        self._broken[node] = _Broken(timer, instance, now_ns, spawner=True)
+        self.cancel_wait(node)
+        timer = asyncio.get_running_loop().call_later(seconds, self._wait_expired, node)
+        self._waits[node] = _Wait(timer, instance, now_ns, is_for_attend_call=True)
 
-    def vouched(self, node: str, instance: str, seconds: int, now_ns: int) -> None:
-        """A spawner says that an agent's pods still run, and that the next agent is due within `seconds`."""
-        broken = self._broken.get(node)
-        if broken is not None and broken.instance == instance:
-            self.settle(node)
-            if not broken.spawner:
-                self._liveness.disconnected(node, seconds, broken.since_ns, instance)
+    def spawner_vouched(self, node: str, instance: str, seconds: int, now_ns: int) -> None:
+        """Records a spawner's report that its pods still run, and a new agent is due within `seconds`."""
+        wait = self._waits.get(node)
+        if wait is not None and wait.instance == instance:
+            self.cancel_wait(node)
+            if not wait.is_for_attend_call:
+                self._liveness.disconnected(node, seconds, wait.since_ns, instance)
         else:
             # The node counts as lost already, or the end of the agent's stream has not arrived yet.
             self._liveness.restart_expected(node, instance, seconds, now_ns)
 
-    def settle(self, node: str) -> None:
-        """Cancels the node's timer: something newer is known."""
-        broken = self._broken.pop(node, None)
-        if broken is not None:
-            broken.timer.cancel()
+    def cancel_wait(self, node: str) -> None:
+        """Ends the wait for a node, if there is one, without reporting anything."""
+        wait = self._waits.pop(node, None)
+        if wait is not None:
+            wait.timer.cancel()
 
     def close(self) -> None:
         """Cancels all timers; nothing is reported to Liveness from now on."""
         self._closed = True
-        for node in tuple(self._broken):
-            self.settle(node)
+        for node in tuple(self._waits):
+            self.cancel_wait(node)
 
-    def _lost(self, node: str) -> None:
-        broken = self._broken.pop(node)
+    def _wait_expired(self, node: str) -> None:
+        """Extends an expired wait while other agents keep arriving, or else reports the node as lost."""
+        wait = self._waits.pop(node)
         loop = asyncio.get_running_loop()
-        if (until := min(self._returned_at + LULL_SECONDS, broken.expected_until)) > loop.time():
-            self._broken[node] = replace(broken, timer=loop.call_at(until, self._lost, node))
-        elif broken.spawner:
-            self._liveness.restart_given_up(node, broken.instance, broken.since_ns)
+        if (until := min(self._returned_at + LULL_SECONDS, wait.expected_until)) > loop.time():
+            self._waits[node] = replace(wait, timer=loop.call_at(until, self._wait_expired, node))
+        elif wait.is_for_attend_call:
+            self._liveness.restart_given_up(node, wait.instance, wait.since_ns)
         else:
-            self._liveness.disconnected(node, None, broken.since_ns, broken.instance)
+            self._liveness.disconnected(node, None, wait.since_ns, wait.instance)

@@ -1,8 +1,11 @@
 """Lengthens the leases of a large cluster's nodes, whose agents need tens of seconds to reach a new leader.
 
-A leader replaces a lost node's at-most-one pods once its lease is over, whichever leader has renewed that.
-So the store has the longest extension that a node may hold. It rises before a longer one is granted, and
-falls only when all longer ones have run out.
+An agent runs pods that must never run twice, such as those of StatefulSets, only while it holds a *lease*,
+which the leader renews with each heartbeat. A leader replaces such pods of a lost node only when the lease
+has certainly expired, even if an earlier leader granted it.
+
+So the store records the longest *extension* that any node's lease may have. The value is raised before a
+longer extension is granted, and lowered only when all longer leases have expired. `leases.py` calls `grant`.
 """
 
 from typing import Final
@@ -18,56 +21,61 @@ from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
 
-# Milliseconds, in decimal. A cluster that has never extended a lease does not have it.
+# Its value is the extension in milliseconds, in decimal. It is absent until a lease is first extended.
 KEY: Final = b"/orchestra/lease-extension"
 
 
 class LeaseExtension:
-    """Keeps the stored extension and `Liveness.lease_extension_ns` at or above all that nodes hold."""
+    """Keeps the stored extension and `Liveness.lease_extension_ns` at or above that of every valid lease."""
 
     def __init__(self, objects: ObjectStore, liveness: Liveness, lease_ms: int) -> None:
         self._store = objects.guarded_store
         self._now_ns = objects.clock.monotonic_ns
         self._liveness = liveness
         self._lease_ms = lease_ms
-        # The store has at least this value, and its key was last seen with this revision.
-        self._stored_ms = self._revision = 0
-        # When the last lease with each extension is over; monotonic.
-        self._over_ns: dict[int, int] = {}
+        # A lower bound of the stored value.
+        self._stored_ms = 0
+        # The revision of KEY when it was last read or written, or 0 if it was absent.
+        self._revision = 0
+        # By extension in milliseconds: the monotonic time by which all leases with it have expired.
+        self._expiry_ns: dict[int, int] = {}
 
     async def load(self) -> None:
-        """Reads what earlier leaders may have granted. Call it before any controller runs.
+        """Reads the extension that earlier leaders may have granted. Call it before any controller runs.
 
         Raises: ApiError.
         """
-        self._take(await self._store.get(KEY))
+        self._adopt(await self._store.get(KEY))
 
-    def _take(self, found: KeyValue | None) -> None:
-        value, self._revision = (b"0", 0) if found is None else (found.value, found.mod_revision)
+    def _adopt(self, found: KeyValue | None) -> None:
+        """Adopts the stored value. An invalid value is treated as the longest possible extension."""
+        value = b"0" if found is None else found.value
+        self._revision = 0 if found is None else found.mod_revision
         self._stored_ms = int(value) if value.isdigit() and len(value) < 10 else LEASE_EXTENSION_MS_MAX
-        self._note(self._stored_ms)
+        self._record_grant(self._stored_ms)
 
-    def _note(self, extension_ms: int) -> None:
+    def _record_grant(self, extension_ms: int) -> None:
         """Records that a lease with this extension may begin now."""
         lease_ns = (self._lease_ms + extension_ms) * NS_PER_MS
-        self._over_ns[extension_ms] = self._now_ns() + safe_after_ns(lease_ns)
+        self._expiry_ns[extension_ms] = self._now_ns() + safe_after_ns(lease_ns)
         liveness = self._liveness
         liveness.lease_extension_ns = max(liveness.lease_extension_ns, extension_ms * NS_PER_MS)
 
     async def grant(self, wanted_ms: int) -> int:
-        """Returns the extension for the heartbeats so far. It is less while the store takes no write."""
+        """Returns the extension for leases renewed now: `wanted_ms`, or less if that cannot be stored."""
         now_ns = self._now_ns()
-        held_ms = max((each for each, over_ns in self._over_ns.items() if over_ns > now_ns), default=0)
+        held_ms = max((each for each, expiry_ns in self._expiry_ns.items() if expiry_ns > now_ns), default=0)
         needed_ms = max(wanted_ms, held_ms)
         self._liveness.lease_extension_ns = held_ms * NS_PER_MS
         if needed_ms != self._stored_ms:
             await self._write(needed_ms)
         granted_ms = min(wanted_ms, self._stored_ms)
-        self._note(granted_ms)
+        self._record_grant(granted_ms)
         return granted_ms
 
     async def _write(self, extension_ms: int) -> None:
-        # A write that fails may be applied all the same, but not after a later one.
+        # A write that reports an error may still be applied, so assume the lower value. The comparison keeps
+        # it from being applied after a later write.
         self._stored_ms = min(self._stored_ms, extension_ms)
         unchanged = Compare(KEY, CompareTarget.MOD, CompareResult.EQUAL, self._revision)
         try:
@@ -79,4 +87,4 @@ class LeaseExtension:
             self._stored_ms = extension_ms
             self._revision = commit.revision
         else:
-            self._take(commit.current_kvs[0])
+            self._adopt(commit.current_kvs[0])

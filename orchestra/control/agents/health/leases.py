@@ -1,4 +1,8 @@
-"""Renews agents' leases: answers their heartbeats with Heard once this master has confirmed that it leads."""
+"""Renews the leases of nodes, by answering their agents' heartbeats with the message Heard.
+
+An agent runs pods that must never run twice, such as those of StatefulSets, only while it holds a lease. A
+deposed leader must not renew leases, so the master first confirms with the store that it still leads.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -13,14 +17,17 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
 
-# The pause after a confirmation in a large cluster, in which the heartbeats for the next one gather.
+# In a large cluster, the pause after each confirmation, so that the next one serves many heartbeats.
 GATHER_SECONDS: Final = 0.1
 
 
-class Leases:
-    """One confirmation serves all heartbeats that came before it began. Bound: one for each session.
+class LeaseRenewer:
+    """Answers heartbeats in batches: one confirmation serves all heartbeats that arrived before it began.
 
-    confirm: raises an ApiError unless this master leads. extend: see LeaseExtension.grant.
+    Args:
+        confirm: raises an ApiError unless this master is the leader.
+        pace: returns the intervals for the cluster's current size, with the wanted extension of leases.
+        extend: takes that extension in milliseconds, and returns how much of it may be granted.
     """
 
     def __init__(
@@ -32,24 +39,28 @@ class Leases:
         self._confirm = confirm
         self._pace = pace
         self._extend = extend
-        self._asked: dict[Outbox, int] = {}
+        # For each agent's outbox: `Heartbeat.asked_ns` of its last unanswered heartbeat.
+        self._unanswered: dict[Outbox, int] = {}
         self._task: asyncio.Task[None] | None = None
 
     def renew(self, outbox: Outbox, asked_ns: int) -> None:
-        """Has a heartbeat answered. Without a confirmation it gets no answer, and the agent asks again."""
-        self._asked[outbox] = asked_ns
+        """Queues the answer to a heartbeat that the agent sent at `asked_ns`, by the agent's own clock.
+
+        If the confirmation fails, no answer is sent, and the agent asks again with its next heartbeat.
+        """
+        self._unanswered[outbox] = asked_ns
         if self._task is None or self._task.done():
             self._task = asyncio.get_running_loop().create_task(self._run(), name="leases")
 
     def stop(self) -> None:
-        """Answers none of the heartbeats so far."""
-        self._asked.clear()
+        """Drops the unanswered heartbeats."""
+        self._unanswered.clear()
         if self._task is not None:
             self._task.cancel()
 
     async def _run(self) -> None:
-        while self._asked:
-            asked, self._asked = self._asked, {}
+        while self._unanswered:
+            asked, self._unanswered = self._unanswered, {}
             try:
                 await self._confirm()
             except ApiError as error:

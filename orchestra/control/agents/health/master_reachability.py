@@ -1,4 +1,9 @@
-"""Which masters the connected nodes do not reach, as their agents report it."""
+"""Reports which masters the connected nodes cannot reach, according to their agents' heartbeats.
+
+An agent that cannot reach the leader connects to another master, which *relays* its session. The cluster's
+status lists each node that cannot reach a master as a `Detour`. A leader that no node reaches uses
+`relaying_masters` to choose a successor (see `master/leader_handover.py`).
+"""
 
 import asyncio
 import contextlib
@@ -7,30 +12,37 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.sessions import SessionTable
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
 
-# The most nodes that dial the masters at once: each costs every master a handshake.
+# How many nodes are asked at once to test all masters. Each costs every master a TLS handshake.
 NODES_MAX: Final = 100
 # A little longer than an agent waits for a connection.
 _ANSWER_SECONDS: Final = 3.5
 
 
-class Reach:
-    """Reads the sessions' last heartbeats. An agent reports by itself only a leader that it has missed."""
+class MasterReachability:
+    """Reads the sessions' last heartbeats. Unless asked, an agent reports only an unreachable leader."""
 
-    def __init__(self, sessions: Sessions, rng: random.Random) -> None:
+    def __init__(self, sessions: SessionTable, rng: random.Random) -> None:
         self._sessions = sessions
         self._rng = rng
         self._trying = asyncio.Lock()
 
     async def try_masters(self) -> None:
-        """Has some nodes dial every master, and waits until they have reported. Callers share one round."""
-        is_shared = self._trying.locked()
+        """Asks a random sample of nodes to connect to every master, and waits until they have reported.
+
+        A call that overlaps with an earlier call only waits for the results of that.
+        """
+        is_already_running = self._trying.locked()
         async with self._trying:
-            able = [session for session in self._sessions if session.synced and len(session.masters) > 1]
-            asked = [] if is_shared else self._rng.sample(able, min(len(able), NODES_MAX))
+            candidates = [
+                session for session in self._sessions if session.synced and len(session.masters) > 1
+            ]
+            asked = (
+                [] if is_already_running else self._rng.sample(candidates, min(len(candidates), NODES_MAX))
+            )
             answers = [asyncio.Event() for _ in asked]
             for session, answer in zip(asked, answers, strict=True):
                 session.has_tried_masters = answer
@@ -42,14 +54,18 @@ class Reach:
                         await answer.wait()
 
     def detours(self) -> Iterator[api.Detour]:
-        """The nodes that do not reach a master."""
+        """Yields an entry for each node that has failed to reach a master."""
         for session in self._sessions:
-            if session.heartbeat is not None and (unreached := session.heartbeat.unreached_masters):
-                known = [address for address in session.masters if address in unreached]
-                yield api.Detour(node=session.node, unreached=known, relay=session.relay)
+            if session.heartbeat is not None and session.heartbeat.unreached_masters:
+                reported = session.heartbeat.unreached_masters
+                unreached = [address for address in session.masters if address in reported]
+                yield api.Detour(node=session.node, unreached=unreached, relay=session.relay)
 
     def relaying_masters(self) -> list[str]:
-        """If no node reaches this master: those that relay the sessions, the busiest first. Else none."""
+        """Returns the masters that relay sessions, the busiest first, if no node can reach this master.
+
+        Otherwise the list is empty.
+        """
         counts: Counter[str] = Counter()
         for session in self._sessions:
             if not session.relay or session.heartbeat is None or not session.heartbeat.unreached_masters:

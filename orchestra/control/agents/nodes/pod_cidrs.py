@@ -1,8 +1,11 @@
-"""Gives nodes their ranges of pod addresses.
+"""Allocates each node's pod CIDRs ("ranges") from the cluster's pod range, when its agent registers.
 
-A range is taken while a Node has it in its spec, so none can leak. Each assignment also writes a key that is
-named after the range, and only if that key is unchanged since the Nodes were read: a write that arrives late
-cannot give a range twice.
+This is the job of Kubernetes' node IPAM controller. The cluster's pod ranges, one for each IP family, are in
+an annotation of the ServiceCIDR named "kubernetes". `hub.AgentHub` calls `PodCidrAllocator.assign`.
+
+A range is taken for as long as a Node has it in its spec, so no range can leak. Each assignment also writes a
+store key that is named after the range, on the condition that this key is unchanged since the Nodes were
+read. So a delayed write cannot assign a range twice.
 """
 
 import asyncio
@@ -35,30 +38,33 @@ LAST_KEY: Final = b"/registry/ranges/podcidrs"
 
 
 def _networks(texts: Iterable[str]) -> list[Network]:
+    """Parses CIDRs, and skips the invalid ones."""
     return [ip_network(text, strict=False) for text in texts if "%" not in text and not cidr_problem(text)]
 
 
 def _has_old_agent(node: core.Node) -> bool:
+    """Whether a real node has an agent of 0.3.0, which predates the pod network and its label."""
     labels = node.metadata.labels
     return NETWORK_LABEL not in labels and labels.get(RUNTIME_LABEL, "simulated") != "simulated"
 
 
-class NodeRanges:
-    """Assigns ranges to nodes whose agents can use them, and widens a default pod range that is full."""
+class PodCidrAllocator:
+    """Assigns ranges to the nodes that use the pod network, and widens a default pod range that is full."""
 
     def __init__(self, objects: ObjectStore, informers: Informers) -> None:
         self._objects = objects
         self._store = GuardedStore(objects.store)
         self._nodes = informers.of(NODE)
         self._cidrs = informers.of(SERVICE_CIDR)
-        self._of_nodes: dict[str, list[Network]] = {}
+        self._ranges_by_node: dict[str, list[Network]] = {}
         # The ranges of the Nodes, and those whose writes are under way.
         self._taken = TakenRanges()
         # The range that was assigned last, by IP version.
         self._last: dict[int, Network] = {}
+        # The names of the nodes with an agent of 0.3.0.
         self._old_agents: set[str] = set()
         self._widening = asyncio.Lock()
-        # Why a pod range could not be widened. It is tried again after a relevant change.
+        # By cluster range: why it could not be widened. It is tried again after a relevant change.
         self._not_widened: dict[Network, str] = {}
         # This event is set, and replaced by a new one, when a waiting node may get its ranges.
         self._changed = asyncio.Event()
@@ -78,46 +84,51 @@ class NodeRanges:
             self._old_agents.add(name)
         texts = new.spec.podCIDRs[:] if new is not None else []
         if texts != (old.spec.podCIDRs[:] if old is not None else []):
-            for block in self._of_nodes.pop(name, ()):
+            for block in self._ranges_by_node.pop(name, ()):
                 self._taken.remove(block)
             if texts:
-                self._of_nodes[name] = _networks(texts)
-                for block in self._of_nodes[name]:
+                self._ranges_by_node[name] = _networks(texts)
+                for block in self._ranges_by_node[name]:
                     self._taken.add(block)
         elif new is not None and was_old == (name in self._old_agents):
             return
         self._wake()
 
     async def assign(self, register: agent.Register) -> str:
-        """Gives the agent's Node its ranges if it needs them. Returns why it has to wait, "" if it does not.
+        """Assigns ranges to the agent's Node if it needs them. Returns "", or why the node has to wait.
 
         Raises: ApiError.
         """
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
         await self._nodes.wait_revision(self._objects.store.revision)
-        if register.name in self._of_nodes:
+        if register.name in self._ranges_by_node:
             return ""
         why = ""
+        # The ranges that this call has marked as taken, until the informer shows them in the Node.
         held: list[Network] = []
-        wished = _networks(register.pod_cidrs[: len(FAMILIES)])
+        # The ranges that the agent's pods use already, for example if its Node was deleted.
+        preferred = _networks(register.pod_cidrs[: len(FAMILIES)])
 
         async def plan(node: core.Node) -> ReservationSet:
+            """Sets the ranges in the Node, and returns the keys to write in the same transaction."""
             nonlocal why
             why = ""
             while not node.spec.podCIDRs:
-                if why := await self._hold(held, wished):
+                if why := await self._hold(held, preferred):
                     break
                 keys = [LAST_KEY + f"/{block}".encode() for block in held]
                 found = [await self._store.get(key) for key in keys]
                 await self._nodes.wait_revision(self._objects.store.revision)
+                # A count above 1 means that another Node has got the range meanwhile.
                 if all(self._taken.count(block) == 1 for block in held):
-                    node.spec.podCIDR, node.spec.podCIDRs[:] = str(held[0]), map(str, held)
-                    claims = [
+                    node.spec.podCIDR = str(held[0])
+                    node.spec.podCIDRs[:] = map(str, held)
+                    reservations = [
                         Reservation(key, b"", revision=kv.mod_revision if kv else 0)
                         for key, kv in zip(keys, found, strict=True)
                     ]
-                    return ReservationSet(claims, [Put(LAST_KEY, joined(self._last.values()).encode())])
+                    return ReservationSet(reservations, [Put(LAST_KEY, joined(self._last.values()).encode())])
             return NO_RESERVATIONS
 
         try:
@@ -129,30 +140,33 @@ class NodeRanges:
             log.info("node has its pod range", node=register.name, range=",".join(node.spec.podCIDRs))
         return why
 
-    async def assign_later(self, register: agent.Register, waits: Callable[[str], None]) -> None:
+    async def assign_later(self, register: agent.Register, on_wait: Callable[[str], None]) -> None:
         """Repeats `assign` after each relevant change until the node has its ranges.
 
-        `waits` is called with the reason after each attempt that fails.
+        `on_wait` is called with the reason after each attempt that fails.
         """
         while True:
             changed = self._changed
             if not (why := await self.assign(register)):
                 return
-            waits(why)
+            on_wait(why)
             await changed.wait()
 
     def _release(self, held: list[Network]) -> None:
         while held:
             self._taken.remove(held.pop())
 
-    async def _hold(self, held: list[Network], wished: Sequence[Network]) -> str:
-        """Takes a free range of each family into `held` and returns "", or returns the reason why it cannot.
+    async def _hold(self, held: list[Network], preferred: Sequence[Network]) -> str:
+        """Marks a free range of each IP family as taken, and adds it to `held`. Returns "", or why not.
 
-        It prefers the ranges that `held` has from an earlier attempt, and then those that are `wished`.
+        It prefers the ranges that `held` has from an earlier attempt, and then those in `preferred`.
         """
-        wished = [*held, *wished]
-        if not self._last and (found := await self._store.get(LAST_KEY)):
-            self._last = {each.version: each for each in _networks(split(found.value.decode()))} | self._last
+        preferred = [*held, *preferred]
+        if not self._last:
+            found = await self._store.get(LAST_KEY)
+            if found:
+                stored_last = {each.version: each for each in _networks(split(found.value.decode()))}
+                self._last = stored_last | self._last
         while True:
             for informer in (self._nodes, self._cidrs):
                 await informer.wait_revision(self._objects.store.revision)
@@ -160,42 +174,47 @@ class NodeRanges:
             default = self._cidrs.get("", KUBERNETES)
             if default is None:
                 return "the masters have not settled the cluster's pod range yet"
-            if self._old_agents and not self._of_nodes:
+            if self._old_agents and not self._ranges_by_node:
                 return (
                     f"node {min(self._old_agents)} has an agent of version 0.3.0, which cannot reach pod "
                     "addresses: upgrade it, or delete its Node"
                 )
             ranges = ranges_of(default)
-            for cluster in ranges.pods:
-                if (block := self._taken.wished(cluster, wished)) is None:
-                    if (block := self._taken.next_free(cluster, self._last.values())) is None:
+            for cluster_range in ranges.pods:
+                if (block := self._taken.wished(cluster_range, preferred)) is None:
+                    if (block := self._taken.next_free(cluster_range, self._last.values())) is None:
                         break
-                    self._last[cluster.version] = block
+                    self._last[cluster_range.version] = block
                 self._taken.add(block)
                 held.append(block)
             else:
                 return ""
-            wider = doubled(cluster, ranges.pod_limits)
-            if wider is None or (hindrance := await self._widen(cluster, wider)):
-                return (
-                    f"every /{node_prefix(cluster)} of the pod range {cluster} is taken"
-                    + (f", and it cannot grow to {wider} ({hindrance})" if wider else "")
-                    + ": delete a Node, or widen the range with `orchestra edit servicecidr kubernetes`"
-                )
+            # The loop has stopped at a cluster range that is full.
+            wider = doubled(cluster_range, ranges.pod_limits)
+            obstacle = ""
+            if wider is not None:
+                obstacle = await self._widen(cluster_range, wider)
+                if not obstacle:
+                    continue
+            return (
+                f"every /{node_prefix(cluster_range)} of the pod range {cluster_range} is taken"
+                + (f", and it cannot grow to {wider} ({obstacle})" if wider else "")
+                + ": delete a Node, or widen the range with `orchestra edit servicecidr kubernetes`"
+            )
 
-    async def _widen(self, cluster: Network, wider: Network) -> str:
-        """Replaces a pod range by a wider one and returns "", or returns what is in the way."""
+    async def _widen(self, cluster_range: Network, wider: Network) -> str:
+        """Replaces a pod range of the cluster by a wider range. Returns "", or why that is impossible."""
 
         def replace(live: networking.ServiceCIDR) -> None:
-            blocks = (wider if each == cluster else each for each in ranges_of(live).pods)
+            blocks = (wider if each == cluster_range else each for each in ranges_of(live).pods)
             live.metadata.annotations[POD_CIDRS] = joined(blocks)
 
         async with self._widening:
             await self._cidrs.wait_revision(self._objects.store.revision)
             default = self._cidrs.get("", KUBERNETES)
-            if default is None or cluster not in ranges_of(default).pods:
+            if default is None or cluster_range not in ranges_of(default).pods:
                 return ""
-            why = self._not_widened.get(cluster) or await self._node_within(wider, cluster)
+            why = self._not_widened.get(cluster_range) or await self._node_within(wider, cluster_range)
             if not why:
                 try:
                     with writing_as(EXEMPT):
@@ -205,15 +224,15 @@ class NodeRanges:
                 else:
                     log.info("the pod range was full and has grown", range=wider)
                     return ""
-            self._not_widened[cluster] = why
+            self._not_widened[cluster_range] = why
             return why
 
-    async def _node_within(self, wider: Network, cluster: Network) -> str:
-        """Names a node whose own address lies in the part that widening would add, or returns ""."""
+    async def _node_within(self, wider: Network, cluster_range: Network) -> str:
+        """Returns a message that names a node whose own address lies in the part to be added, or ""."""
         async for node in iterate_time_sliced(self._nodes.list()):
             for each in node.status.addresses:
                 if each.type.endswith("IP") and not ip_problem(each.address):
                     address = ip_address(each.address)
-                    if address in wider and address not in cluster:
+                    if address in wider and address not in cluster_range:
                         return f"node {node.metadata.name} has the address {address}"
         return ""

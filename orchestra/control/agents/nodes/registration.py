@@ -1,4 +1,8 @@
-"""Checks agents that register, and writes their Node objects."""
+"""Validates the Register message with which an agent opens its session, and writes the agent's Node object.
+
+Unlike a kubelet, an agent does not write its own Node: the leader does, from the agent's messages. The hub
+calls these functions at registration, and `reports/node_status.py` calls `update_report` for later changes.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
@@ -24,33 +28,36 @@ log = get_logger("agents")
 LABEL_HOSTNAME: Final = "kubernetes.io/hostname"
 LABEL_ARCH: Final = "kubernetes.io/arch"
 LABEL_OS: Final = "kubernetes.io/os"
-# Names the labels that the agent set, so that it can remove them later without touching a user's.
+# Lists the labels that the agent has set, so that they can be removed later without touching a user's labels.
 ANNOTATION_LABELS: Final = "orchestra.dev/agent-labels"
 # The same for extended resources.
 ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
-# Node conditions that agents may set. Ready is the node controller's.
+# The Node conditions that agents may set. Only the node lifecycle controller sets Ready.
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
     POD_NETWORK, POLICIES_ENFORCED, *REBOOT_CONDITIONS,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
-# How long webhooks may take for one write of a registration. They may run behind this very agent.
-PATIENCE_SECONDS: Final = 1.0
+# How long admission webhooks may take for one write of a registration. It is short, because a webhook's pod
+# may run on this very node, and be unreachable until the agent has registered.
+WEBHOOK_BUDGET_SECONDS: Final = 1.0
 REFUSED_RETRY_MS: Final = 1000
 DISPLACED_RETRY_MS: Final = 10_000
 
 
-def refusal(register: agent.Register, *, is_restricted: bool = False) -> str:
-    """What is wrong with the registration, "" if nothing.
+def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> str:
+    """Returns the reason to refuse a registration, or "" if it is valid.
 
-    is_restricted: the caller has only a node's rights.
+    `is_restricted` means that the agent has only a node's rights, so that it may not set every label.
     """
-    for key in register.labels if is_restricted else ():
-        if wrong := self_assigned_node_label(key):
-            return wrong
-    wrong = dns_subdomain(register.name)
-    if wrong:
-        return f'the node name "{register.name[:64]}" is not valid: {wrong}'
+    if is_restricted:
+        for key in register.labels:
+            if problem := self_assigned_node_label(key):
+                return problem
+    problem = dns_subdomain(register.name)
+    if problem:
+        return f'the node name "{register.name[:64]}" is not valid: {problem}'
+    # The instance is the id of the agent's process.
     if not 0 < len(register.instance) <= _INSTANCE_CHARS_MAX:
         return "the agent names no instance: it has to be new at each start of the agent"
     return ""
@@ -67,7 +74,7 @@ def drop_restricted_labels(register: agent.Register) -> dict[str, str]:
 async def report_ignored_labels(
     objects: ObjectStore, recorder: Recorder, name: str, ignored: Mapping[str, str]
 ) -> None:
-    """Records an event about those of an agent's restricted labels that no administrator has set."""
+    """Records an Event about the agent's restricted labels, except those that the Node has already."""
     node = await objects.get(NODE, "", name)
     labels = node.metadata.labels
     missing = " ".join(f"{key}={value}" for key, value in sorted(ignored.items()) if labels.get(key) != value)
@@ -77,15 +84,15 @@ async def report_ignored_labels(
 
 
 def node_of(register: agent.Register) -> core.Node:
-    """The Node object of an agent that registers for the first time."""
+    """Builds the Node object for an agent that registers for the first time."""
     node = core.Node(metadata=meta.ObjectMeta(name=register.name))
     update_node(node, register)
     update_node_status(node, register)
-    _note_resources(node, register)
+    _update_resources_annotation(node, register)
     return node
 
 
-def _note_resources(node: core.Node, register: agent.Register) -> bool:
+def _update_resources_annotation(node: core.Node, register: agent.Register) -> bool:
     """Records which extended resources the agent declares. Returns whether that has changed."""
     declared = ",".join(sorted(filter(is_extended, register.capacity)))
     annotations = node.metadata.annotations
@@ -96,7 +103,7 @@ def _note_resources(node: core.Node, register: agent.Register) -> bool:
 
 
 def update_node(node: core.Node, register: agent.Register) -> bool:
-    """Sets the agent's labels on the Node, and keeps those that others set. Whether anything changed."""
+    """Sets the agent's labels on the Node, and keeps all other labels. Returns whether anything changed."""
     wanted = dict(register.labels)
     wanted[LABEL_HOSTNAME] = register.name
     info = register.node_info
@@ -123,9 +130,10 @@ def update_node(node: core.Node, register: agent.Register) -> bool:
 
 
 def update_node_status(node: core.Node, register: agent.Register) -> bool:
-    """Sets addresses, capacity, system information, features and conditions. Whether anything changed.
+    """Copies the registration into the Node's status, and returns whether anything changed.
 
-    Extended resources that somebody else has written stay.
+    Extended resources that the agent has not declared, such as those that an administrator has added, are
+    kept.
     """
     declared = node.metadata.annotations.get(ANNOTATION_RESOURCES, "").split(",")
     before = core.NodeStatus()
@@ -162,7 +170,7 @@ def _update_images(node: core.Node, report: agent.ImageReport) -> bool:
 
 
 def update_conditions(node: core.Node, reported: Iterable[core.NodeCondition]) -> bool:
-    """Merges the conditions that an agent reports. Whether anything but a time changed."""
+    """Merges the conditions that an agent reports. Returns whether more than a timestamp changed."""
     known = {condition.type: condition for condition in node.status.conditions}
     changed = False
     for condition in reported:
@@ -183,7 +191,7 @@ def update_conditions(node: core.Node, reported: Iterable[core.NodeCondition]) -
 
 
 def update_report(node: core.Node, report: agent.NodeReport) -> bool:
-    """Merges a NodeReport into the Node's status. Whether anything changed."""
+    """Merges a NodeReport into the Node's status. Returns whether anything changed."""
     changed = update_conditions(node, report.conditions)
     if report.HasField("images"):
         changed |= _update_images(node, report.images)
@@ -194,10 +202,10 @@ def update_report(node: core.Node, report: agent.NodeReport) -> bool:
     return changed
 
 
-def home_of(register: agent.Register) -> str:
-    """Identifies the agent's data directory and the machine's boot; "" if the agent sends none.
+def data_directory_id(register: agent.Register) -> str:
+    """Returns an id of the agent's data directory and the machine's boot, or "" if the agent sends none.
 
-    A restarted agent has the same, so it may replace its old session.
+    A restarted agent has the same id, which entitles it to replace its old session.
     """
     boot = register.node_info.bootID
     return f"{register.home}/{boot}" if register.home and boot else ""
@@ -206,30 +214,34 @@ def home_of(register: agent.Register) -> str:
 def refused_message(
     register: agent.Register, why: str, *, taken: bool = False, displaced: bool = False
 ) -> agent.MasterMessage:
-    """The message that refuses an agent and tells it when to try again.
+    """Logs a refusal, and returns the message that refuses the agent, with the time to wait before a retry.
 
-    taken: another agent has registered this name, and may be dead. displaced: that agent is alive.
+    `taken` means that another agent, which may be dead, has registered this name. `displaced` means that the
+    other agent is certainly alive.
     """
     log.info("agent refused", node=register.name, why=why)
     refused = agent.Refused(reason=why, taken=taken, displaced=displaced)
-    # Two machines with one name need a person to rename one: there is no hurry.
+    # If two machines have one name, an administrator has to rename one, so a quick retry is pointless.
     refused.retry_after_ms = DISPLACED_RETRY_MS if displaced else REFUSED_RETRY_MS
     return agent.MasterMessage(refused=refused)
 
 
-def is_written(node: core.Node | None, register: agent.Register) -> bool:
-    """Whether a Node already has all that its agent says, so that `write_node` would change nothing."""
+def is_node_up_to_date(node: core.Node | None, register: agent.Register) -> bool:
+    """Whether a Node already matches a registration, so that `write_node` would change nothing."""
     if node is None:
         return False
     copy = core.Node()
     copy.CopyFrom(node)
-    return not any(change(copy, register) for change in (update_node, update_node_status, _note_resources))
+    return not any(
+        change(copy, register) for change in (update_node, update_node_status, _update_resources_annotation)
+    )
 
 
 async def write_node(objects: ObjectStore, register: agent.Register) -> str:
-    """Creates or updates the agent's Node. Why the API refuses it, "" if it does not.
+    """Creates or updates the agent's Node. Returns "", or the reason why the API rejects it.
 
-    A denial by a webhook or a policy keeps a new node out, but no known one. A failure keeps out none.
+    A denial by an admission webhook or policy keeps a new node out, but not a node that exists already. A
+    webhook that fails or times out keeps no node out.
     """
     name = register.name
 
@@ -238,24 +250,25 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
             await yield_if_due()
             await objects.mutate(NODE, "", name, lambda node: change(node, register), subresource=subresource)
         except ApiError as error:
+            # `is_from_review` marks the errors of admission webhooks and policies.
             if not error.is_from_review:
                 raise
-            log.warning("what an agent says of its node is refused", node=name, why=error)
+            log.warning("admission has rejected an agent's update of its Node", node=name, why=error)
 
     try:
-        with writing_as(replace(authors.node_author(name), webhook_budget_seconds=PATIENCE_SECONDS)):
+        with writing_as(replace(authors.node_author(name), webhook_budget_seconds=WEBHOOK_BUDGET_SECONDS)):
             try:
                 await update(update_node)
             except NotFound:
                 try:
                     await yield_if_due()
-                    if is_written(await objects.create(node_of(register)), register):
+                    if is_node_up_to_date(await objects.create(node_of(register)), register):
                         return ""
                 except AlreadyExists:
                     await update(update_node)
             await update(update_node_status, "status")
-            # Only now, because the status drops the resources that the agent has declared before.
-            await update(_note_resources)
+            # This comes last, because the status update needs the old annotation to drop outdated resources.
+            await update(_update_resources_annotation)
     except ApiError as error:
         if not (isinstance(error, Invalid) or error.is_from_review):
             raise

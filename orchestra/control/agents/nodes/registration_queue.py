@@ -1,48 +1,50 @@
-"""The line in which agents wait to register, so that a herd of them does not stall the leader."""
+"""Limits how many agents register at the same time, so that thousands of them cannot stall a new leader.
+
+The hub acquires a *slot* for each connecting agent, and releases it when the agent has applied its initial
+snapshot of objects, or has disconnected.
+"""
 
 import asyncio
 from typing import Final
 
-# Registrations under way at a time, each until its agent has applied its initial snapshot.
-SEATS: Final = 128
-# A registration that takes longer, for instance on a slow node, no longer keeps others waiting.
-SEAT_SECONDS: Final = 2.0
+# How many registrations may be in progress at a time.
+SLOTS: Final = 128
+# A slot is released after this time at the latest, so that a slow node does not keep others waiting.
+SLOT_SECONDS: Final = 2.0
 
 
-class Seat:
-    """The right to register now."""
+class RegistrationSlot:
+    """One agent's permission to register now."""
 
-    __slots__ = ("_line", "_timer")
+    __slots__ = ("_queue", "_timer")
 
-    def __init__(self, line: "Line") -> None:
-        self._line: Line | None = line
-        self._timer = asyncio.get_running_loop().call_later(SEAT_SECONDS, self.leave)
+    def __init__(self, queue: "RegistrationQueue") -> None:
+        self._queue: RegistrationQueue | None = queue
+        self._timer = asyncio.get_running_loop().call_later(SLOT_SECONDS, self.release)
 
-    def leave(self) -> None:
-        """Lets the next agent in. Safe to call twice."""
-        line, self._line = self._line, None
-        if line is not None:
+    def release(self) -> None:
+        """Admits the next agent. Further calls do nothing."""
+        queue, self._queue = self._queue, None
+        if queue is not None:
             self._timer.cancel()
-            line.length -= 1
-            line.seats.release()
+            queue.length -= 1
+            queue.slots.release()
 
 
-class Line:
-    """Gives out SEATS seats in the order of arrival. length: the agents that wait or have a seat.
-
-    Bound: the server's limit of calls.
-    """
+class RegistrationQueue:
+    """Hands out slots in the order of arrival. Only the server's limit of calls bounds the queue's length."""
 
     def __init__(self) -> None:
-        self.seats = asyncio.Semaphore(SEATS)
+        self.slots = asyncio.Semaphore(SLOTS)
+        # The number of agents that wait for a slot or hold one.
         self.length = 0
 
-    async def enter(self) -> Seat:
-        """Waits for a seat."""
+    async def acquire(self) -> RegistrationSlot:
+        """Waits for a free slot, and returns it."""
         self.length += 1
         try:
-            await self.seats.acquire()
+            await self.slots.acquire()
         except asyncio.CancelledError:
             self.length -= 1
             raise
-        return Seat(self)
+        return RegistrationSlot(self)

@@ -1,4 +1,4 @@
-"""Records the events that agents report."""
+"""Records the Kubernetes Events that agents report in their sessions. `inbox.Inbox` calls it."""
 
 from collections.abc import Callable
 from typing import Final
@@ -13,6 +13,7 @@ from orchestra.store.events import Recorder
 
 log = get_logger("agents")
 
+# Further events of one report are dropped.
 EVENTS_MAX: Final = 200
 _FIELD_PATH_CHARS_MAX: Final = 128
 
@@ -23,11 +24,13 @@ def record_events(
     node_uid: str,
     report: agent.EventReport,
     is_own_pod: Callable[[str, str], bool],
-    end_at: Callable[[str], End | None],
+    owner_of_address: Callable[[str], End | None],
 ) -> None:
     """Records an agent's events about its own pods, its own node and Services; others are ignored.
 
-    is_own_pod: given a namespace and a name. end_at: returns what has an address.
+    `is_own_pod` takes a pod's namespace and name. `owner_of_address` returns the pod or other peer that has
+    an IP address. It is used to add that peer's name to an event about packets that a NetworkPolicy has
+    dropped.
     """
     for event in report.events[:EVENTS_MAX]:
         involved = event.involvedObject
@@ -46,10 +49,10 @@ def record_events(
             )
             continue
         subject.metadata.name = involved.name
-        # An agent does not know its Node's uid, by which `describe` and the dashboard find events.
+        # An agent does not know its Node's uid, which `describe` and the dashboard use to find events.
         subject.metadata.uid = node_uid if kind is NODE else involved.uid
         is_warning = event.type == "Warning"
-        message = with_name(event.message, end_at) if event.reason == DROPPED else event.message
+        message = with_name(event.message, owner_of_address) if event.reason == DROPPED else event.message
         times = max(1, event.series.count)
         recorder.record(
             subject,

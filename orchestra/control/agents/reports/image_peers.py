@@ -1,6 +1,7 @@
-"""Tracks which connected nodes serve which of the masters' images, so that nodes can pull from each other.
+"""Tracks which nodes can serve which images of the masters' registry, so that nodes can pull from each other.
 
-The table lives only in the leader's memory. The agents' reports fill it.
+The table lives only in the leader's memory. The reports of connected agents fill it, and the FindImage call
+reads it. An image is identified as REPOSITORY@DIGEST.
 """
 
 import ipaddress
@@ -12,23 +13,26 @@ from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.nodes.images import NAME_CHARS_MAX, SHARED_MAX
 from orchestra.pb import agent_v1_pb2 as agent
 
+# How many nodes are returned for one image.
 _PEERS: Final = 3
+# The random path prefix under which a node serves its layers.
 _SECRET: Final = lazy_pattern(r"[0-9a-f]{32}")
 
 
 class ImagePeers:
     """The nodes that offer each image, with the URLs at which they serve it.
 
-    Bound: SHARED_MAX images for each node.
+    It keeps at most SHARED_MAX images for each node.
     """
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
+        # By node: the images that it serves.
         self._shared: dict[str, set[str]] = {}
-        # By image, then by node.
+        # By image, then by node: the URL.
         self._urls: dict[str, dict[str, str]] = {}
 
-    def take(self, node: str, report: agent.ImageReport) -> None:
+    def record_report(self, node: str, report: agent.ImageReport) -> None:
         """Records the images that a node serves, in place of those that it reported before."""
         self.forget(node)
         if url := _url(report):

@@ -1,8 +1,9 @@
-"""Translates times between a node's clock and the master's.
+"""Translates timestamps between a node's wall clock and the master's.
 
 A Raspberry Pi without a battery-backed clock may be hours off until it reaches a time server, but controllers
-compare the times in statuses with the master's. So times are translated in what a node reports, and back in
-what it is sent. Ages stay right whichever clock is wrong.
+compare the timestamps in statuses with the master's clock. So each agent's session has a `NodeClock`, which
+translates the timestamps in the agent's reports, and translates them back in the pods that the agent is sent.
+Ages stay correct whichever clock is wrong.
 """
 
 from collections.abc import Iterable
@@ -17,15 +18,15 @@ from orchestra.objects.times import ns_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
 
-# A smaller difference may be the message's time on the network, and counts as none.
+# A smaller difference between the clocks may be just network latency, and is ignored.
 TOLERANCE_NS: Final = 250_000_000
 
 
 class NodeClock:
     """How far one node's wall clock is ahead of the master's.
 
-    ahead_ns changes only when the difference moves by more than TOLERANCE_NS, so that a time is translated to
-    the same value in every report.
+    `ahead_ns` changes only when the measured difference moves by more than TOLERANCE_NS, so that a timestamp
+    is translated to the same value in every report.
     """
 
     __slots__ = ("ahead_ns",)
@@ -34,10 +35,11 @@ class NodeClock:
         self.ahead_ns = 0
 
     def translate_received(self, message: agent.AgentMessage, now_ns: int) -> None:
-        """Translates the times in a message from the node, in place, after it has updated `ahead_ns`.
+        """Updates `ahead_ns` from a message of the node, and then translates its timestamps in place.
 
-        now_ns: the master's wall time.
+        `now_ns` is the master's wall time.
         """
+        # `said_ns` is the node's wall time when it sent the message.
         ahead_ns = message.said_ns - now_ns if message.said_ns else _ahead_by_conditions(message, now_ns)
         if ahead_ns is not None and abs(ahead_ns - self.ahead_ns) > TOLERANCE_NS:
             self.ahead_ns = ahead_ns if abs(ahead_ns) > TOLERANCE_NS else 0
@@ -53,20 +55,21 @@ class NodeClock:
         else:
             return
         for part in parts:
-            # Times are cut to the second; one second more makes sure that nothing looks older than it is.
+            # Timestamps are truncated to seconds. One more second ensures that nothing looks older than it
+            # is.
             _shift(part, NS_PER_SECOND - self.ahead_ns, now_ns)
 
     def pod_for_node(self, pod: core.Pod) -> core.Pod:
-        """The pod with the times of its status by the node's clock; a copy if they differ."""
+        """Returns the pod with its status timestamps by the node's clock: a copy, if the clocks differ."""
         if not self.ahead_ns:
             return pod
-        made = core.Pod()
-        made.CopyFrom(pod)
-        self.translate_to_send(made.status)
-        return made
+        copy = core.Pod()
+        copy.CopyFrom(pod)
+        self.translate_to_send(copy.status)
+        return copy
 
     def translate_to_send(self, request: Message) -> None:
-        """Translates the times in a message to the node, in place."""
+        """Translates the timestamps in a message for the node, in place."""
         if self.ahead_ns:
             _shift(request, self.ahead_ns, None)
 
@@ -76,9 +79,10 @@ def _statuses(reports: Iterable[agent.PodReport]) -> list[core.PodStatus]:
 
 
 def _ahead_by_conditions(message: agent.AgentMessage, now_ns: int) -> int | None:
-    """The least by which the clock of a version 0.3 agent is ahead; None if the message does not tell.
+    """Estimates how far the clock of an agent of 0.3 is ahead. Returns None if the message has no timestamp.
 
-    Such an agent sends its time only in the node's conditions, cut to the second.
+    Such an agent sends its time only in the node's conditions, truncated to seconds. Of the offsets that are
+    possible within that second, the result is the closest to zero.
     """
     part = message.WhichOneof("message")
     if part not in ("register", "node_report"):
@@ -86,7 +90,9 @@ def _ahead_by_conditions(message: agent.AgentMessage, now_ns: int) -> int | None
     latest_ns = max((ns_of(c.lastHeartbeatTime) for c in getattr(message, part).conditions), default=0)
     if not latest_ns:
         return None
-    return max(latest_ns - now_ns, 0) or min(latest_ns + NS_PER_SECOND - now_ns, 0)
+    if latest_ns > now_ns:
+        return latest_ns - now_ns
+    return min(latest_ns + NS_PER_SECOND - now_ns, 0)
 
 
 @lru_cache(maxsize=1024)
@@ -106,14 +112,15 @@ def _has_times(type_: Descriptor) -> bool:
 
 
 def _shift(message: Message, by_ns: int, latest_ns: int | None) -> None:
-    """Moves every Time in the message, in place, to latest_ns at most."""
+    """Adds `by_ns` to every Time in the message, in place. `latest_ns`, if given, caps the results."""
     for field, value in message.ListFields():
         type_ = field.message_type
         if type_ is None or not _has_times(type_):
             continue
         if type_.GetOptions().map_entry:
             continue
-        for each in value if field.is_repeated else (value,):
+        items = value if field.is_repeated else (value,)
+        for each in items:
             if not isinstance(each, meta.Time):
                 _shift(each, by_ns, latest_ns)
             elif each.seconds > 0:

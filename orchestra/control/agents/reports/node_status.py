@@ -1,6 +1,10 @@
-"""Writes what an agent reports of its node, while it is connected, to the Node's status."""
+"""Writes the NodeReports of a connected agent (conditions, addresses and images) to its Node's status.
+
+The agent's session on the leader creates the writer, and runs it as a task.
+"""
 
 import asyncio
+from functools import partial
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, NotFound
@@ -23,8 +27,8 @@ class NodeStatusWriter:
         self._newest = agent.NodeReport()
         self._wake = asyncio.Event()
 
-    def take(self, report: agent.NodeReport) -> None:
-        """Queues a report in the place of an older one."""
+    def enqueue(self, report: agent.NodeReport) -> None:
+        """Queues a report. It replaces an older one, since each report has the node's whole status."""
         self._newest = report
         self._wake.set()
 
@@ -35,15 +39,9 @@ class NodeStatusWriter:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            newest = self._newest
+            update = partial(update_report, report=self._newest)
             try:
-                await self._objects.mutate(
-                    NODE,
-                    "",
-                    self._node,
-                    lambda live, newest=newest: update_report(live, newest),  # type: ignore[misc]
-                    subresource="status",
-                )
+                await self._objects.mutate(NODE, "", self._node, update, subresource="status")
             except NotFound:
                 # The Node was deleted; the hub closes the session, and the agent registers again.
                 continue

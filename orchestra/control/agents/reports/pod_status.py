@@ -1,4 +1,7 @@
-"""Merges the pod status that an agent reports into the stored one. Pure."""
+"""Merges the pod status that an agent reports into the stored status. No I/O.
+
+Agents do not write to the API themselves. The leader does it for them in `pods.py`, which calls this module.
+"""
 
 from typing import Final
 
@@ -9,8 +12,8 @@ from orchestra.pb import core, meta
 
 # Fields that the API and the scheduler write; kept when the agent leaves them out.
 _KEPT_FIELDS: Final = ("qosClass", "nominatedNodeName")
-# Conditions that only the agent sets: removed when its report lacks them.
-_PASSING_CONDITIONS: Final = ("PodResizePending", "PodResizeInProgress")
+# Temporary conditions that only the agent sets. They are removed when its report lacks them.
+_TEMPORARY_CONDITIONS: Final = ("PodResizePending", "PodResizeInProgress")
 
 
 def merged_status(
@@ -18,8 +21,8 @@ def merged_status(
 ) -> core.PodStatus | None:
     """Returns the pod's status after a report, or None if the report changes nothing.
 
-    Reports of pods on other nodes are ignored, and so is another phase for a pod that has Succeeded or
-    Failed.
+    A report is ignored if the pod is on another node, or if it would change the phase of a pod that has
+    Succeeded or Failed.
     """
     if pod.spec.nodeName != node:
         return None
@@ -31,7 +34,7 @@ def merged_status(
     for field in _KEPT_FIELDS:
         if not new.HasField(field) and old.HasField(field):
             setattr(new, field, getattr(old, field))
-    # They name the ResourceClaims that the node may read, so no report changes them.
+    # These name the ResourceClaims that the node may read, so the node itself must not change them.
     if new.resourceClaimStatuses or old.resourceClaimStatuses:
         del new.resourceClaimStatuses[:]
         new.resourceClaimStatuses.extend(old.resourceClaimStatuses)
@@ -42,11 +45,12 @@ def merged_status(
 
 
 def _keep_times(old: core.PodStatus, new: core.PodStatus) -> None:
-    """Keeps the start and end times already stored: they stay when the node's clock is set."""
+    """Copies the stored start and end times into `new`, so that a change of the node's clock moves none."""
     if old.HasField("startTime"):
         new.startTime.CopyFrom(old.startTime)
     if not (before := _containers(old)):
         return
+    # Both by container id.
     started: dict[str, meta.Time] = {}
     finished: dict[str, meta.Time] = {}
     for status in before:
@@ -54,7 +58,8 @@ def _keep_times(old: core.PodStatus, new: core.PodStatus) -> None:
             started[status.containerID] = status.state.running.startedAt
         for ended in (status.state.terminated, status.lastState.terminated):
             if ended.HasField("finishedAt"):
-                started[ended.containerID], finished[ended.containerID] = ended.startedAt, ended.finishedAt
+                started[ended.containerID] = ended.startedAt
+                finished[ended.containerID] = ended.finishedAt
     for status in _containers(new):
         if status.state.HasField("running") and status.containerID in started:
             status.state.running.startedAt.CopyFrom(started[status.containerID])
@@ -74,13 +79,13 @@ def _containers(status: core.PodStatus) -> list[core.ContainerStatus]:
     )
 
 
-def _scheduled(known: core.PodCondition | None, generation: int) -> core.PodCondition:
-    """The condition PodScheduled of a pod whose node has seen this generation.
+def _scheduled_condition(stored: core.PodCondition | None, generation: int) -> core.PodCondition:
+    """Returns the PodScheduled condition for a pod whose node has observed this generation.
 
-    As with a kubelet, a pod gets it also if its manifest has named the node.
+    As with a kubelet, a pod gets the condition even if its manifest names the node, bypassing the scheduler.
     """
-    if known is not None and known.status == "True" and known.observedGeneration == generation:
-        return known
+    if stored is not None and stored.status == "True" and stored.observedGeneration == generation:
+        return stored
     condition = core.PodCondition(type="PodScheduled", status="True")
     if generation:
         condition.observedGeneration = generation
@@ -88,30 +93,32 @@ def _scheduled(known: core.PodCondition | None, generation: int) -> core.PodCond
 
 
 def _merge_conditions(
-    new: core.PodStatus, old: list[core.PodCondition], created: int, now: meta.Time
+    new: core.PodStatus, old: list[core.PodCondition], created_seconds: int, now: meta.Time
 ) -> None:
-    """Replaces the reported conditions in `new` by the old ones, updated by the reported ones of their type.
+    """Sets the conditions of `new` to the stored conditions (`old`), updated with those that the agent owns.
 
-    lastTransitionTime changes only with the status. A reported time before the previous transition or before
-    the second of the pod's creation comes from a wrong clock, and becomes now.
+    lastTransitionTime changes only together with the condition's status. A reported time that lies before the
+    previous transition, or before the pod's creation, comes from a wrong clock, and is replaced by `now`.
     """
     listed = new.conditions[:]
-    # A report repeats the conditions of others as the agent last saw them, which may be long ago.
+    # A report also repeats the conditions that other components own, in a state that may be outdated.
     own = {type_: each for each in listed if (type_ := each.type) in AGENT_CONDITIONS}
-    known = {each.type: each for each in old}
+    stored = {each.type: each for each in old}
     merged = {
-        type_: each for type_, each in known.items() if type_ in own or type_ not in _PASSING_CONDITIONS
+        type_: each for type_, each in stored.items() if type_ in own or type_ not in _TEMPORARY_CONDITIONS
     }
     merged |= own
-    # A kubelet puts this one last, and `kubectl describe` shows the order.
-    merged["PodScheduled"] = _scheduled(merged.pop("PodScheduled", None), new.observedGeneration)
+    # A kubelet puts PodScheduled last, and `kubectl describe` shows the order.
+    merged["PodScheduled"] = _scheduled_condition(merged.pop("PodScheduled", None), new.observedGeneration)
     for type_, condition in merged.items():
-        before = known.get(type_)
+        before = stored.get(type_)
         if before is not None and before.status == condition.status and before.HasField("lastTransitionTime"):
             if condition is not before:
                 condition.lastTransitionTime.CopyFrom(before.lastTransitionTime)
             continue
-        earliest = created if before is None else max(created, before.lastTransitionTime.seconds)
+        earliest = (
+            created_seconds if before is None else max(created_seconds, before.lastTransitionTime.seconds)
+        )
         if not condition.HasField("lastTransitionTime") or condition.lastTransitionTime.seconds < earliest:
             if condition is before:
                 condition = merged[type_] = copy_of(before)

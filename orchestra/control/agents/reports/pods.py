@@ -1,4 +1,9 @@
-"""Writes an agent's pod reports to the API: statuses, mirrors of static pods, and removal of stopped pods."""
+"""Writes an agent's pod reports to the API, on the leader.
+
+Unlike a kubelet, an agent does not call the API for its pods. It sends PodReports in its session, and the
+session's `PodReportWriter` updates each pod's status, removes a terminating pod once it has stopped, and
+maintains the mirror pods of static pods.
+"""
 
 import asyncio
 import contextlib
@@ -34,19 +39,21 @@ from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacem
 
 log = get_logger("agents")
 
-# Writes under way for all agents together, so that a restart of the whole cluster does not starve the API.
+# The limit of concurrent writes for all agents together, so that a restart of the whole cluster does not
+# starve the API.
 WRITES_AT_ONCE: Final = 256
+# For how many pods of one node reports may be queued.
 PENDING_MAX: Final = 20_000
+# How many mirror pods a node with only a node's rights may create.
 MIRRORS_MAX: Final = 256
 _RETRIED: Final = (Unavailable, DeadlineExceeded, TooManyRequests, InternalError)
 
 
 class PodReportWriter:
-    """Writes one agent's pod reports: pods in parallel, each pod's newest report only.
+    """Writes one agent's pod reports: different pods in parallel, and only the newest report of each.
 
-    A report is retried if the store cannot take it now, or if a webhook or a policy refuses it. Any other
-    error drops that report only.
-    Bound: PENDING_MAX pods.
+    A report is retried if the store is temporarily unavailable, or if an admission webhook or policy rejects
+    it (`ApiError.is_from_review`). Any other error drops only that report.
     """
 
     def __init__(
@@ -54,22 +61,27 @@ class PodReportWriter:
         objects: ObjectStore,
         pods: Informer[core.Pod],
         node: str,
-        writes: asyncio.Semaphore,
+        write_slots: asyncio.Semaphore,
         *,
         is_restricted: bool = False,
     ) -> None:
-        """Creates the writer for one node. `is_restricted` means that its agent has only a node's rights."""
+        """Creates the writer for one node.
+
+        `write_slots` limits the concurrent writes of all nodes. `is_restricted` means that the agent has only
+        a node's rights.
+        """
         self._is_restricted = is_restricted
         self._objects = objects
         self._pods = pods
         self._node = node
-        self._writes = writes
+        self._write_slots = write_slots
+        # The newest unwritten report of each pod, by uid.
         self._pending: dict[str, agent.PodReport] = {}
         # The uids of pods whose report is being written, or waits to be tried again.
         self._writing: set[str] = set()
         self._backoffs: dict[str, Backoff] = {}
-        # The tasks that hold `writes`.
-        self._turns: set[object] = set()
+        # The tasks that hold one of the write slots.
+        self._slot_holders: set[object] = set()
         self._proxy_writes = asyncio.Lock()
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
@@ -77,16 +89,16 @@ class PodReportWriter:
         self._begun = asyncio.Event()
         # Uids of pods that have stopped, as the agent reported, and are still in the API.
         self._finished: set[str] = set()
-        # Is called when reports are queued, so that run() need not run before.
+        # Called when reports are queued. It lets the owner start run() only when there is work.
         self.on_work: Callable[[], None] | None = None
 
     @property
     def is_idle(self) -> bool:
-        """Whether every report taken so far is written."""
+        """Whether all reports queued so far have been written."""
         return self._idle.is_set()
 
-    def take(self, reports: Iterable[agent.PodReport]) -> None:
-        """Queues reports; a newer one replaces an older one of the same pod."""
+    def enqueue(self, reports: Iterable[agent.PodReport]) -> None:
+        """Queues reports. A newer report replaces an older one for the same pod."""
         for report in reports:
             if report.uid in self._pending or len(self._pending) < PENDING_MAX:
                 self._pending[report.uid] = report
@@ -98,10 +110,10 @@ class PodReportWriter:
             self.on_work()
 
     def pod_stopping(self, pod: core.Pod) -> None:
-        """A pod got its deletionTimestamp. If it has already stopped by itself, it is removed here."""
+        """Handles a pod that has got its deletionTimestamp: removes it if it has stopped already."""
         metadata = pod.metadata
         if metadata.uid in self._finished:
-            self.take(
+            self.enqueue(
                 [
                     agent.PodReport(
                         namespace=metadata.namespace,
@@ -114,40 +126,46 @@ class PodReportWriter:
             )
 
     def pod_gone(self, uid: str) -> None:
-        """A pod was removed from the API."""
+        """Forgets a pod that was removed from the API."""
         self._finished.discard(uid)
 
     async def flushed(self) -> None:
-        """Returns when every report taken so far is written. Needs run()."""
+        """Waits until all reports queued so far have been written. run() must be running."""
         await self._idle.wait()
 
     def begin(self) -> None:
-        """Lets run() write.
+        """Allows run() to write.
 
-        Called once the node counts as alive: before that, the node controller sets its pods to not ready.
+        Call it once the node counts as connected. Before that, the node lifecycle controller would mark the
+        pods as not ready again.
         """
         self._begun.set()
 
     async def run(self) -> None:
         """Writes until cancelled, from begin() on."""
         await self._begun.wait()
-        await run_workers(self._step, 1, replace(authors.node_author(self._node), waiting=self._without_turn))
+        await run_workers(
+            self._step, 1, replace(authors.node_author(self._node), waiting=self._release_write_slot)
+        )
 
     async def _step(self) -> None:
-        """Writes a batch. The next one begins early if a report waits for a webhook or for its next try."""
+        """Writes the queued reports as one batch.
+
+        If a report waits for a webhook or for a retry, `run_workers` starts the next step in parallel.
+        """
         await self._wake.wait()
         self._wake.clear()
         batch = [self._pending.pop(uid) for uid in tuple(self._pending) if uid not in self._writing]
         self._writing.update(report.uid for report in batch)
         if len(batch) == 1:
             # The usual single write needs no task of its own.
-            await self._see_to(batch[0])
+            await self._write_or_retry(batch[0])
         else:
-            await asyncio.gather(*map(self._see_to, batch))
+            await asyncio.gather(*map(self._write_or_retry, batch))
         if not self._pending and not self._writing:
             self._idle.set()
 
-    async def _see_to(self, report: agent.PodReport) -> None:
+    async def _write_or_retry(self, report: agent.PodReport) -> None:
         uid = report.uid
         try:
             if await self._try_write(report):
@@ -161,39 +179,44 @@ class PodReportWriter:
             if uid in self._pending:
                 self._wake.set()
 
-    def _without_turn(self) -> contextlib.AbstractContextManager[None]:
-        """Gives up the task's turn among the writes of all agents, if it has one."""
-        if (task := asyncio.current_task()) in self._turns:
-            self._turns.remove(task)
-            self._writes.release()
+    def _release_write_slot(self) -> contextlib.AbstractContextManager[None]:
+        """Releases the current task's write slot, if it holds one.
+
+        It also serves as `Author.waiting`, so a write that waits for a webhook does not block other nodes.
+        That is why it returns a context manager.
+        """
+        if (task := asyncio.current_task()) in self._slot_holders:
+            self._slot_holders.remove(task)
+            self._write_slots.release()
         return contextlib.nullcontext()
 
     async def _try_write(self, report: agent.PodReport) -> bool:
         """Returns False if the report has to be retried."""
-        await self._writes.acquire()
-        self._turns.add(asyncio.current_task())
+        await self._write_slots.acquire()
+        self._slot_holders.add(asyncio.current_task())
         try:
             await yield_if_due()
             await self._write(report)
         except ApiError as error:
             if error.is_from_review or isinstance(error, _RETRIED):
-                tell = log.warning if error.is_from_review and report.uid not in self._backoffs else log.debug
-                tell("cannot write a pod report yet", node=self._node, pod=report.name, why=error)
+                is_first_rejection = error.is_from_review and report.uid not in self._backoffs
+                write_log = log.warning if is_first_rejection else log.debug
+                write_log("cannot write a pod report yet", node=self._node, pod=report.name, why=error)
                 return False
             if isinstance(error, NotFound | Conflict | PreconditionFailed):
-                # The pod is gone, or replaced by another of its name; the agent learns that from its orders.
+                # The pod was deleted, or replaced by another of the same name. The agent is sent that change.
                 self._finished.discard(report.uid)
             else:
                 log.warning("pod report refused", node=self._node, pod=report.name, why=str(error))
         except Exception as error:  # noqa: BLE001 - one bad report must not stop the others
             log.error("cannot write a pod report", error, node=self._node, pod=report.name)
         finally:
-            self._without_turn()
+            self._release_write_slot()
         return True
 
     async def _write(self, report: agent.PodReport) -> None:
         if self._is_proxy(report):
-            # The next pod of that name follows at once, and their writes must not overtake each other.
+            # A proxy's replacement has the same name and follows at once, so the writes must stay in order.
             async with self._proxy_writes:
                 with authors.writing_as(authors.EXEMPT):
                     await self._write_mirror(report)
@@ -212,7 +235,10 @@ class PodReportWriter:
             await self._write_status(report)
 
     def _is_proxy(self, report: agent.PodReport) -> bool:
-        """Whether a report is of the node's proxy. That runs anyway, so a review would only hide it."""
+        """Whether a report is for one of the static pods that run the node's ingress proxy.
+
+        Their mirrors skip admission: the proxy runs in any case, so a rejection would only hide it.
+        """
         names = (proxy_name(kind, self._node) for kind in (PROXY, RELAY))
         return is_proxy(report.manifest) and report.namespace == "kube-system" and report.name in names
 
@@ -223,7 +249,7 @@ class PodReportWriter:
         return bool(is_own and (metadata.HasField("deletionTimestamp") or mirrored_hash(pod)))
 
     async def _write_mirror(self, report: agent.PodReport) -> None:
-        """Makes a static pod's mirror match the manifest on the node, which decides over the API."""
+        """Creates, replaces or removes a static pod's mirror, to match the manifest on the node."""
         found: core.Pod | None = None
         with contextlib.suppress(NotFound):
             found = await self._objects.get(POD, report.namespace, report.name)
@@ -249,26 +275,22 @@ class PodReportWriter:
         await self._write_status(mirror_report)
 
     def _check_mirror(self, mirror: core.Pod, report: agent.PodReport) -> None:
-        """Without this, a node could start pods elsewhere, and have any Secret or volume sent to it.
+        """Checks that the node may create this mirror pod. Raises: Forbidden.
 
-        Raises: Forbidden.
+        Without this check, a node could start pods on other nodes, and have any Secret or volume sent to it.
         """
         metadata = mirror.metadata
-        if (metadata.namespace, metadata.name, mirror.spec.nodeName) != (
-            report.namespace,
-            report.name,
-            self._node,
-        ) or not mirrored_hash(mirror):
+        has_reported_name = (metadata.namespace, metadata.name) == (report.namespace, report.name)
+        if not has_reported_name or mirror.spec.nodeName != self._node or not mirrored_hash(mirror):
             raise Forbidden("a node can only mirror a static pod of its own")
-        if self._is_restricted and (config_references(mirror) or metadata.ownerReferences):
+        if not self._is_restricted:
+            return
+        if config_references(mirror) or metadata.ownerReferences:
             raise Forbidden("a static pod cannot refer to Secrets, ConfigMaps or owners: give it a hostPath")
-        if self._is_restricted and (claim_names(mirror) or mirror.spec.resourceClaims):
+        if claim_names(mirror) or mirror.spec.resourceClaims:
             raise Forbidden("a static pod cannot refer to claims: give it a hostPath")
-        if (
-            self._is_restricted
-            and sum(bool(mirrored_hash(pod)) for pod in self._pods.by_index(BY_NODE, self._node))
-            >= MIRRORS_MAX
-        ):
+        mirror_count = sum(1 for pod in self._pods.by_index(BY_NODE, self._node) if mirrored_hash(pod))
+        if mirror_count >= MIRRORS_MAX:
             raise Forbidden(f"the API shows at most {MIRRORS_MAX} static pods of a node")
 
     async def _write_status(self, report: agent.PodReport) -> None:

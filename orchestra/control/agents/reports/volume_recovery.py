@@ -1,7 +1,13 @@
-"""Decides what to believe when a node holds a newer account of a volume than the store. Pure.
+"""Repairs PersistentVolumes from the nodes' records, after the store was restored from an older backup.
 
-Nothing is deleted on a node's word: data that loses its place is kept as a snapshot. A node can take a volume
-from another one, or bring one back, only after a restore.
+Each node keeps on its disk the last state that it has seen of its PersistentVolumes: its *record*. Volumes
+have a version annotation that, unlike store revisions, can be compared across a restore. If the master sends
+an older version or lacks the volume, the agent reports its record in `VolumeReport.record`. `volumes.py` then
+applies these functions, which do no I/O.
+
+No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot. Only
+after a restore can a node take a volume over from another node, or recreate a volume. A *chore* is a task for
+a node, queued in the volume's annotation COPIES, which also lists the volume's snapshots and its replica.
 """
 
 from typing import Final
@@ -25,10 +31,12 @@ from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance,
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
 
-# After this time the pods have worked on the other data for too long, and a node's own is only kept aside.
+# For this long after a restore, a node with a newer record can take its volume back. Later, pods have worked
+# on the other node's data for too long, and the reporting node's data is only set aside.
 TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
-# The annotations that a node's account replaces.
-_ACCOUNT: Final = (
+# The annotations that are copied from a node's record. They describe the volume's copies and its
+# provisioning.
+_RECORD_ANNOTATIONS: Final = (
     COPIES,
     STANDING,
     VERSION,
@@ -37,38 +45,45 @@ _ACCOUNT: Final = (
     volumes.PROVIDED,
     volumes.QUOTA,
 )
-_OLDER: Final = "The store was older than the disks, as after restoring a backup"
+_NOTICE_PREFIX: Final = "The store was older than the disks, as after restoring a backup"
 
 
-def _take_account(volume: storage.PersistentVolume, held: storage.PersistentVolume) -> None:
-    for name in _ACCOUNT:
+def _copy_record(volume: storage.PersistentVolume, record: storage.PersistentVolume) -> None:
+    """Copies the annotations, the node, and a newer size from a node's record into the volume."""
+    for name in _RECORD_ANNOTATIONS:
         volume.metadata.annotations.pop(name, None)
-        if name in held.metadata.annotations:
-            volume.metadata.annotations[name] = held.metadata.annotations[name]
-    volumes.set_node(volume, volumes.node_of(held))
-    if version_of(held).size > version_of(volume).size:
-        volume.spec.capacity["storage"].CopyFrom(held.spec.capacity["storage"])
+        if name in record.metadata.annotations:
+            volume.metadata.annotations[name] = record.metadata.annotations[name]
+    volumes.set_node(volume, volumes.node_of(record))
+    if version_of(record).size > version_of(volume).size:
+        volume.spec.capacity["storage"].CopyFrom(record.spec.capacity["storage"])
 
 
-def _predates(held: storage.PersistentVolume, restored_ns: int | None) -> bool:
+def _predates(record: storage.PersistentVolume, restored_ns: int | None) -> bool:
     """Whether a volume was made before the store was restored."""
-    return restored_ns is not None and ns_of(held.metadata.creationTimestamp) <= restored_ns
+    return restored_ns is not None and ns_of(record.metadata.creationTimestamp) <= restored_ns
 
 
-def brought_back(
+def recreated_volume(
     node: str, report: agent.VolumeReport, restored_ns: int | None
 ) -> storage.PersistentVolume | None:
-    """Builds the volume that a restored store lacks, or returns None if a user has deleted it.
+    """Builds the volume that a restored store lacks, from a node's record.
 
-    The volume is reserved for a claim of the name that it had. Raises: BadRequest for a damaged record.
+    Returns None if the volume must not be recreated, for example because a user has deleted it. The new
+    volume is reserved for a claim with the name of its former claim. Raises: BadRequest for a damaged record.
     """
-    held = report.held
-    is_deleted = held.metadata.HasField("deletionTimestamp") or volumes.is_to_erase(held)
-    if is_deleted or not report.has_data or volumes.node_of(held) != node or not _predates(held, restored_ns):
+    record = report.held
+    is_deleted = record.metadata.HasField("deletionTimestamp") or volumes.is_to_erase(record)
+    if (
+        is_deleted
+        or not report.has_data
+        or volumes.node_of(record) != node
+        or not _predates(record, restored_ns)
+    ):
         return None
     volume = storage.PersistentVolume()
-    spec = held.spec
-    volume.metadata.name = held.metadata.name
+    spec = record.spec
+    volume.metadata.name = record.metadata.name
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
     volume.spec.persistentVolumeSource.local.path = spec.persistentVolumeSource.local.path
     volume.spec.accessModes.extend(spec.accessModes)
@@ -76,76 +91,85 @@ def brought_back(
     volume.spec.persistentVolumeReclaimPolicy = spec.persistentVolumeReclaimPolicy
     volume.spec.claimRef.namespace = spec.claimRef.namespace
     volume.spec.claimRef.name = spec.claimRef.name
-    _take_account(volume, held)
+    _copy_record(volume, record)
+    # Only validates the annotation.
     read_copies(volume)
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     volume.metadata.annotations[FOUND] = (
-        f"{_OLDER}: it lacked this volume, whose data is on node {node}. A new claim of the same name gets it"
+        f"{_NOTICE_PREFIX}: it lacked this volume, whose data is on node {node}. "
+        "A new claim of the same name gets it"
     )
     return volume
 
 
-def believe(
+def adopt_node_record(
     node: str,
     report: agent.VolumeReport,
     restored_ns: int | None,
     now_ns: int,
     volume: storage.PersistentVolume,
 ) -> bool:
-    """Brings a stored volume up to a node's account, in place, and says so in its annotation FOUND.
+    """Updates a stored volume in place from a node's newer record, and notes that in the annotation FOUND.
 
-    Returns whether it has changed the volume. Raises: BadRequest for a damaged record.
+    `restored_ns` is the wall time of the last restore, or None. Returns whether the volume has changed.
+    Raises: BadRequest for a damaged record.
     """
-    held = report.held
-    before = volumes.node_of(volume)
-    after = volumes.node_of(held)
-    is_same = held.metadata.uid == volume.metadata.uid
-    if not before or not after:
+    record = report.held
+    stored_node = volumes.node_of(volume)
+    recorded_node = volumes.node_of(record)
+    is_same = record.metadata.uid == volume.metadata.uid
+    if not stored_node or not recorded_node:
         return False
-    # A claim that had no volume in the backup may have got a second, empty one of the same name.
-    is_twin = (
+    # A claim that had no volume yet in the backup may since have got a second, empty volume of the same name.
+    is_duplicate = (
         restored_ns is not None
         and not is_same
         and report.has_data
-        and before != after == node
-        and _predates(held, restored_ns)
+        and recorded_node == node
+        and stored_node != node
+        and _predates(record, restored_ns)
         and ns_of(volume.metadata.creationTimestamp) + NS_PER_SECOND > restored_ns
     )
-    if version_of(held) <= version_of(volume) and not is_twin:
+    if version_of(record) <= version_of(volume) and not is_duplicate:
         return False
-    if node != before and not (restored_ns and (is_same or is_twin)):
+    if node != stored_node and not (restored_ns and (is_same or is_duplicate)):
         return False
     old = read_copies(volume)
     old_version = version_of(volume)
-    if node != before and restored_ns and now_ns > restored_ns + TAKEOVER_NS:
-        advance(volume, beyond=version_of(held))
+    if node != stored_node and restored_ns and now_ns > restored_ns + TAKEOVER_NS:
+        # It is too late for a takeover. The stored volume gets a version above the record's, so that it wins.
+        advance(volume, beyond=version_of(record))
         if report.has_data:
             name = _set_aside(volume, old, node, now_ns)
-            what = (
+            details = (
                 f"node {node} has come back late with data that the store did not know: it is snapshot {name}"
             )
-            volume.metadata.annotations[FOUND] = f"{_OLDER}: {what}"
+            volume.metadata.annotations[FOUND] = f"{_NOTICE_PREFIX}: {details}"
         return True
-    _take_account(volume, held)
+    _copy_record(volume, record)
     copies = read_copies(volume)
-    waiting = [each for each in old.chores if each.keep and each.keep.name.startswith(SET_ASIDE)]
-    copies.chores[:0] = [each for each in waiting if each.node != after and each not in copies.chores]
+    # Pending chores that set data aside must survive, except on the node that now has the volume.
+    pending = [each for each in old.chores if each.keep and each.keep.name.startswith(SET_ASIDE)]
+    copies.chores[:0] = [each for each in pending if each.node != recorded_node and each not in copies.chores]
     write_copies(volume, copies)
-    if is_twin:
+    if is_duplicate:
         advance(volume, new_data=True, beyond=old_version)
-    what = f"its snapshots, replica and size are now as node {node} knows them"
-    if after != before:
-        if not any(each.node == before and each.keep and each.keep.name != REPLICA for each in copies.chores):
-            _set_aside(volume, copies, before, now_ns)
+    details = f"its snapshots, replica and size are now as node {node} knows them"
+    if recorded_node != stored_node:
+        # The former node's data is set aside, unless a chore saves it as a snapshot already.
+        if not any(
+            each.node == stored_node and each.keep and each.keep.name != REPLICA for each in copies.chores
+        ):
+            _set_aside(volume, copies, stored_node, now_ns)
         volume.metadata.annotations.pop(FAILURE, None)
-        what = f"the volume's data is on node {after}, not on {before}. Its pods go there"
-    if after != before or FOUND not in volume.metadata.annotations:
-        volume.metadata.annotations[FOUND] = f"{_OLDER}: {what}"
+        details = f"the volume's data is on node {recorded_node}, not on {stored_node}. Its pods go there"
+    if recorded_node != stored_node or FOUND not in volume.metadata.annotations:
+        volume.metadata.annotations[FOUND] = f"{_NOTICE_PREFIX}: {details}"
     return True
 
 
 def _set_aside(volume: storage.PersistentVolume, copies: Copies, node: str, now_ns: int) -> str:
-    """Has a node keep whatever data it has as a snapshot, before any other chore. Returns the name."""
+    """Queues a chore, ahead of all others, that keeps a node's data as a snapshot. Returns its name."""
     version = version_of(volume)
     name = f"{SET_ASIDE}{version.generation}-{version.serial}"
     kept = Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name}", now_ns // NS_PER_SECOND)

@@ -1,6 +1,10 @@
-"""Records on each PersistentVolume what the agent that holds it has done: provided it, or erased it.
+"""Writes an agent's VolumeReports to the annotations of PersistentVolumes, on the leader.
 
-An agent can change nothing else of a volume, unless it knows a newer version of it (see held_volumes).
+A node *holds* a volume if the volume's data, or a copy, is on its disk. Its agent reports that it has
+*provided* the volume (created its folder at the requested size), that it has erased it, or why it has failed.
+
+An agent can change nothing else in a volume, with one exception: after the store was restored from a backup,
+it may report its own, newer record of the volume in `VolumeReport.held` (see `volume_recovery.py`).
 """
 
 import asyncio
@@ -10,7 +14,7 @@ from typing import Final
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, BadRequest, Invalid, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
-from orchestra.control.agents.reports.volume_recovery import believe, brought_back
+from orchestra.control.agents.reports.volume_recovery import adopt_node_record, recreated_volume
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, POD
@@ -26,6 +30,7 @@ from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacem
 log = get_logger("agents")
 
 _FAILURE_CHARS_MAX: Final = 1000
+# A report with `held` may name any volume, so it is dropped while this many reports are queued.
 _HELD_MAX: Final = 4096
 
 
@@ -54,7 +59,8 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
 class VolumeReportWriter:
     """Writes the VolumeReports of one agent's session to the store.
 
-    Bound: one waiting report for each volume that the node holds, and _HELD_MAX for others.
+    It queues at most one report for each volume. `restored_ns` is the wall time of the store's last restore
+    from a backup, or None.
     """
 
     def __init__(
@@ -71,24 +77,25 @@ class VolumeReportWriter:
         self._volumes = informers.of(PERSISTENT_VOLUME)
         self._recorder = recorder
         self._node = node
+        # The newest unwritten report of each volume, by name.
         self._waiting: dict[str, agent.VolumeReport] = {}
         # The volumes whose report is being written, or waits to be tried again.
         self._writing: set[str] = set()
         self._backoff = Backoff(50, 2000, rng=objects.rng)
         self._wake = asyncio.Event()
 
-    def take(self, report: agent.VolumeReport) -> None:
-        """Queues a report in the place of an older one. A failure becomes an event."""
+    def enqueue(self, report: agent.VolumeReport) -> None:
+        """Queues a report, replacing an older one for the same volume. A failure is recorded as an Event."""
         volume = self._volumes.get("", report.name)
         if report.HasField("held"):
-            is_taken = report.held.metadata.name == report.name and len(self._waiting) < _HELD_MAX
+            is_accepted = report.held.metadata.name == report.name and len(self._waiting) < _HELD_MAX
         else:
-            is_taken = (
+            is_accepted = (
                 volume is not None
                 and volume.metadata.uid == report.uid
                 and self._node in volumes.holders(volume)
             )
-        if not is_taken:
+        if not is_accepted:
             log.debug("report ignored: not the node's volume", node=self._node, volume=report.name)
             return
         if report.failure and volume is not None:
@@ -132,21 +139,23 @@ class VolumeReportWriter:
             return
         before = self._volumes.get("", name)
         if before is not None:
-            change = partial(believe, self._node, report, self._restored_ns, objects.clock.wall_ns())
+            change = partial(
+                adopt_node_record, self._node, report, self._restored_ns, objects.clock.wall_ns()
+            )
             volume = await objects.mutate(PERSISTENT_VOLUME, "", name, change)
             if volumes.node_of(volume) != volumes.node_of(before):
                 await self._remove_pods(volume, volumes.node_of(before))
-        elif restored := brought_back(self._node, report, self._restored_ns):
+        elif restored := recreated_volume(self._node, report, self._restored_ns):
             volume = await objects.create(restored)
         else:
             return
-        found = volume.metadata.annotations.get(FOUND)
-        if found and (before is None or found != before.metadata.annotations.get(FOUND)):
-            log.warning(found, volume=name)
-            self._recorder.record(volume, "Warning", "VolumeFound", found, host=self._node)
+        notice = volume.metadata.annotations.get(FOUND)
+        if notice and (before is None or notice != before.metadata.annotations.get(FOUND)):
+            log.warning(notice, volume=name)
+            self._recorder.record(volume, "Warning", "VolumeFound", notice, host=self._node)
 
     async def _remove_pods(self, volume: storage.PersistentVolume, node: str) -> None:
-        """Removes the volume's pods on its former node. They have ended before the volume left."""
+        """Force-deletes the volume's pods on its former node. They had stopped before the volume moved."""
         namespace, claim = claim_of(volume)
         for pod in self._pods.by_index(BY_NODE, node):
             if pod.metadata.namespace == namespace and claim in volumes.claim_names(pod):

@@ -1,8 +1,9 @@
-"""Connects callers to agents for logs, commands and ports.
+"""Connects API clients to agents through the leader, for logs, exec and port forwarding.
 
-The caller's side opens a relay and orders the agent to dial back with the relay's id. Then each side reads
-what the other sends, as encoded messages. Nothing is buffered: a side that does not read slows the other
-down.
+Masters never connect to agents, which may be behind NAT. So the handler of the client's request (the
+*caller*) opens a *relay*, and sends the relay's id to the agent in its session. The agent *dials back*: it
+makes a new gRPC call with that id. Then each side reads the other's encoded messages. Nothing is buffered, so
+a side that does not read slows the other down.
 """
 
 import asyncio
@@ -14,32 +15,38 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import BadRequest, NotFound, TooManyRequests, Unavailable
 from orchestra.pb import streams_v1_pb2 as streams
 
+# How long a caller waits for the agent to dial back.
 DIAL_SECONDS: Final = 5.0
+# The limit of open relays for users.
 RELAYS_MAX: Final = 1024
-# The masters' own connections to webhooks and aggregated servers count apart from those of users.
+# The separate limit for the masters' own connections to webhooks and aggregated API servers.
 MASTERS_RELAYS_MAX: Final = 4096
 # The first byte of an agent's last message: the tag of StreamOutput.end and LogChunk.end.
 _END: Final = bytes([streams.StreamOutput.END_FIELD_NUMBER << 3 | 2])
 
 
-class Relay:
-    """One connection. inputs: what the caller sends; None when it only reads. what: names it in errors."""
+class StreamRelay:
+    """One connection between a caller and an agent.
 
-    def __init__(self, id_: str, node: str, what: str, inputs: AsyncIterator[bytes] | None) -> None:
+    `description` names the requested stream in error messages. `inputs` are the caller's messages, or None if
+    the caller only reads.
+    """
+
+    def __init__(self, id_: str, node: str, description: str, inputs: AsyncIterator[bytes] | None) -> None:
         self.id = id_
         self.node = node
-        self._what = what
+        self._description = description
         self._inputs = inputs
         # The agent's stream, once it has dialled.
         self._outputs: asyncio.Future[AsyncIterator[bytes]] = asyncio.get_running_loop().create_future()
 
     @property
     def waiting(self) -> bool:
-        """Whether the agent has not dialled yet."""
+        """Whether the agent has yet to dial back."""
         return not self._outputs.done()
 
     async def outputs(self) -> AsyncGenerator[bytes, None]:
-        """For the caller: what the agent sends.
+        """Yields the agent's messages, for the caller.
 
         Raises: Unavailable when the agent does not dial within DIAL_SECONDS or is lost; BadRequest with the
         agent's own error.
@@ -49,7 +56,7 @@ class Relay:
                 outputs = await self._outputs
         except TimeoutError:
             raise Unavailable(
-                f'the agent of node "{self.node}" did not send {self._what} within {DIAL_SECONDS:g} s'
+                f'the agent of node "{self.node}" did not send {self._description} within {DIAL_SECONDS:g} s'
             ) from None
         try:
             async for message in outputs:
@@ -62,75 +69,88 @@ class Relay:
         except CallError:
             # This master ended the agent's call: it is stopping, or has lost the leadership.
             pass
-        raise Unavailable(f'the agent of node "{self.node}" was lost while it sent {self._what}')
+        raise Unavailable(f'the agent of node "{self.node}" was lost while it sent {self._description}')
 
     async def inputs(self, outputs: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-        """For the agent, which has dialled with `outputs`: what the caller sends. The agent ends the call."""
+        """Attaches the agent's messages (`outputs`), and yields the caller's messages for the agent.
+
+        It never finishes by itself: the agent ends its call.
+        """
         self._outputs.set_result(outputs)
         if self._inputs is not None:
             try:
                 async for message in self._inputs:
                     yield message
             except CallError:
-                # The caller's call has ended; the agent gets CloseStream.
+                # The caller's call has ended. The agent is sent CloseStream in its session.
                 pass
         await asyncio.Event().wait()
 
     def fail(self, error: Unavailable) -> None:
-        """The agent will not dial."""
+        """Raises `error` in the caller, if that still waits for the agent to dial back."""
         if self.waiting:
             self._outputs.set_exception(error)
 
     def close(self) -> None:
-        """The caller has finished or disconnected."""
+        """Stops waiting for the agent, because the caller has finished or disconnected."""
         if not self._outputs.cancel() and not self._outputs.cancelled():
-            # Marks an exception that fail() has set as retrieved.
+            # Marks an exception from fail() as retrieved, so that asyncio does not log it.
             self._outputs.exception()
 
 
-class Relays:
-    """All open relays. Bound: RELAYS_MAX and MASTERS_RELAYS_MAX."""
+class StreamRelays:
+    """All open relays of this master, by id."""
 
     def __init__(self) -> None:
-        self._relays: dict[str, Relay] = {}
-        self._of_masters: set[Relay] = set()
+        self._relays: dict[str, StreamRelay] = {}
+        # The subset that counts against MASTERS_RELAYS_MAX.
+        self._master_relays: set[StreamRelay] = set()
 
     def __len__(self) -> int:
         return len(self._relays)
 
     def open(
-        self, node: str, what: str, inputs: AsyncIterator[bytes] | None = None, *, for_master: bool = False
-    ) -> Relay:
-        """A relay that waits for the node's agent. Close it with close(). Raises: TooManyRequests."""
-        if for_master and len(self._of_masters) >= MASTERS_RELAYS_MAX:
+        self,
+        node: str,
+        description: str,
+        inputs: AsyncIterator[bytes] | None = None,
+        *,
+        for_master: bool = False,
+    ) -> StreamRelay:
+        """Returns a new relay that waits for the node's agent. Close it with close().
+
+        `for_master` marks a master's own connection to a pod, as opposed to a user's. Raises:
+        TooManyRequests.
+        """
+        if for_master and len(self._master_relays) >= MASTERS_RELAYS_MAX:
             raise TooManyRequests(
                 f"the masters already have {MASTERS_RELAYS_MAX} connections to pods", retry_after_ms=1000
             )
-        if not for_master and len(self._relays) - len(self._of_masters) >= RELAYS_MAX:
+        if not for_master and len(self._relays) - len(self._master_relays) >= RELAYS_MAX:
             raise TooManyRequests(
                 f"this master already passes on {RELAYS_MAX} logs, commands and connections: close some",
                 retry_after_ms=1000,
             )
-        relay = Relay(secrets.token_hex(16), node, what, inputs)
+        relay = StreamRelay(secrets.token_hex(16), node, description, inputs)
         self._relays[relay.id] = relay
         if for_master:
-            self._of_masters.add(relay)
+            self._master_relays.add(relay)
         return relay
 
-    def close(self, relay: Relay) -> None:
-        """The caller has finished or disconnected."""
+    def close(self, relay: StreamRelay) -> None:
+        """Removes a relay whose caller has finished or disconnected."""
         self._relays.pop(relay.id, None)
-        self._of_masters.discard(relay)
+        self._master_relays.discard(relay)
         relay.close()
 
     def fail_node(self, node: str) -> None:
-        """The node's agent has disconnected: fails the relays that wait for it to dial."""
+        """Fails the relays that still wait for a node's agent, which has disconnected."""
         for relay in tuple(self._relays.values()):
             if relay.node == node:
                 relay.fail(Unavailable(f'the agent of node "{node}" is gone'))
 
     def accept(self, id_: str, outputs: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-        """Connects an agent's stream; returns what the caller sends.
+        """Attaches the stream of an agent that has dialled back, and returns the caller's messages.
 
         Raises: NotFound when no caller waits.
         """

@@ -1,4 +1,8 @@
-"""The leader's end of a stream that keeps a Service's pods awake."""
+"""Serves a stream that keeps the pods of a scale-to-zero Service running while the stream is open.
+
+`api/requests/pod_streams.py` calls this on the leader, for a `UseRequest` of `streams_v1.proto`. A client
+or a master sends that request to make sure that the Service has pods for as long as it needs them.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -16,9 +20,10 @@ from orchestra.store.informer import Informer, latest
 async def use_service(
     use: ServiceUse, slices: Informer[discovery.EndpointSlice], service: str
 ) -> AsyncGenerator[bytes, None]:
-    """Wakes the pods of NAMESPACE/NAME, and yields `opened` once one is ready or none is to be expected.
+    """Scales a Service's pods up from zero, and keeps them running until the caller closes the generator.
 
-    They stay awake until the caller goes. Raises: Unavailable when this master stops leading.
+    `service` is namespace/name. Yields one encoded `StreamOutput(opened=True)`, once a pod is ready or none
+    is expected to start. Raises: Unavailable when this master stops leading, which sets `use.closed`.
     """
     changed = asyncio.Event()
 

@@ -1,4 +1,8 @@
-"""Asks agents for their pods' current usage, for the Metrics service, and for their pods' sockets."""
+"""Asks agents on demand for their pods' CPU and memory usage, or for their pods' listening sockets.
+
+The usage serves the metrics API, and the sockets serve the diagnosis of Services. The leader sends a Measure
+message in the agent's session. The agent answers with a UsageReport in a separate call, PushUsage.
+"""
 
 import asyncio
 import secrets
@@ -14,9 +18,9 @@ ANSWER_SECONDS: Final = 4.0
 
 
 class UsageQueries:
-    """Sends Measure to agents and matches the UsageReports that they push.
+    """Sends Measure queries to agents, and matches their UsageReports to the queries.
 
-    One query at a time for each node and question.
+    Concurrent identical queries to one node share one message and one answer.
     """
 
     def __init__(self) -> None:
@@ -26,15 +30,12 @@ class UsageQueries:
     async def ask(
         self, session: AgentSession, detail: metrics.Detail.ValueType = metrics.RATES
     ) -> agent.UsageReport | None:
-        """What the node's pods use; None if the agent does not answer within ANSWER_SECONDS.
-
-        Joins a query to the same node that is under way.
-        """
+        """Returns the usage of a node's pods, or None if the agent does not answer within ANSWER_SECONDS."""
         return await self._ask(session, agent.Measure(detail=detail))
 
     async def ask_sockets(self, session: AgentSession, uids: Collection[str]) -> agent.UsageReport | None:
-        """The sockets on which some pods of the node listen; None if the agent does not answer in time."""
-        # An older agent answers with the detail, and TOTALS costs it least.
+        """Returns the sockets on which the given pods listen, or None if the agent answers too late."""
+        # An agent before 0.6.0 ignores `sockets_of` and reports usage instead, for which TOTALS is cheapest.
         return await self._ask(session, agent.Measure(detail=metrics.TOTALS, sockets_of=sorted(uids)))
 
     async def _ask(self, session: AgentSession, measure: agent.Measure) -> agent.UsageReport | None:
@@ -60,13 +61,13 @@ class UsageQueries:
             del self._queries[node]
 
     def answered(self, report: agent.UsageReport) -> None:
-        """An agent pushed a report; ignored when its query has timed out."""
+        """Completes the query that a report answers. A report for a query that has timed out is ignored."""
         for queries in self._queries.values():
             for id_, answer in queries.values():
                 if secrets.compare_digest(id_, report.id) and not answer.done():
                     answer.set_result(report)
 
     def fail_node(self, node: str) -> None:
-        """The node's agent has disconnected: ends its queries."""
+        """Ends the queries to a node whose agent has disconnected."""
         for _, answer in self._queries.get(node, {}).values():
             answer.cancel()

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from orchestra.api.grpc import wire
 from orchestra.base.clock import SystemClock
 from orchestra.base.varint import varint
-from orchestra.control.agents.delivery.outbox import order
+from orchestra.control.agents.delivery.outbox import encode_update
 from orchestra.objects.envelopes import envelope_of
 from orchestra.objects.kinds import KINDS, POD, wrap
 from orchestra.pb import agent_v1_pb2 as agent
@@ -68,7 +68,7 @@ async def test_watch_response() -> None:
 
 @pytest.mark.parametrize("removed", [False, True])
 def test_order(removed: bool) -> None:
-    made = agent.Orders.FromString(order(pod("web"), removed=removed))
+    made = agent.Orders.FromString(encode_update(pod("web"), removed=removed))
     (entry,) = made.orders
     assert entry.removed is removed
     assert entry.object.pod.metadata.uid == "uid-web"

@@ -10,11 +10,11 @@ from orchestra.control.agents.health.crash_detection import (
     LULL_SECONDS,
     RETURN_SECONDS,
     RETURN_SECONDS_MAX,
-    Vouching,
+    CrashDetector,
 )
-from orchestra.control.agents.health.leases import Leases
-from orchestra.control.agents.heartbeat_intervals import SMALL, keepalive_of, pace_of
-from orchestra.control.agents.nodes.registration_queue import SEAT_SECONDS, SEATS, Line
+from orchestra.control.agents.health.leases import LeaseRenewer
+from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE, keepalive_of, pace_of
+from orchestra.control.agents.nodes.registration_queue import SLOT_SECONDS, SLOTS, RegistrationQueue
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
 
@@ -30,7 +30,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 )
 def test_the_pace_follows_the_size(nodes: int, is_large: bool, heartbeat_ms: int, silence_ms: int) -> None:
     pace = pace_of(nodes)
-    keepalive = keepalive_of(pace.message() or agent.Pace()) or SMALL.keepalive
+    keepalive = keepalive_of(pace.message() or agent.Pace()) or SMALL_CLUSTER_PACE.keepalive
     assert (pace.is_large, pace.heartbeat_ms) == (is_large, heartbeat_ms)
     assert keepalive.interval_ms + keepalive.timeout_ms == silence_ms
     assert keepalive.probe_interval_ms + keepalive.probe_timeout_ms < silence_ms - 1000, (
@@ -40,22 +40,22 @@ def test_the_pace_follows_the_size(nodes: int, is_large: bool, heartbeat_ms: int
 
 def test_a_cluster_at_a_threshold_does_not_change_its_pace_with_each_node() -> None:
     large = pace_of(101)
-    assert [pace_of(nodes, large) for nodes in (100, 81, 80)] == [large, large, SMALL]
+    assert [pace_of(nodes, large) for nodes in (100, 81, 80)] == [large, large, SMALL_CLUSTER_PACE]
 
 
 async def test_agents_register_in_the_order_of_arrival_and_a_slow_one_holds_up_nobody() -> None:
-    line = Line()
-    entering = [asyncio.create_task(line.enter()) for _ in range(SEATS + 3)]
+    line = RegistrationQueue()
+    entering = [asyncio.create_task(line.acquire()) for _ in range(SLOTS + 3)]
     await asyncio.sleep(0.1)
-    assert (sum(each.done() for each in entering), line.length) == (SEATS, SEATS + 3)
-    entering[SEATS].cancel()
+    assert (sum(each.done() for each in entering), line.length) == (SLOTS, SLOTS + 3)
+    entering[SLOTS].cancel()
     for _ in range(2):
-        entering[0].result().leave()
+        entering[0].result().release()
     await asyncio.sleep(0.1)
     assert [each.done() for each in entering[-2:]] == [True, False]
-    await asyncio.sleep(SEAT_SECONDS)
+    await asyncio.sleep(SLOT_SECONDS)
     assert entering[-1].done()
-    await asyncio.sleep(SEAT_SECONDS)
+    await asyncio.sleep(SLOT_SECONDS)
     assert line.length == 0
 
 
@@ -79,7 +79,11 @@ async def test_heartbeats_share_a_confirmation_but_none_that_began_before_them()
     async def extend(wanted_ms: int) -> int:
         return wanted_ms
 
-    leases, early, late = Leases(confirm, lambda: SMALL, extend), [_Heard(), _Heard()], _Heard()
+    leases, early, late = (
+        LeaseRenewer(confirm, lambda: SMALL_CLUSTER_PACE, extend),
+        [_Heard(), _Heard()],
+        _Heard(),
+    )
     for each in early:
         leases.renew(each, 1)
     await asyncio.sleep(1)
@@ -95,13 +99,13 @@ async def test_heartbeats_share_a_confirmation_but_none_that_began_before_them()
 async def test_the_agents_of_a_lost_master_are_awaited_while_others_arrive(arrivals: int) -> None:
     loop, liveness = asyncio.get_running_loop(), Liveness()
     liveness.slack_ns = 2 * NS_PER_SECOND
-    vouching, began, lost = Vouching(liveness), loop.time(), loop.create_future()
+    detector, began, lost = CrashDetector(liveness), loop.time(), loop.create_future()
     for name in ("gone", *map(str, range(arrivals))):
         liveness.connected(name, "first", 0)
-        vouching.expect(name, "first", 0)
+        detector.expect_reconnect(name, "first", 0)
     liveness.subscribe(lambda name: lost.set_result(loop.time()) if name == "gone" else None)
     for number in range(arrivals):
-        loop.call_later(number + 1, vouching.returned, str(number))
+        loop.call_later(number + 1, detector.agent_synced, str(number))
     expected = min(max(RETURN_SECONDS + 8, arrivals + LULL_SECONDS), RETURN_SECONDS_MAX)
     assert await lost - began == pytest.approx(expected)
-    vouching.close()
+    detector.close()

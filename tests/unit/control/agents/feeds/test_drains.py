@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.control.agents.feeds import drains as module
-from orchestra.control.agents.feeds.drains import WAIT_NS_MAX, Drains, ready_uids, stopping_uids
+from orchestra.control.agents.feeds.drains import WAIT_NS_MAX, Drains, ready_uids, terminating_uids
 from orchestra.pb import discovery
 
 
@@ -111,7 +111,7 @@ def test_a_pod_that_may_still_be_listed_waits_for_its_slices() -> None:
     drains.applied("n1", 0)
     unready, listed = endpoints("a", ready=False), endpoints("a")
     drains.slice_changed(None, unready)
-    assert drains.pod_stopping("n1", "a", 0, slice_due=True) == []
+    assert drains.pod_stopping("n1", "a", 0, awaits_slice=True) == []
     assert drains.slice_changed(unready, listed) == []
     assert drains.slice_changed(listed, ending("a")) == []
     assert drains.applied("n1", drains.version) == [("n1", "a")]
@@ -120,11 +120,11 @@ def test_a_pod_that_may_still_be_listed_waits_for_its_slices() -> None:
 def test_an_unlisted_pod_is_drained_when_its_slice_lists_it_as_terminating() -> None:
     drains = Drains()
     drains.session_opened("n1")
-    assert drains.pod_stopping("n1", "a", 0, slice_due=True) == []
+    assert drains.pod_stopping("n1", "a", 0, awaits_slice=True) == []
     assert drains.slice_changed(None, endpoints("b")) == []
     assert drains.slice_changed(None, ending("a")) == [("n1", "a")]
-    assert stopping_uids(ending("a")) == {"a"}
-    assert stopping_uids(endpoints("a")) == stopping_uids(None) == set()
+    assert terminating_uids(ending("a")) == {"a"}
+    assert terminating_uids(endpoints("a")) == terminating_uids(None) == set()
 
 
 def test_a_pod_that_was_stopping_already_waits_for_the_deadline() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.agents.feeds.network import is_awake
+from orchestra.control.agents.feeds.network import answers_probes
 from orchestra.pb import core
 
 
@@ -22,6 +22,6 @@ def test_a_node_is_awake_if_it_is_ready_and_its_agent_answers(ready, status, rea
         {"type": "PodNetwork", "status": status, "reason": reason},
     ]
     assert (
-        is_awake(core.Node(status={"conditions": conditions, "nodeInfo": {"kubeletVersion": version}}))
+        answers_probes(core.Node(status={"conditions": conditions, "nodeInfo": {"kubeletVersion": version}}))
         is expected
     )

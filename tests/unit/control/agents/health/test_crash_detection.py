@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.agents.health.crash_detection import Vouching
+from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.controllers.framework.liveness import Liveness, NodeState
 from orchestra.pb import agent_v1_pb2 as agent
 
@@ -34,7 +34,7 @@ async def told(liveness: Liveness) -> NodeState:
 
 
 async def test_without_a_spawners_call_the_node_is_lost_since_its_stream_broke(liveness: Liveness) -> None:
-    Vouching(liveness).broke("n1", "first", 200)
+    CrashDetector(liveness).stream_broke("n1", "first", 200)
     assert state(liveness).connected
     lost = await told(liveness)
     assert (lost.connected, lost.since_ns, lost.restarting_until_ns) == (False, 200, None)
@@ -42,32 +42,32 @@ async def test_without_a_spawners_call_the_node_is_lost_since_its_stream_broke(l
 
 @pytest.mark.parametrize("late", [False, True])
 async def test_when_the_spawner_calls_the_next_agent_is_awaited(liveness: Liveness, late: bool) -> None:
-    vouching = Vouching(liveness)
-    vouching.broke("n1", "first", 200)
+    detector = CrashDetector(liveness)
+    detector.stream_broke("n1", "first", 200)
     if late:
         await told(liveness)
-    vouching.vouched("n1", "first", 60, 200)
+    detector.spawner_vouched("n1", "first", 60, 200)
     awaited = state(liveness)
     assert not awaited.connected
     assert awaited.restarting_until_ns == 200 + 60 * NS_PER_SECOND
 
 
 async def test_calls_about_other_agents_change_nothing(liveness: Liveness) -> None:
-    vouching = Vouching(liveness)
-    vouching.vouched("n1", "first", 60, 200)
+    detector = CrashDetector(liveness)
+    detector.spawner_vouched("n1", "first", 60, 200)
     assert state(liveness).connected, "its stream is open: it speaks for itself"
-    vouching.broke("n1", "first", 200)
-    vouching.vouched("n1", "before", 60, 200)
+    detector.stream_broke("n1", "first", 200)
+    detector.spawner_vouched("n1", "before", 60, 200)
     assert (await told(liveness)).restarting_until_ns is None
 
 
 async def test_an_agent_that_reconnects_at_once_is_never_disconnected(liveness: Liveness) -> None:
-    vouching = Vouching(liveness)
-    vouching.broke("n1", "first", 200)
-    vouching.settle("n1")
+    detector = CrashDetector(liveness)
+    detector.stream_broke("n1", "first", 200)
+    detector.cancel_wait("n1")
     liveness.connected("n1", "first", 300)
-    vouching.broke("n2", "other", 300)
-    vouching.close()
+    detector.stream_broke("n2", "other", 300)
+    detector.close()
     await asyncio.sleep(0)
     assert state(liveness).connected
 
@@ -76,45 +76,45 @@ async def test_an_agent_that_reconnects_at_once_is_never_disconnected(liveness: 
 async def test_when_a_spawners_call_breaks_the_node_is_lost_unless_it_calls_again(
     liveness: Liveness, again: bool
 ) -> None:
-    vouching = Vouching(liveness)
+    detector = CrashDetector(liveness)
     liveness.disconnected("n1", 60, 200, "first")
-    vouching.vouched("n1", "first", 60, 200)
-    vouching.fell_silent("n1", "first", 300)
+    detector.spawner_vouched("n1", "first", 60, 200)
+    detector.attend_call_broke("n1", "first", 300)
     if again:
-        vouching.vouched("n1", "first", 60, 400)
-        assert not vouching._broken
+        detector.spawner_vouched("n1", "first", 60, 400)
+        assert not detector._waits
     else:
         await told(liveness)
     assert state(liveness).suspect_since_ns() == (200 + 60 * NS_PER_SECOND if again else 300)
 
 
-def _attended(vouching: Vouching) -> "asyncio.Task[None]":
+def _attended(detector: CrashDetector) -> "asyncio.Task[None]":
     """An open Attend call of n1's spawner."""
     request = agent.VouchRequest(node="n1", instance="first")
-    return asyncio.create_task(vouching.attend(request, 60, lambda: 250))
+    return asyncio.create_task(detector.attend(request, 60, lambda: 250))
 
 
 async def test_a_spawner_can_call_before_the_stream_has_ended(liveness: Liveness) -> None:
-    vouching = Vouching(liveness)
-    call = _attended(vouching)
+    detector = CrashDetector(liveness)
+    call = _attended(detector)
     await asyncio.sleep(0)
     assert state(liveness).connected
-    vouching.broke("n1", "first", 300)
+    detector.stream_broke("n1", "first", 300)
     assert state(liveness).suspect_since_ns() == 300 + 60 * NS_PER_SECOND
-    vouching.said_goodbye("n1", "first", 300)
-    assert not vouching._broken
+    detector.expect_attend_call("n1", "first", 300)
+    assert not detector._waits
     liveness.connected("n1", "second", 400)
     await call
 
 
 async def test_the_end_of_an_older_call_does_not_affect_the_newer_one(liveness: Liveness) -> None:
-    vouching = Vouching(liveness)
+    detector = CrashDetector(liveness)
     liveness.disconnected("n1", 60, 200, "first")
-    older, newer = _attended(vouching), _attended(vouching)
+    older, newer = _attended(detector), _attended(detector)
     await asyncio.sleep(0)
     older.cancel()
     await asyncio.wait((older,))
-    assert not vouching._broken
+    assert not detector._waits
     newer.cancel()
     await asyncio.wait((newer,))
     assert (await told(liveness)).suspect_since_ns() == 250
@@ -124,5 +124,5 @@ async def test_a_long_eviction_grace_does_not_keep_a_dead_node_ready(
     liveness: Liveness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("orchestra.control.agents.health.crash_detection.VOUCH_SECONDS_MAX", 0.01)
-    Vouching(liveness, grace_seconds=3600).broke("n1", "first", 200)
+    CrashDetector(liveness, grace_seconds=3600).stream_broke("n1", "first", 200)
     assert not (await told(liveness)).connected

@@ -28,18 +28,18 @@ def test_the_status_is_bounded_and_written_only_for_a_change():
 
 def test_peers_follow_the_reports():
     peers = ImagePeers(random.Random(1))
-    peers.take("n1", sharing("a", "b", "b"))
-    peers.take("n1", sharing("b", tls=True))
+    peers.record_report("n1", sharing("a", "b", "b"))
+    peers.record_report("n1", sharing("b", tls=True))
     assert (peers.find("a"), peers.find("b")) == ([], [f"https://[::1]:1/{SECRET}"])
     peers.forget("n1")
     assert peers.find("b") == []
     for port in range(1, 10):
-        peers.take(f"n{port}", sharing("a", port=port))
+        peers.record_report(f"n{port}", sharing("a", port=port))
     assert len(set(peers.find("a"))) == 3
 
 
 @pytest.mark.parametrize("wrong", [{"address": "name"}, {"address": "::1%x"}, {"port": 0}, {"secret": "a?"}])
 def test_a_wrong_place_is_not_passed_on(wrong):
     peers = ImagePeers(random.Random(1))
-    peers.take("n1", sharing("a", **wrong))
+    peers.record_report("n1", sharing("a", **wrong))
     assert peers.find("a") == []

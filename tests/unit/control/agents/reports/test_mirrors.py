@@ -41,7 +41,7 @@ async def test_a_new_manifest_gets_its_mirror_while_the_old_mirror_is_reported_a
         tasks.start("writer", writer.run)
         await until(pods.list)
         finished = agent.PodReport(**named, uid=old.metadata.uid, finished=True)
-        writer.take([finished, agent.PodReport(**named, uid="new", manifest=static("new"))])
+        writer.enqueue([finished, agent.PodReport(**named, uid="new", manifest=static("new"))])
         writer.begin()
         await writer.flushed()
     assert [mirrored_hash(each) for each in (await objects.list(POD)).items] == ["new"]

@@ -2,7 +2,12 @@
 
 import pytest
 
-from orchestra.control.agents.nodes.registration import node_of, refusal, update_conditions, update_node
+from orchestra.control.agents.nodes.registration import (
+    node_of,
+    refusal_reason,
+    update_conditions,
+    update_node,
+)
 from orchestra.control.agents.reports.pod_status import merged_status
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
@@ -114,7 +119,7 @@ def test_only_the_agents_own_labels_are_removed() -> None:
      ("n" * 300, "i", True), ("n1", "i" * 200, True)],
 )  # fmt: skip
 def test_invalid_registrations_are_refused(name: str, instance: str, refused: bool) -> None:
-    assert bool(refusal(agent.Register(name=name, instance=instance))) is refused
+    assert bool(refusal_reason(agent.Register(name=name, instance=instance))) is refused
 
 
 def _running(started: int, run: int = 1) -> core.ContainerStatus:

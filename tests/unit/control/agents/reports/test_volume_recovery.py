@@ -4,7 +4,7 @@ from copy import deepcopy
 
 import pytest
 
-from orchestra.control.agents.reports.volume_recovery import TAKEOVER_NS, believe, brought_back
+from orchestra.control.agents.reports.volume_recovery import TAKEOVER_NS, adopt_node_record, recreated_volume
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.volumes.copies import read_copies
@@ -17,7 +17,7 @@ RESTORED_NS = 1000 * S
 
 def told(world, node, volume, restored_ns=RESTORED_NS, now_ns=RESTORED_NS):
     report = wire.VolumeReport(held=world.volume, has_data="data" in world.disks[node])
-    return believe(node, report, restored_ns, now_ns, volume)
+    return adopt_node_record(node, report, restored_ns, now_ns, volume)
 
 
 def history(parameters):
@@ -98,8 +98,8 @@ def test_a_volume_that_has_grown_keeps_its_size():
 
 def test_only_a_volume_that_a_restore_has_lost_is_brought_back():
     report = wire.VolumeReport(held=World().volume, has_data=True)
-    assert volumes.node_of(brought_back("n1", report, RESTORED_NS)) == "n1"
-    assert not brought_back("n1", report, None)
-    assert not brought_back("n2", report, RESTORED_NS)
+    assert volumes.node_of(recreated_volume("n1", report, RESTORED_NS)) == "n1"
+    assert not recreated_volume("n1", report, None)
+    assert not recreated_volume("n2", report, RESTORED_NS)
     report.held.metadata.deletionTimestamp.seconds = 1
-    assert not brought_back("n1", report, RESTORED_NS)
+    assert not recreated_volume("n1", report, RESTORED_NS)

@@ -26,7 +26,7 @@ def the_end(error: str = "") -> streams.StreamOutput:
 
 async def answered(*messages: streams.StreamOutput) -> list[bytes]:
     """What a caller gets when the agent sends these messages."""
-    all_ = relays.Relays()
+    all_ = relays.StreamRelays()
     relay = all_.open("n1", "the log")
     agent = asyncio.create_task(anext(all_.accept(relay.id, saying(*messages))))
     try:
@@ -52,7 +52,7 @@ async def test_a_relay_survives_the_end_of_the_callers_call() -> None:
         yield b"x"
         raise CallError(Code.CANCELLED, "the call has ended")
 
-    all_ = relays.Relays()
+    all_ = relays.StreamRelays()
     given = all_.accept(all_.open("n1", "the command", leaving()).id, saying(the_end()))
     assert await anext(given) == b"x"
     more = asyncio.create_task(anext(given))
@@ -64,7 +64,7 @@ async def test_a_relay_survives_the_end_of_the_callers_call() -> None:
 
 async def test_the_number_of_relays_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(relays, "RELAYS_MAX", 2)
-    all_ = relays.Relays()
+    all_ = relays.StreamRelays()
     first, _ = all_.open("n1", "a"), all_.open("n1", "b")
     with pytest.raises(TooManyRequests, match="passes on 2 logs"):
         all_.open("n1", "c")
@@ -75,7 +75,7 @@ async def test_the_number_of_relays_is_limited(monkeypatch: pytest.MonkeyPatch) 
 async def test_the_masters_own_relays_count_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(relays, "RELAYS_MAX", 1)
     monkeypatch.setattr(relays, "MASTERS_RELAYS_MAX", 2)
-    all_ = relays.Relays()
+    all_ = relays.StreamRelays()
     first, _ = all_.open("n1", "a", for_master=True), all_.open("n1", "b")
     all_.open("n1", "c", for_master=True)
     with pytest.raises(TooManyRequests, match="already have 2 connections"):
@@ -96,7 +96,7 @@ async def test_a_user_cannot_ask_for_a_relay_of_the_masters() -> None:
 
 
 async def test_a_relay_accepts_one_stream_and_only_while_it_waits(monkeypatch: pytest.MonkeyPatch) -> None:
-    all_ = relays.Relays()
+    all_ = relays.StreamRelays()
     relay = all_.open("n1", "the log")
     agent = asyncio.create_task(anext(all_.accept(relay.id, saying())))
     await asyncio.sleep(0)

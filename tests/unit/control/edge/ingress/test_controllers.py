@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import ApiError, NotFound
-from orchestra.control.agents.nodes.registration import refusal
+from orchestra.control.agents.nodes.registration import refusal_reason
 from orchestra.control.edge import proxies
 from orchestra.objects.kinds import ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NODE, SECRET, SERVICE
 from orchestra.objects.manifests import load_documents
@@ -230,7 +230,7 @@ async def test_a_mixed_cluster_names_only_its_nodes_with_a_pod_network(leader):
 
 def test_a_node_cannot_ask_for_the_keys():
     register = wire.Register(name="n1", instance="1", labels={PROXY_LABEL: "true"})
-    assert "cannot give itself" in refusal(register, is_restricted=True)
+    assert "cannot give itself" in refusal_reason(register, is_restricted=True)
 
 
 async def test_the_policy_of_the_manual_keeps_a_tenant_to_its_hosts(leader):
