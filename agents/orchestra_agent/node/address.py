@@ -1,6 +1,9 @@
-"""The node's address: finds it, and follows changes of the machine's addresses.
+"""Finds the node's IP address (its InternalIP), and follows changes of the machine's addresses and routes.
 
-Source: rtnetlink(7); ipv6(7) and RFC 5014 for the choice between lasting and temporary addresses.
+Unless the user sets an address, it is the source address of the route to the masters. The agent creates one
+`NodeAddress`, which the network code and the Node's status read.
+
+Source: rtnetlink(7); ipv6(7) and RFC 5014 for the choice between stable and temporary IPv6 addresses.
 """
 
 import asyncio
@@ -20,17 +23,19 @@ log = get_logger("agent.address")
 LOOPBACK: Final = "127.0.0.1"
 _IPV6_ADDR_PREFERENCES: Final = 72
 _IPV6_PREFER_SRC_PUBLIC: Final = 2
-# For sandboxes without notifications, and for masters whose DNS entry changes.
+# The interval of polling. It is needed in sandboxes without netlink notifications, and for masters whose DNS
+# entry changes.
 _POLL_S: Final = 30.0
+# How long a node that starts without an address waits before it falls back to 127.0.0.1.
 _LOOPBACK_AFTER_S: Final = 20.0
-# One change of the network causes many messages.
+# One change of the network causes many notifications. This delay collects them.
 _BATCH_WAIT_S: Final = 0.1
 # While the current address still works, a new route has to last this long before the address changes.
 _SETTLE_S: Final = 5.0
 
 
 def is_assigned(address: str) -> bool:
-    """Whether this machine has an address, so that programs can listen on it."""
+    """Returns whether an IP address is assigned to this machine, so that programs can listen on it."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.bind((address, 0))
@@ -40,7 +45,7 @@ def is_assigned(address: str) -> bool:
 
 
 def source_address(masters: Sequence[str]) -> str:
-    """The machine's source address towards the first master that has a route; "" if none has. Blocks.
+    """Returns the source address of the route to the first master that has one, or "". It blocks.
 
     Connecting a datagram socket consults the routing table and sends nothing. Only DNS requests are sent.
     """
@@ -61,7 +66,7 @@ def source_address(masters: Sequence[str]) -> str:
 def _source(family: int, kind: int, protocol: int, address: tuple[object, ...]) -> str:
     with contextlib.suppress(OSError), socket.socket(family, kind, protocol) as probe:
         if family == socket.AF_INET6:
-            # Not a temporary address, which changes every day.
+            # Prefer a stable address to a temporary one, which changes every day.
             with contextlib.suppress(OSError):
                 probe.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC)
         probe.connect(address)
@@ -73,10 +78,11 @@ def _source(family: int, kind: int, protocol: int, address: tuple[object, ...]) 
 
 @contextlib.asynccontextmanager
 async def _address_changes() -> AsyncIterator[asyncio.Event]:
-    """An event that is set whenever an address or a route of the machine changes."""
+    """Yields an event that is set whenever an address or a route of the machine changes."""
     changed = asyncio.Event()
 
     def notified(message: bytes) -> None:
+        # The masters' virtual IP moves between machines, and is never the node's address.
         if not is_about_virtual_ip(message):
             changed.set()
 
@@ -91,24 +97,26 @@ async def _address_changes() -> AsyncIterator[asyncio.Event]:
 
 
 class NodeAddress:
-    """The address at which this node's pods and node ports answer.
+    """The IP address at which this node's pods and node ports answer.
 
-    wanted: set by the user; "" for the source address towards the masters.
-    former: the node's address under the previous agent. idle: no container runs yet.
-    value: the current address. assigned: set while the machine has it.
-    An idle node without an address uses 127.0.0.1 after 20 s, so that its pods run.
+    `configured` is the address that the user has set; "" to use the source address towards the masters.
+    `former` is the node's address before the agent restarted. `idle` is whether no container is running yet.
+    An idle node that finds no address uses 127.0.0.1 after 20 s, so that its pods can run.
     """
 
     def __init__(self, wanted: str, masters: Sequence[str], former: str = "", *, idle: bool = True) -> None:
         self._wanted = wanted
         self._masters = masters
+        # Whether the fallback to 127.0.0.1 is still allowed. It is not once the node has had an address.
         self._may_use_loopback = idle and not wanted
         self._on_loopback = False
+        # The node's current address.
         self.value = wanted or former or LOOPBACK
+        # Set while `value` is assigned to this machine.
         self.assigned = asyncio.Event()
 
     async def find(self) -> None:
-        """Finds the address at start."""
+        """Determines the address when the agent starts."""
         self._take(await self._look())
         if not self.assigned.is_set():
             log.warning(
@@ -117,7 +125,7 @@ class NodeAddress:
             )
 
     async def _look(self) -> str:
-        """The address to use; "" if the machine has none."""
+        """Returns the address to use, or "" if the machine has none."""
         if self._wanted:
             return self._wanted if is_assigned(self._wanted) else ""
         found = await asyncio.to_thread(source_address, self._masters)
@@ -137,7 +145,7 @@ class NodeAddress:
         self.assigned.set()
 
     async def changes(self) -> AsyncIterator[str]:
-        """Yields the former address whenever `value` or `assigned` has changed. Endless."""
+        """Runs forever, and yields the previous address after each change of `value` or `assigned`."""
         async with _address_changes() as changed:
             while True:
                 before = self.value

@@ -1,7 +1,7 @@
-"""Damaged files in the data directory, for example after a power cut.
+"""Handles damaged files in the agent's data directory, for example after a power cut.
 
-They never keep an agent from starting. It renames them to `*.damaged` and continues without them: the master
-has the pods and their configuration.
+Such a file never keeps the agent from starting. The agent renames it to `*.damaged` and continues without it,
+since the master sends the node's pods and their configuration again.
 """
 
 import contextlib
@@ -16,9 +16,11 @@ from orchestra_agent.node.tree_removal import remove_tree
 log = get_logger("agent")
 
 SUFFIX: Final = ".damaged"
-# Damaged files per folder; the oldest are deleted.
+# The most damaged files to keep in one folder. The oldest are deleted.
 _KEPT_MAX: Final = 8
-# Made by the agent and its spawner. Users own `manifests`, and agent.lock is already held.
+# The entries of the data directory that are checked at start. The agent and the spawner (its container
+# runtime) create them. `manifests` is not checked because users own it, nor agent.lock, which is open
+# already.
 _FOLDERS: Final = ("images", "kept", "layer-trial", "mount-points", "pods", "spawner")
 _FILES: Final = ("spawner.log", "spawner.tag", "spawner.tag.copy")
 _SOCKETS: Final = ("spawner.sock",)
@@ -51,7 +53,7 @@ def move_damaged_files(data_dir: Path) -> list[str]:
 
 
 def _defect(path: Path) -> str:
-    """Why a file is unusable; "" if it is fine or missing. Links are followed."""
+    """Returns why a file is unusable, or "" if it is fine or missing. It follows symbolic links."""
     if not path.exists():
         return ""
     if path.name in _FOLDERS:
@@ -69,7 +71,7 @@ def _defect(path: Path) -> str:
 
 
 def _moved_ns(path: Path) -> int:
-    """When the file was renamed."""
+    """Returns the time at which a file was renamed, which is its ctime."""
     with contextlib.suppress(OSError):
         return path.lstat().st_ctime_ns
     return 0

@@ -1,4 +1,4 @@
-"""The lock of the data directory, which one agent at a time may use."""
+"""Creates and locks the agent's data directory (--data-dir), which only one agent at a time may use."""
 
 import contextlib
 import fcntl
@@ -12,10 +12,11 @@ from orchestra_agent.node.damaged_files import move_aside
 
 log = get_logger("agent")
 
-# Containers of any user reach their volumes through it, but cannot list it.
+# Containers of any user can reach their volumes through the directory, but cannot list it.
 DATA_DIR_MODE = 0o711
+# The agent's umask.
 FILES_UMASK = 0o022
-# Names the pod network of an ordinary user's agent.
+# The file in the data directory that identifies the pod network of a rootless agent.
 NETWORK_FILE = "network"
 
 

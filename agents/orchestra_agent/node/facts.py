@@ -1,4 +1,9 @@
-"""Facts about the machine from /proc and /sys: capacity, labels, system information, current load."""
+"""Reads facts about the machine from /proc and /sys, and builds the parts of the Node object from them.
+
+These are the capacity, labels, addresses, some conditions, nodeInfo, and the current resource usage. The main
+caller is `daemon/node_status.py`. An `isolation` parameter is the container runtime's mode: `NAMESPACES`, or
+another value if containers are plain process groups.
+"""
 
 import os
 from collections.abc import Mapping
@@ -28,7 +33,7 @@ def _read(path: str, default: str = "") -> str:
 
 
 def model() -> str:
-    """The board (`Raspberry Pi 4 Model B Rev 1.4`), or ""."""
+    """Returns the hardware model from the device tree, such as `Raspberry Pi 4 Model B Rev 1.4`, or ""."""
     return _read("/proc/device-tree/model") or _read("/sys/firmware/devicetree/base/model")
 
 
@@ -39,12 +44,12 @@ def label_value(text: str) -> str:
 
 
 def memory_bytes() -> int:
-    """All of the machine's memory."""
+    """Returns the machine's total memory."""
     return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
 
 
 def cpu_count() -> int:
-    """The processors this agent may use."""
+    """Returns the number of processors that this agent may use."""
     return len(os.sched_getaffinity(0))
 
 
@@ -61,7 +66,7 @@ def capacity(overrides: Mapping[str, str], data_dir: Path) -> dict[str, str]:
 
 
 def allocatable(capacity: Mapping[str, str], reserved: Mapping[str, str]) -> dict[str, str]:
-    """The capacity without what is reserved. Raises: OrchestraError when more is reserved than there is."""
+    """Returns the capacity minus the reserved amounts. Raises: OrchestraError if too much is reserved."""
     found = dict(capacity)
     for name, text in reserved.items():
         left = parse_quantity(capacity.get(name, "0")) - parse_quantity(text)
@@ -79,12 +84,13 @@ def quantities(amounts: Mapping[str, str]) -> dict[str, meta.Quantity]:
 
 
 def labels(name: str, isolation: str, groups: int, given: Mapping[str, str]) -> dict[str, str]:
-    """The node's labels. groups: the version of control groups, or 0. given: the user's labels."""
+    """Returns the node's labels. `cgroup_version` is 0 without cgroups. `user_labels` override the others."""
     own = own_target()
     found = {
         "kubernetes.io/hostname": name,
         "kubernetes.io/os": "linux",
         "kubernetes.io/arch": own.platform.architecture,
+        # The node's versions of Python and of the C library, which `orchestra push` builds packages for.
         **own.needs(),
         RUNTIME_LABEL: isolation,
         "orchestra.dev/cgroups": f"v{groups}" if groups else "none",
@@ -101,7 +107,7 @@ def labels(name: str, isolation: str, groups: int, given: Mapping[str, str]) -> 
 
 
 def isolation_condition(isolation: str, now_ns: int) -> core.NodeCondition:
-    """The PodsIsolated condition."""
+    """Returns the Node condition PodsIsolated, which is true if containers run in Linux namespaces."""
     apart = isolation == NAMESPACES
     now = time_from_ns(now_ns)
     return core.NodeCondition(
@@ -125,7 +131,7 @@ def addresses(name: str, address: str) -> list[core.NodeAddress]:
 
 
 def network_condition(address: str, here: bool, now_ns: int) -> core.NodeCondition:
-    """The NetworkUnavailable condition. here: whether the machine has the node's address."""
+    """Returns the Node condition NetworkUnavailable. `is_assigned` is whether the machine has `address`."""
     now = time_from_ns(now_ns)
     return core.NodeCondition(
         type="NetworkUnavailable",
@@ -176,13 +182,14 @@ def swap_status(meminfo: str) -> core.NodeSwapStatus | None:
 class Load:
     """The machine's resource usage."""
 
+    # In millicores.
     cpu_millis: int
     memory_bytes: int
     disk_free_bytes: int
 
 
 def memory() -> tuple[int, int]:
-    """(total, available) in bytes."""
+    """Returns the machine's total and available memory, in bytes."""
     found = {}
     with open("/proc/meminfo") as lines:
         for line in lines:
@@ -194,13 +201,13 @@ def memory() -> tuple[int, int]:
 
 
 def disk_free_bytes(folder: Path) -> int:
-    """The bytes that an ordinary user can still write to a folder's disk."""
+    """Returns the bytes that an unprivileged user can still write to a folder's disk."""
     disk = os.statvfs(folder)
     return disk.f_bavail * disk.f_frsize
 
 
 class LoadMeter:
-    """Reads the machine's usage. That of the processors is the mean since the previous reading."""
+    """Reads the machine's resource usage. The CPU usage is the mean since the previous reading."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
@@ -208,14 +215,16 @@ class LoadMeter:
 
     @staticmethod
     def _ticks() -> tuple[int, int]:
+        """Returns the busy and the total clock ticks of all processors since the boot."""
         fields = [int(word) for word in _read("/proc/stat").partition("\n")[0].split()[1:9]]
         if len(fields) < 5:
             return 0, 0
+        # The fields `idle` and `iowait`.
         idle = fields[3] + fields[4]
         return sum(fields) - idle, sum(fields)
 
     def read(self) -> Load:
-        """The usage now. Bound: three small reads."""
+        """Returns the current usage. It makes only three small reads, so it may run in the event loop."""
         busy, total = self._ticks()
         share = (busy - self._busy) / (total - self._total) if total > self._total else 0.0
         self._busy = busy
@@ -229,7 +238,7 @@ class LoadMeter:
 
 
 def base_environment() -> dict[str, str]:
-    """The variables of every container: the agent's PATH and the like."""
+    """Returns the environment variables that containers inherit from the agent, such as PATH."""
     kept = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
     found = {name: os.environ[name] for name in kept if name in os.environ}
     found.setdefault("PATH", os.defpath)

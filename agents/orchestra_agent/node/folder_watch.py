@@ -1,4 +1,4 @@
-"""Watches a folder with inotify."""
+"""Watches a folder with inotify, for the manifests of static pods and for following container logs."""
 
 import asyncio
 import ctypes
@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-# Source: inotify(7).
+# The IN_* event flags. `_MOVED` is IN_MOVED_FROM and IN_MOVED_TO. Source: inotify(7).
 _MODIFY: Final = 0x2
 _CLOSE_WRITE: Final = 0x8
 _MOVED: Final = 0x40 | 0x80

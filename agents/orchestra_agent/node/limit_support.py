@@ -1,4 +1,7 @@
-"""Which resource limits this node can enforce, and how to enable the others."""
+"""Reports which resource limits this node cannot enforce for lack of cgroup controllers, and how to fix that.
+
+The results appear in the Node condition LimitsEnforced, and in Events of the affected pods.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -8,23 +11,27 @@ from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import ControlGroups, ResourceLimits
 
-# The kernel command line of a Raspberry Pi: newer systems, then older ones.
+# The file with the kernel command line on a Raspberry Pi: first on newer systems, then on older ones.
 _COMMAND_LINES: Final = ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
 _PARAMETERS: Final = "cgroup_enable=memory cgroup_memory=1"
 
 
 def remedy(lacking: Sequence[str], controllers: str, command_line: str, file: str) -> str:
-    """How to enable a memory controller that the kernel has disabled; "" if it is not disabled.
+    """Returns advice on enabling the memory controller if the kernel has it disabled, and otherwise "".
 
-    controllers: /proc/cgroups. command_line: /proc/cmdline. file: where to edit the command line, if known.
+    `missing_controllers` are the controllers that the agent cannot use. `controllers` and `command_line` are
+    the texts of /proc/cgroups and /proc/cmdline. `file` is the Raspberry Pi's file with the command line, or
+    "".
     """
-    listed = {fields[0]: fields[3] for line in controllers.splitlines() if len(fields := line.split()) == 4}
+    # The columns are: name, hierarchy, number of cgroups, enabled.
+    rows = [line.split() for line in controllers.splitlines()]
+    enabled = {row[0]: row[3] for row in rows if len(row) == 4}
     disabled = any(
         word.startswith("cgroup_disable=") and "memory" in word.partition("=")[2].split(",")
         for word in command_line.split()
     )
-    # Newer kernels do not list disabled controllers.
-    off = listed["memory"] == "0" if "memory" in listed else disabled or bool(file)
+    # Newer kernels do not list disabled controllers. A Raspberry Pi has this one disabled by default.
+    off = enabled["memory"] == "0" if "memory" in enabled else (disabled or bool(file))
     if "memory" not in lacking or not off:
         return ""
     where = f"the line in {file}" if file else "the kernel's command line"
@@ -32,7 +39,7 @@ def remedy(lacking: Sequence[str], controllers: str, command_line: str, file: st
 
 
 def why_not_enforced(groups: ControlGroups) -> str:
-    """Why this node does not enforce some limits, and how to fix it."""
+    """Returns why this node does not enforce some limits, and how to fix it."""
     file = next((path for path in _COMMAND_LINES if Path(path).exists()), "")
     controllers = _read("/proc/cgroups")
     command_line = _read("/proc/cmdline")
@@ -47,7 +54,7 @@ def _read(path: str) -> str:
 
 
 def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeCondition:
-    """The LimitsEnforced condition. why: see `why_not_enforced`."""
+    """Returns the Node condition LimitsEnforced. `why` is the result of `why_not_enforced`."""
     now = time_from_ns(now_ns)
     found = core.NodeCondition(type="LimitsEnforced", lastHeartbeatTime=now, lastTransitionTime=now)
     if groups.missing_controllers:
@@ -66,5 +73,8 @@ def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeConditio
 
 
 def not_enforced(limits: ResourceLimits, lacking: Sequence[str]) -> list[str]:
-    """The names of a container's limits that this node does not enforce. The spawner holds memory."""
+    """Returns the names of a container's limits that this node does not enforce.
+
+    Memory is never among them: without its controller, the container runtime enforces the limit by measuring.
+    """
     return ["cpu"] if limits.cpu_limit and "cpu" in lacking else []

@@ -1,4 +1,4 @@
-"""Keeps the agent's memory small, and protects the agent from the OOM killer."""
+"""Keeps the memory of the agent's own process small, and protects that process from the OOM killer."""
 
 import asyncio
 import contextlib
@@ -9,12 +9,14 @@ from orchestra.aio.memory import collect_all, release_memory, share_one_heap
 from orchestra_agent.runtime.spawner.linux.code_pages import release_code_pages
 
 _OOM_SCORE = "-999"
+# Parameters of mallopt(3).
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
-# Buffers of logs and streams stay below these, so that malloc reuses them without the kernel.
+# Their values. The buffers of logs and streams are smaller, so malloc reuses them without system calls.
 _MMAP_BYTES = 1 << 20
 _TRIM_BYTES = 4 << 20
-# How long after activity memory is released: soon at first, then less often, as it takes some time.
+# The delay between activity and the release of memory. It doubles after each release, because a release costs
+# CPU time.
 _WAIT_S = 10.0
 _WAIT_MAX_S = 600.0
 
@@ -35,7 +37,7 @@ def lower_oom_score() -> None:
 
 
 class MemoryTrimmer:
-    """Releases memory some time after activity. An idle agent does nothing."""
+    """Returns free memory to the operating system some time after activity. An idle agent runs no timer."""
 
     def __init__(self) -> None:
         self._timer: asyncio.TimerHandle | None = None
@@ -43,7 +45,7 @@ class MemoryTrimmer:
         self._wait_s = _WAIT_S
 
     def schedule(self) -> None:
-        """Call on activity: memory is released a little later."""
+        """Schedules a release, unless one is scheduled already. Call it after any activity."""
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(self._wait_s, self._trim)
 
@@ -59,9 +61,10 @@ class MemoryTrimmer:
         if self._frozen:
             gc.collect()
         else:
-            # The garbage that imports left is frozen so far.
+            # The garbage from the imports was frozen at start-up. This collects frozen objects too.
             collect_all()
-            # Objects of the start live as long as the process: later collections skip them.
+            # The objects that remain from start-up live as long as the process, so later collections skip
+            # them.
             gc.freeze()
             self._frozen = True
         release_memory()

@@ -1,4 +1,7 @@
-"""Node pressure: which eviction thresholds are met, and which pod to evict. Only measuring does I/O.
+"""Node-pressure eviction: measures the machine, checks the thresholds, and ranks the pods to evict.
+
+`pods/managers/evictions.py` calls it, and carries out the evictions. A `settings` parameter has the user's
+thresholds from `parse_thresholds`; other signals get defaults.
 
 Source: Kubernetes, "Node-pressure Eviction"; pkg/kubelet/eviction (thresholds, ranking, messages).
 """
@@ -32,7 +35,8 @@ class Signal(Enum):
     PIDS = "pid.available"
 
 
-# (percent of the capacity, maximum). Kubernetes' 100 MiB are too much for small machines.
+# The default thresholds, as (percentage of the capacity, maximum). Kubernetes' fixed 100 MiB of memory would
+# be too much for small machines.
 _DEFAULTS: Mapping[Signal, tuple[int, int]] = {
     Signal.MEMORY: (5, 100 * MIB),
     Signal.DISK: BYTES_THRESHOLD,
@@ -56,7 +60,7 @@ class Reading:
 
 
 def pids_max(proc: Path = Path("/proc/sys/kernel")) -> int:
-    """The maximum number of processes and threads. On small machines memory limits it, not pid_max.
+    """Returns the most processes and threads. On small machines threads-max is lower than pid_max.
 
     Source: proc(5), pid_max and threads-max.
     """
@@ -64,11 +68,11 @@ def pids_max(proc: Path = Path("/proc/sys/kernel")) -> int:
 
 
 def measure(data_dir: Path) -> Reading:
-    """Reads the machine's capacity and what is available. Bound: five small reads."""
+    """Reads the machine's capacity and what is available. It makes only five small reads."""
     total, free = memory()
     disk = os.statvfs(data_dir)
     pids = pids_max()
-    # `running/all` is the fourth word.
+    # The fourth word has the form RUNNING/TOTAL, and counts threads.
     threads = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[2])
     return Reading(
         {
@@ -87,7 +91,7 @@ def measure(data_dir: Path) -> Reading:
 
 
 def parse_thresholds(words: Iterable[str]) -> dict[Signal, str]:
-    """`memory.available<100Mi`, `nodefs.available<10%`. Raises: UsageError."""
+    """Parses thresholds such as `memory.available<100Mi` and `nodefs.available<10%`. Raises: UsageError."""
     found = {}
     for word in words:
         name, less, amount = word.partition("<")
@@ -107,7 +111,7 @@ def parse_thresholds(words: Iterable[str]) -> dict[Signal, str]:
 
 
 def threshold(signal: Signal, settings: Mapping[Signal, str], capacity: int) -> int:
-    """How much has to be available. 0 for file systems without a limit of inodes."""
+    """Returns the amount that must stay available. It is 0 for inodes if they are unlimited."""
     text = settings.get(signal)
     if not capacity:
         return 0
@@ -140,7 +144,10 @@ class Shortage:
 
 
 def shortages(reading: Reading, settings: Mapping[Signal, str], percent: int = 100) -> list[Shortage]:
-    """All thresholds that are met, memory first, because it is the most urgent. `percent` scales them."""
+    """Returns the thresholds that are met, with memory first because it is the most urgent.
+
+    `percent` scales all thresholds.
+    """
     found = []
     for signal in Signal:
         needed = threshold(signal, settings, reading.capacity[signal]) * percent // 100
@@ -151,23 +158,22 @@ def shortages(reading: Reading, settings: Mapping[Signal, str], percent: int = 1
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A pod, with its usage and request of the short resource.
-
-    containers: (name, used, requested) of each.
-    """
+    """A pod that could be evicted, with its usage and request of the resource that is short."""
 
     uid: str
     priority: int
     used: int
     requested: int
+    # The name, the usage and the request of each container.
     containers: tuple[tuple[str, int, int], ...] = field(default=())
 
 
 def request_of(pod: core.Pod, resource: str) -> int:
-    """The request with which a pod's usage is compared: the pod-level one, or else that of its containers.
+    """Returns the request to compare a pod's usage with: the pod-level request, or its containers' sum.
 
     The pod's overhead counts only on top of a request. Source: Kubernetes' GetResourceRequestQuantity.
     """
+    # The pod's spec without its overhead.
     spec = core.PodSpec(
         initContainers=pod.spec.initContainers, containers=pod.spec.containers, resources=pod.spec.resources
     )
@@ -180,7 +186,11 @@ def is_never_evicted(pod: core.Pod) -> bool:
 
 
 def victim(candidates: Iterable[Candidate]) -> Candidate | None:
-    """The pod to evict: one above its requests, with the lowest priority, furthest above them."""
+    """Returns the pod to evict, ranked as by the kubelet.
+
+    Pods that exceed their request come first, then those with a lower priority, then those with a larger
+    excess.
+    """
     able = [each for each in candidates if each.priority < CRITICAL_PRIORITY and each.used]
     return min(
         able,
@@ -190,9 +200,10 @@ def victim(candidates: Iterable[Candidate]) -> Candidate | None:
 
 
 def is_worth_stopping(pod: Candidate, short: Shortage) -> bool:
-    """Whether to evict a pod that may be able to run on no other node, because it has claims.
+    """Returns whether evicting a pod with local PersistentVolumes would relieve a full disk enough.
 
-    Its volumes stay, so that helps a full disk only if the pod's other files are a real part of what lacks.
+    Such a pod may be unable to run on another node, and its volumes stay on the disk. So it is evicted only
+    if its other files amount to at least a tenth of the missing space.
     """
     return pod.used * 10 >= short.threshold - short.available
 
@@ -200,12 +211,12 @@ def is_worth_stopping(pod: Candidate, short: Shortage) -> bool:
 def _shown(signal: Signal, amount: int) -> str:
     if signal in (Signal.INODES, Signal.PIDS):
         return str(amount)
-    # Rounded to KiB.
+    # Rounded up to KiB.
     return str(quantity_of_bytes(-(-amount // 1024) * 1024))
 
 
 def message(short: Shortage, chosen: Candidate) -> str:
-    """The eviction message: what ran out, and how much the pod used."""
+    """Returns the kubelet's eviction message: which resource ran out, and how much the containers used."""
     signal = short.signal
     parts = [
         f"The node was low on resource: {short.resource}. Threshold quantity: "

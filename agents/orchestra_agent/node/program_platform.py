@@ -1,4 +1,9 @@
-"""What a pushed folder finds on this node: the architecture of its programs, its Python and its C library."""
+"""Detects the architecture of the node's installed programs, its Python version and its C library.
+
+`orchestra push` can build an image without a base image, whose containers use the node's own interpreter and
+libraries. Such an image has to match these properties. They become labels of the Node, and select an image
+from a multi-platform index.
+"""
 
 import os
 import re
@@ -13,9 +18,10 @@ _ASKING_S = 10
 
 
 def platform_of_programs(machine: str, bits: int) -> Platform:
-    """The platform of installed programs. machine: from uname(2). bits: 32 or 64, of the programs.
+    """Returns the platform of the installed programs. `machine` is from uname(2); `bits` is theirs, 32 or 64.
 
-    Raspberry Pi OS for 32 bits runs on a 64-bit kernel, and has no C library for 64-bit programs.
+    It may differ from the kernel's: the 32-bit Raspberry Pi OS runs on a 64-bit kernel, and has no C library
+    for 64-bit programs.
     """
     kernel = platform_of(machine)
     if arm := re.match(r"armv(\d)", machine):
@@ -31,9 +37,9 @@ def own_platform() -> Platform:
 
 
 def python_version(path: str = DEFAULT_PATH) -> str:
-    """The version of the python3 that runs pushed packages, which need not be the agent's.
+    """Returns the version, such as "3.11", of the first python3 in `path`. It need not be the agent's.
 
-    It is NO_PYTHON if there is none, and "" if it does not tell.
+    The result is NO_PYTHON if there is none, and "" if its version cannot be determined.
     """
     programs = (f"{folder}/python3" for folder in path.split(":"))
     if not (program := next((each for each in programs if os.access(each, os.X_OK)), "")):
@@ -46,9 +52,10 @@ def python_version(path: str = DEFAULT_PATH) -> str:
         said = subprocess.run([program, "-V"], capture_output=True, timeout=_ASKING_S, check=False).stdout
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return found[1] if (found := re.match(r"Python (3\.\d+)", said.decode(errors="replace"))) else ""
+    found = re.match(r"Python (3\.\d+)", said.decode(errors="replace"))
+    return found[1] if found else ""
 
 
 def own_target() -> Target:
-    """This node's kind, as it is now."""
+    """Returns this node's current platform, Python version and C library."""
     return Target(own_platform(), python_version(), local_libc())

@@ -1,4 +1,8 @@
-"""Reboots the machine when the masters order it, and reports when its package manager asks for that."""
+"""The node's side of coordinated reboots: reports the need for a reboot, and reboots on request.
+
+The node reports through the Node conditions CanReboot and RebootRequired. A controller on the master decides
+when a node reboots.
+"""
 
 import asyncio
 import contextlib
@@ -17,15 +21,16 @@ log = get_logger("agent")
 
 # Debian's and Ubuntu's packages create this file when an update needs a reboot.
 _REQUIRED: Final = Path("/run/reboot-required")
+# The end of a line in /proc/self/cgroup if the agent runs as its systemd unit.
 _UNIT: Final = ":/system.slice/orchestra-agent.service"
 _LOOK_SECONDS: Final = 60.0
 _COMMAND_SECONDS: Final = 600.0
 
 
 def default_command() -> tuple[str, ...]:
-    """Returns the command that reboots the machine, or () unless this is the agent's own systemd unit.
+    """Returns the command that reboots the machine, or () unless the agent runs as its own systemd unit.
 
-    It looks at the parent process and the cgroup, because an environment variable could be inherited.
+    It checks the parent process and the cgroup, because systemd's environment variables could be inherited.
     """
     groups = Path("/proc/self/cgroup")
     lines = groups.read_text(errors="replace").split("\n") if os.getppid() == 1 and groups.exists() else []
@@ -33,7 +38,7 @@ def default_command() -> tuple[str, ...]:
 
 
 class Rebooter:
-    """Runs the reboot command on an order, and keeps the Node's conditions about rebooting.
+    """Runs the reboot command on the master's request, and provides the Node's conditions about rebooting.
 
     `command` is empty if this agent may not reboot. `changed` is called when `conditions` has changed.
     """
@@ -47,7 +52,9 @@ class Rebooter:
         self._required = required
         self._is_required = required.exists()
         self._ordered = asyncio.Event()
+        # The id of the last accepted request.
         self._id = ""
+        # The message about the last failure of the command, or "".
         self._failure = ""
 
     def conditions(self, now_ns: int) -> list[core.NodeCondition]:
@@ -74,19 +81,19 @@ class Rebooter:
         ]
 
     def take(self, order: wire.Reboot) -> None:
-        """Accepts an order to reboot.
+        """Accepts a request to reboot.
 
-        Masters repeat an order until the machine is back, so it counts only once, and only in the boot that
-        it names.
+        The master repeats a request until the machine is back. So each request counts only once, and only
+        during the boot whose id it names.
         """
         if order.boot_id == self._boot_id and order.id != self._id:
             self._id = order.id
             self._ordered.set()
 
     async def run(self) -> None:
-        """Carries out orders and looks whether a reboot is required, until it is cancelled.
+        """Runs requested reboots and polls whether a reboot is required, until it is cancelled.
 
-        Start it only if the agent has a command.
+        Start it only if the agent has a reboot command.
         """
         while True:
             with contextlib.suppress(TimeoutError):
@@ -96,7 +103,7 @@ class Rebooter:
                 self._ordered.clear()
                 reboot_id = self._id
                 why = await self._run_command()
-                self._failure = why and failure_message(reboot_id, why)
+                self._failure = failure_message(reboot_id, why) if why else ""
             self._is_required = self._required.exists()
             if (self._failure, self._is_required) != before:
                 self._changed()
@@ -115,5 +122,5 @@ class Rebooter:
             process.kill()
             await process.wait()
             return f"{program} has not ended within {_COMMAND_SECONDS:g} seconds"
-        # A signal is no failure: the shutdown itself may end the command.
+        # A negative code means a signal. That is no failure, since the shutdown itself may kill the command.
         return f"{program} ended with status {code}: see the agent's log" if code > 0 else ""

@@ -1,4 +1,8 @@
-"""Removes directory trees that containers have written. (Importing shutil takes half a megabyte.)"""
+"""Removes directory trees that containers have written, and may still be changing.
+
+The agent uses it instead of `shutil.rmtree`. It handles read-only directories, mount points and trees of any
+depth, and importing shutil would cost half a megabyte of memory.
+"""
 
 import contextlib
 import errno
@@ -17,9 +21,9 @@ def mounts_below(folder: Path) -> list[str]:
 
 
 def remove_tree(path: Path) -> None:
-    """Removes a directory and everything in it, as far as this user may.
+    """Removes a directory and its contents. It silently leaves the files that it may not remove.
 
-    It follows no symlinks, and leaves what is mounted in the directory as it is.
+    It follows no symlinks, and does not enter file systems that are mounted in the directory.
     """
     with contextlib.suppress(OSError):
         top = _open_writable(str(path))
@@ -39,7 +43,7 @@ def _open_writable(name: str, at: int | None = None) -> int:
 
 
 def _remove_if_empty(name: str, at: int) -> bool:
-    """Returns whether the directory was empty. Raises: OSError for a mount point, also of a bind mount."""
+    """Removes a directory if it is empty, and returns whether it did. Raises: OSError for any mount point."""
     try:
         os.rmdir(name, dir_fd=at)
     except OSError as error:
@@ -50,11 +54,12 @@ def _remove_if_empty(name: str, at: int) -> bool:
 
 
 def _empty(top: int) -> None:
-    """Removes the entries of a directory, until a round changes nothing.
+    """Removes the entries of a directory, in passes, until a pass changes nothing.
 
-    Works relative to descriptors, so that no name can be replaced by a symlink meanwhile. Directories in a
-    directory are moved to the top before it is removed: so the tree may be of any depth, and only two are
-    open.
+    It works relative to file descriptors, so replacing a directory by a symlink cannot redirect it. It does
+    not
+    recurse: to remove a subdirectory, it moves the directories inside that up to `top`, for the next pass. So
+    the tree may be of any depth, with only two directories open.
     """
     numbers = itertools.count()
     changed = True

@@ -1,4 +1,8 @@
-"""The user ids that an agent can use: the machine's, or the ids of its user namespace."""
+"""The agent's user id on the host, and the ids that it can use in its user namespace.
+
+A rootless agent, which an unprivileged user has started, enters a user namespace in which it is root. So
+`os.geteuid()` does not show whether the agent has real root privileges; `host_uid` does.
+"""
 
 import os
 from typing import Final
@@ -8,15 +12,18 @@ from orchestra.base.records import dataclass
 
 @dataclass
 class OwnIds:
-    """The ids of this process, which `user_namespace.enter` changes."""
+    """The user namespace of a rootless agent. `network/rootless/user_namespace.py` fills it in at start-up.
 
-    # The user on the machine, while this process is root of the namespace; otherwise 0.
+    The defaults describe an agent that has not entered a user namespace.
+    """
+
+    # The agent's uid on the host, which is mapped to root in the namespace.
     user: int = 0
-    # How many ids the namespace has, from 0 on.
+    # The number of ids that the namespace maps, starting at 0.
     count: int = 0
-    # The namespace's maps. Files that were made under other maps have other owners.
+    # The namespace's uid and gid maps. Files that were created under other maps have other owners.
     maps: str = ""
-    # Why an ordinary user's agent has not entered one.
+    # The reason why a rootless agent could not enter a user namespace, or "".
     why_not: str = ""
 
 
@@ -24,5 +31,5 @@ own: Final = OwnIds()
 
 
 def machine_user() -> int:
-    """Returns the id that this process has on the machine: 0 only for the real root."""
+    """Returns this process's uid on the host. It is 0 only for the real root."""
     return own.user or os.geteuid()

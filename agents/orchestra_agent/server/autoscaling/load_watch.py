@@ -1,4 +1,13 @@
-"""Turns samples of the followed pods' counters into reports, and decides what cannot wait for a query."""
+"""Turns samples of containers' CPU and memory counters into load reports for HorizontalPodAutoscalers.
+
+The leading master (the leader) sends the list of pods that autoscalers target, the *followed* pods.
+`reporter.py` samples them twice a second, and passes the samples to `LoadWatch`, which does no I/O.
+
+CPU usage is reported as the mean over a *window* of time. Normally the leader queries it every 15 s, and the
+window is the time since the last report. The node reports without a query when a pod is first measured, when
+it can no longer be measured, and when its load has *risen sharply* (see `spikes.py`). docs/pod-loads.md has
+more.
+"""
 
 from collections import deque
 from collections.abc import Iterable, Mapping
@@ -10,12 +19,13 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.server.autoscaling.spikes import SPANS, Series
 
 SAMPLE_NS: Final = NS_PER_SECOND // 2
-# The shortest window, except around a rise. Samples that are older than this answer no query.
+# The shortest window, except around a sharp rise. Also, a query gets no pods if the last sample is older.
 WINDOW_NS_MIN: Final = 5 * NS_PER_SECOND
 # A container's first seconds do not count. Otherwise the work of starting new pods would call for more pods.
 WARM_UP_NS: Final = 5 * NS_PER_SECOND
-# A pod is sampled for so long after it was last followed. A new leader thus gets a whole window at once.
+# A pod is sampled for this long after it was last followed, so that a new leader gets a full window at once.
 LINGER_NS: Final = 30 * NS_PER_SECOND
+# Smaller increases than these never count as a sharp rise.
 _CPU_FLOOR_MILLIS: Final = 10
 _MEMORY_FLOOR_KIB: Final = 4096
 
@@ -23,9 +33,11 @@ _MEMORY_FLOOR_KIB: Final = 4096
 class Sample(NamedTuple):
     """The counters of a running container."""
 
-    # A restart changes the run, and begins the cpu's counter again.
+    # The number of the container's start. A restart increases it, and resets `cpu_ns`.
     run: int
+    # The time since that start.
     age_ns: int
+    # The CPU time used since that start.
     cpu_ns: int
     # The working set.
     memory_bytes: int
@@ -36,31 +48,44 @@ Samples = Mapping[str, Mapping[str, Sample]]
 
 
 class _Mark(NamedTuple):
+    """A container's cumulative CPU time at the moment of one sample."""
+
     at_ns: int
-    # The cpu time that the container has spent since its trace began.
+    # The CPU time that the container has used since it was first sampled.
     spent_ns: int
 
 
 class _Trace:
-    """What one run of a container has used."""
+    """The recent samples of one container, since its last restart."""
 
-    __slots__ = ("before", "counts_from_ns", "cpu", "last", "marks", "memory", "rise_ns", "since")
+    __slots__ = (
+        "counts_from_ns",
+        "cpu",
+        "last",
+        "last_window_start",
+        "marks",
+        "memory",
+        "next_window_start",
+        "rise_ns",
+    )
 
     def __init__(self, now_ns: int, sample: Sample) -> None:
         self.last = sample
+        # The end of the container's warm-up.
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = Series(_CPU_FLOOR_MILLIS)
         self.memory = Series(_MEMORY_FLOOR_KIB)
         self.marks = deque([_Mark(now_ns, 0)], maxlen=SPANS[-1])
-        # Where the next steady window begins, and where the last reported one began.
+        # The start of the next report's window, and the start of the last report's window.
         self.since = self.before = self.marks[0]
-        # The window of the rise of cpu that the newest sample has shown, or 0.
+        # The duration of the sharp rise of CPU that ends with the newest sample; 0 if there is none.
         self.rise_ns = 0
 
     def add(self, now_ns: int, sample: Sample) -> bool:
-        """Takes a sample. Returns whether cpu or memory has risen sharply."""
-        # Without control groups, the time of a process can leave the counter when the process ends.
-        spent_ns, self.last = max(0, sample.cpu_ns - self.last.cpu_ns), sample
+        """Adds a sample. Returns whether CPU or memory has risen sharply."""
+        # Without cgroups the counter is a sum over processes, and can decrease when a process ends.
+        spent_ns = max(0, sample.cpu_ns - self.last.cpu_ns)
+        self.last = sample
         then_ns, total_ns = self.marks[-1]
         self.marks.append(_Mark(now_ns, total_ns + spent_ns))
         if then_ns < self.counts_from_ns:
@@ -69,17 +94,22 @@ class _Trace:
         span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
         # The first sample of a rise is left out, because the rise has begun somewhere within it.
         self.rise_ns = now_ns - self.marks[-span].at_ns if span else 0
-        return bool(self.memory.add(sample.memory_bytes >> 10) or span)
+        memory_span = self.memory.add(sample.memory_bytes >> 10)
+        return span > 0 or memory_span > 0
 
     def start_of(self, window_ns: int) -> _Mark:
-        """The beginning of a window of about this length. See LoadQuery.window_ms."""
+        """Returns the start of a window that ends now and has about this length.
+
+        If the length is 0 or exceeds the kept samples, the window starts at the last report. If that window
+        would be too short, it starts where the last report's window did.
+        """
         end_ns = self.marks[-1].at_ns
         if 0 < window_ns < end_ns - self.marks[0].at_ns + SAMPLE_NS // 2:
             return min(list(self.marks)[:-1], key=lambda mark: abs(end_ns - mark.at_ns - window_ns))
         return self.since if end_ns - self.since.at_ns >= WINDOW_NS_MIN else self.before
 
     def report(self, start: _Mark, into: metrics.Usage) -> int:
-        """Fills in the usage from a mark until the last sample, and returns the length of that window."""
+        """Fills in the usage from `start` until the last sample, and returns the length of that window."""
         end = self.marks[-1]
         window_ns = max(1, end.at_ns - start.at_ns)
         # It rounds up, as Kubernetes does.
@@ -93,20 +123,25 @@ class _Trace:
 
 
 class _Pod:
-    __slots__ = ("ends_ns", "is_measured", "is_owed", "traces")
+    """The sampling state of one pod."""
+
+    __slots__ = ("ends_ns", "is_measured", "needs_report", "traces")
 
     def __init__(self) -> None:
+        # By container name.
         self.traces: dict[str, _Trace] = {}
-        # When its sampling ends. None while it is followed.
+        # The time at which sampling stops. None while the pod is followed.
         self.ends_ns: int | None = None
-        # Whether all its running containers have been measured.
+        # Whether each running container has been sampled for a full window after its warm-up.
         self.is_measured = False
-        # Whether the leader has begun to follow it since its last report.
+        # Whether a leader has started following the pod again, and has not had a report since.
         self.is_owed = False
 
     def add(self, now_ns: int, samples: Mapping[str, Sample]) -> bool:
-        """Takes the samples of the running containers. Returns whether one of them has risen sharply."""
-        known, self.traces, has_risen = self.traces, {}, False
+        """Adds the samples of the running containers. Returns whether one of them has risen sharply."""
+        known = self.traces
+        self.traces = {}
+        has_risen = False
         for name, sample in samples.items():
             trace = known.get(name)
             if trace is None or trace.last.run != sample.run:
@@ -116,13 +151,14 @@ class _Pod:
                 has_risen |= trace.add(now_ns, sample)
             self.traces[name] = trace
         if not samples or not self.is_measured:
-            # A pod is measured whole or not at all, because a part of it would look like less load.
+            # A pod is reported with all its containers or not at all, because a part would look like less
+            # load.
             begins = [trace.since.at_ns for trace in self.traces.values()]
             self.is_measured = now_ns - max(begins, default=now_ns) >= WINDOW_NS_MIN
         return has_risen
 
     def report(self, into: metrics.PodUsage, window_ns: int) -> None:
-        """Fills in the usage over a window. See LoadQuery.window_ms."""
+        """Fills in the usage over about `window_ns`, or since the last report if that is 0."""
         for name, trace in self.traces.items():
             length_ns = trace.report(trace.start_of(window_ns), into.containers.add(name=name).usage)
             into.window_ms = max(into.window_ms, length_ns // NS_PER_MS)
@@ -130,7 +166,7 @@ class _Pod:
 
 
 class LoadWatch:
-    """The followed pods of a node. All times are those of one monotonic clock."""
+    """The followed pods of a node. All times are on the same monotonic clock."""
 
     def __init__(self) -> None:
         self._pods: dict[str, _Pod] = {}
@@ -142,7 +178,7 @@ class LoadWatch:
         return list(self._pods)
 
     def follow(self, now_ns: int, uids: Iterable[str]) -> None:
-        """Takes the leader's whole list."""
+        """Replaces the list of followed pods."""
         followed = dict.fromkeys(uids)
         for uid, pod in self._pods.items():
             if uid not in followed and pod.ends_ns is None:
@@ -155,7 +191,7 @@ class LoadWatch:
                 known.is_owed = True
 
     def step(self, now_ns: int, samples: Samples) -> wire.LoadReport:
-        """Takes the samples of one moment, and returns what to report unasked. Mostly that has no pods."""
+        """Adds the samples of one moment. Returns the report to send without a query, usually empty."""
         report = wire.LoadReport()
         self._sampled_ns = now_ns
         for uid, pod in list(self._pods.items()):
@@ -166,16 +202,19 @@ class LoadWatch:
                     del self._pods[uid]
             elif not pod.is_measured:
                 if was_measured:
+                    # An entry without usage tells the leader to drop its measurement of the pod.
                     report.pods.add(uid=uid)
             elif has_risen or pod.is_owed or not was_measured:
                 rises = [trace.rise_ns for trace in pod.traces.values() if trace.rise_ns]
                 pod.report(report.pods.add(uid=uid), min(rises, default=0))
-                if has_risen or not was_measured:
-                    (report.risen if was_measured else report.fresh).append(uid)
+                if not was_measured:
+                    report.fresh.append(uid)
+                elif has_risen:
+                    report.risen.append(uid)
         return report
 
     def answer(self, now_ns: int, query: wire.LoadQuery) -> wire.LoadReport:
-        """Returns the usage of those pods of a query that are measured."""
+        """Returns the usage of the query's pods that are measured. A query without uids is for all pods."""
         report = wire.LoadReport(id=query.id)
         if now_ns - self._sampled_ns <= WINDOW_NS_MIN:
             for uid in query.uids or self._pods:

@@ -1,4 +1,8 @@
-"""Samples the followed pods at a steady pace, and queues the reports about them."""
+"""The loop that samples the load of autoscaled pods, and sends the reports to the leading master.
+
+The master sends the list of pods that HorizontalPodAutoscalers target, the *followed* pods. `sampler.py`
+reads their counters, and `load_watch.py` decides what to report.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -17,12 +21,15 @@ class Sampler(Protocol):
     pause_ns: int
 
     async def sample(self, uids: Sequence[str]) -> Samples:
-        """Reads the counters of the running containers of some pods. It leaves out what it cannot read."""
+        """Reads the counters of these pods' running containers. It leaves out any that it cannot read."""
         ...
 
 
 class LoadReporter:
-    """Carries out FollowLoads and LoadQuery. Give `run` to a supervisor; without pods it has no timer."""
+    """Handles the master's messages FollowLoads and LoadQuery.
+
+    The caller runs `run` as a background task, which is idle while there are no pods to sample.
+    """
 
     def __init__(self, sampler: Sampler, clock: Clock, send: Callable[[wire.LoadReport], None]) -> None:
         self._sampler = sampler
@@ -32,12 +39,12 @@ class LoadReporter:
         self._followed = asyncio.Event()
 
     def follow(self, uids: Iterable[str]) -> None:
-        """Takes the leader's whole list."""
+        """Replaces the list of followed pods."""
         self._watch.follow(self._clock.monotonic_ns(), uids)
         self._followed.set()
 
     def answer(self, query: wire.LoadQuery) -> None:
-        """Answers from the samples so far."""
+        """Answers a query from the existing samples."""
         self._send(self._watch.answer(self._clock.monotonic_ns(), query))
 
     async def run(self) -> None:
@@ -45,7 +52,7 @@ class LoadReporter:
         while True:
             await self._followed.wait()
             if not (uids := self._watch.uids):
-                # The sample of no pods follows, with which the sampler closes its files.
+                # One last sample of no pods is still taken, so that the sampler closes its files.
                 self._followed.clear()
             samples = await self._sampler.sample(uids)
             report = self._watch.step(self._clock.monotonic_ns(), samples)

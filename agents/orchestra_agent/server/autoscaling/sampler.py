@@ -1,4 +1,6 @@
-"""Reads the counters of the followed pods' containers on a real node, cheaply enough to do it twice a second.
+"""Reads the CPU and memory counters of autoscaled pods' containers, cheaply enough to do it twice a second.
+
+`reporter.py` calls `NodeSampler`. A *run* is the number of a container's start; each run has its own cgroup.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """
@@ -17,38 +19,45 @@ from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_field
 from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, Sample, Samples
 
 _RUNS: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
-# Memory does not grow without cpu time, so a container that has used less than this keeps its last value.
+# Memory does not grow without CPU time. So it is not read again until the container has used this much CPU.
 _BUSY_NS: Final = NS_PER_MS
-# memory.stat is the expensive file. It is read when the usage has changed by this part since the last time.
+# memory.stat is expensive to read. It is read again only when the usage has changed by this fraction.
 _USAGE_CHANGE: Final = 0.02
-# Whatever the two rules above say, the working set is never older than this.
+# Regardless of the two rules above, the working set is never older than this.
 _MEMORY_AGE_NS_MAX: Final = 15 * NS_PER_SECOND
-# So many containers keep a file open. The agent may have only 1,024 descriptors.
+# The most containers whose CPU file stays open. The agent may be limited to 1,024 file descriptors.
 _OPEN_MAX: Final = 200
-# Without control groups, a sample looks at every process of the machine. That gets a fiftieth of the time.
+# Without cgroups, a sample scans every process of the machine. The pause after it is this many times as long.
 _SCAN_PAUSES: Final = 50
 _PAUSE_NS_MAX: Final = 2 * NS_PER_SECOND
 
 
 class Layout(NamedTuple):
-    """Where one version of control groups has the counters. Each path has {} in the place of a group."""
+    """The files with the counters in one version of cgroups. Each path has {} in place of a cgroup's name."""
 
+    # The file with the CPU time, and the unit of that time.
     cpu: str
     cpu_unit_ns: int
+    # The file with the memory usage in bytes, and memory.stat.
     usage: str
     stat: str
-    # The field of `stat` with the page cache that does not count to the working set.
+    # The field of `stat` with the inactive page cache, which is not part of the working set.
     inactive: str
 
 
 def layout_of(folders: Mapping[str, str]) -> Layout | None:
-    """The layout below the node's control groups. None if they do not count both cpu time and memory."""
+    """Returns the counter files below the agent's cgroups, or None unless both CPU and memory are counted.
+
+    `folders` has the agent's top cgroup for each v1 controller, or under the key "" for cgroup v2.
+    """
     if top := folders.get(""):
         if os.path.exists(f"{top}/memory.current"):
             group = f"{top}/{{}}"
             files = f"{group}/memory.current", f"{group}/memory.stat"
             return Layout(f"{group}/cpu.stat", 1000, *files, "inactive_file")
-    elif (cpu := folders.get("cpuacct")) and (memory := folders.get("memory")):
+    elif folders.get("cpuacct") and folders.get("memory"):
+        cpu = folders["cpuacct"]
+        memory = folders["memory"]
         files = f"{memory}/{{}}/memory.usage_in_bytes", f"{memory}/{{}}/memory.stat"
         return Layout(f"{cpu}/{{}}/cpuacct.usage", 1, *files, "total_inactive_file")
     return None
@@ -80,21 +89,24 @@ class _NumberFile:
 
 
 class Group:
-    """The control group of one run of a container."""
+    """Reads the counters of the cgroup of one container run."""
 
     def __init__(self, layout: Layout, name: str, *, keeps_open: bool) -> None:
         self._layout = layout
         self._name = name
         self._cpu = _NumberFile(layout.cpu.replace("{}", name), keeps_open=keeps_open)
         self._usage = _NumberFile(layout.usage.replace("{}", name), keeps_open=False)
-        # The cpu's counter when the usage was last read, and the working set then.
-        self._cpu_ns = self._memory = 0
-        # When memory.stat was last read, the usage then, and its field.
+        # The CPU time when the memory usage was last read, and the working set in bytes at that moment.
+        self._cpu_ns = 0
+        self._memory = 0
+        # The time when memory.stat was last read, and the memory usage and inactive page cache at that
+        # moment.
         self._stat_ns: int | None = None
-        self._stat_usage = self._inactive = 0
+        self._stat_usage = 0
+        self._inactive = 0
 
     def read(self, now_ns: int) -> tuple[int, int]:
-        """Returns the cpu time and the working set. Raises: OSError when the container has ended."""
+        """Returns the CPU time in ns and the working set in bytes. Raises: OSError after an exit."""
         layout = self._layout
         cpu_ns = self._cpu.read() * layout.cpu_unit_ns
         is_old = self._stat_ns is None or now_ns - self._stat_ns >= _MEMORY_AGE_NS_MAX
@@ -109,26 +121,30 @@ class Group:
         return cpu_ns, self._memory
 
     def close(self) -> None:
-        """Closes the file that it has kept open."""
+        """Closes the CPU file, if it was kept open."""
         self._cpu.close()
 
 
-# A running container: its pod's uid, its name, its run and its age.
+# A running container: its pod's uid, its name, its run, and its age in nanoseconds.
 Running = tuple[str, str, int, int]
 
 
 def running_in(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> Iterator[Running]:
-    """Yields the running containers of some pods. Debug containers are no load, and are left out."""
+    """Yields the running containers of these pods, except ephemeral (debugging) containers."""
     wall_ns = clock.wall_ns()
     for uid in uids:
-        if not pods.is_packed(uid) and (worker := pods.get(uid)) is not None:
+        # A packed pod is kept in a compact form without a worker, and `get` would rebuild that.
+        if pods.is_packed(uid):
+            continue
+        worker = pods.get(uid)
+        if worker is not None:
             for each in (*worker.state.init_containers, *worker.state.app_containers):
                 if each.phase in _RUNS:
                     yield uid, each.plan.name, each.run, wall_ns - each.started_ns
 
 
 class NodeSampler:
-    """A Sampler that reads control groups. Without them, it asks the runtime to add up processes."""
+    """A `reporter.LoadSampler` that reads cgroups. Without them, it has the runtime add up the processes."""
 
     def __init__(
         self, runtime: Runtime, running: Callable[[Sequence[str]], Iterable[Running]], clock: Clock
@@ -139,7 +155,7 @@ class NodeSampler:
         self._clock = clock
         self._has_looked = False
         self._layout: Layout | None = None
-        # By pod, container and run. Bound: those of the last sample.
+        # The cgroups of the last sample, by pod uid, container name and run.
         self._groups: dict[tuple[str, str, int], Group] = {}
 
     async def sample(self, uids: Sequence[str]) -> Samples:
@@ -162,7 +178,7 @@ class NodeSampler:
             try:
                 cpu_ns, memory = group.read(now_ns)
             except OSError as error:
-                # The group goes a moment before the pod's worker hears of the exit.
+                # The cgroup is removed a moment before the pod's worker learns of the container's exit.
                 if error.errno not in (errno.ENOENT, errno.ENODEV):
                     raise
             else:

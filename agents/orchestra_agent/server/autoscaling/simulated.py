@@ -1,4 +1,7 @@
-"""The counters of simulated containers, which follow from a load that a test or a benchmark sets."""
+"""Computes the CPU and memory counters of simulated containers, from a load that a test or a benchmark sets.
+
+The simulated agents of `simulation` use it in place of `sampler.py`, to feed HorizontalPodAutoscalers.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -6,19 +9,22 @@ from orchestra.base.clock import Clock
 from orchestra.pb import core
 from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, Sample, Samples
 
-# Says what a pod's container of some name uses now: cpu in millicores, and memory in bytes.
+# Takes a pod and a container's name, and returns the current usage: CPU in millicores, and memory in bytes.
 Load = Callable[[core.Pod, str], tuple[int, int]]
-# A running container: its pod, name and run, and when it started by the wall clock.
+# A running container: its pod, its name, the number of its start, and its start time in Unix nanoseconds.
 Running = tuple[core.Pod, str, int, int]
 
 
 def idle(pod: core.Pod, container: str) -> tuple[int, int]:
-    """The load of a container that nobody uses."""
+    """The load of an idle container."""
     return 0, 1 << 20
 
 
 class SimulatedSampler:
-    """A Sampler that adds up a load over time. running: gives the running containers of a pod, by its uid."""
+    """A `reporter.LoadSampler` that integrates a load over time.
+
+    `running` returns the running containers of the pod with a given uid.
+    """
 
     pause_ns = SAMPLE_NS
 
@@ -30,8 +36,9 @@ class SimulatedSampler:
         self._last: Samples = {}
 
     async def sample(self, uids: Sequence[str]) -> Samples:
-        """Counts the present load for the whole time since the last sample."""
-        then_ns, self._at_ns = self._at_ns, self._clock.monotonic_ns()
+        """Returns the counters, assuming that the current load has applied since the last sample."""
+        then_ns = self._at_ns
+        self._at_ns = self._clock.monotonic_ns()
         found: dict[str, dict[str, Sample]] = {}
         for uid in uids:
             for pod, name, run, started_ns in self._running(uid):

@@ -1,42 +1,51 @@
-"""Decides whether a container's cpu or memory has risen sharply, so that autoscalers hear of it at once.
+"""Detects a sharp rise of a container's CPU or memory, which `load_watch.py` reports to autoscalers at once.
 
-A short window exaggerates every burst. So a rise has to last, and it has to exceed what the container has
-done lately: a periodic or noisy load is left to the steady reports, which have its mean.
+A short window exaggerates every burst. So a rise has to last for several samples, and has to exceed both the
+last reported value and the container's recent peaks. A periodic or noisy load is left to the regular reports,
+which give its mean. docs/pod-loads.md has examples.
 """
 
 from collections import deque
 from itertools import accumulate
 from typing import Final
 
-# A rise lasts for so many samples of half a second. A burst of up to one second touches at most three. The
-# longer span finds a lasting rise that is no higher than the container's recent bursts.
+# A rise must last for one of these numbers of samples, which are half a second apart. A burst of up to one
+# second affects at most three samples. The longer span finds a lasting rise that is no higher than recent
+# short bursts.
 SPANS: Final = (4, 12)
-# 75 seconds, so that work which comes every minute is known.
+# The number of samples to keep. They cover 75 seconds, so that work that recurs every minute is among them.
 HISTORY: Final = 150
-# Autoscalers ignore a change of a tenth, and the steady reports are soon enough for one of less than this.
+# The factor by which a rise must exceed the earlier level. Autoscalers ignore changes of up to a tenth, and
+# the regular reports come soon enough for changes below this factor.
 FACTOR: Final = 1.25
 
 
 class Series:
-    """The recent samples of one resource of a container. floor: the least change that counts, in its unit."""
+    """The recent samples of one resource of a container.
 
-    __slots__ = ("_bar", "_floor", "_samples", "_streak")
+    `floor` is added to each threshold, in the samples' unit, so that tiny changes of an idle container do not
+    count.
+    """
+
+    __slots__ = ("_floor", "_samples", "_streak", "_threshold")
 
     def __init__(self, floor: int) -> None:
         self._floor = floor
         self._samples: deque[int] = deque(maxlen=HISTORY)
-        # What a sample has to exceed. Nothing rises before the first report.
+        # The value that samples must exceed, derived from the last report. There is no rise before the first.
         self._bar = float("inf")
-        # At most so many of the newest samples exceed it. That spares most samples a look at the history.
+        # An upper bound of how many of the newest samples exceed `_threshold`. It saves scanning the history.
         self._streak = 0
 
     def reported(self, value: int) -> None:
-        """Notes the value that autoscalers have now. It may be a mean that hides a rise under way."""
+        """Records the value that was last reported to the autoscalers."""
         self._bar = self._above(value)
+        # The value may be a mean that hides a rise in progress, so recent samples may exceed the new
+        # threshold.
         self._streak = SPANS[0]
 
     def add(self, sample: int) -> int:
-        """Takes the next sample. Returns the span of the sharp rise that ends with it, and otherwise 0."""
+        """Adds a sample. Returns the length, in samples, of the sharp rise that ends with it, or else 0."""
         self._samples.append(sample)
         self._streak = self._streak + 1 if sample > self._bar else 0
         if self._streak >= SPANS[0]:

@@ -1,6 +1,11 @@
-"""Reads the counters of the node, its pods and their containers, when monitoring asks for them.
+"""Reads the cumulative counters of the node, its pods and their containers, when a master requests them.
 
-A value that this machine does not count is left out.
+`metering.py` calls `read_counters`. The masters turn the result into the kubelet's monitoring endpoints, such
+as
+/stats/summary and /metrics/cadvisor. Each `Counters` message describes the node, a pod, a container or a
+network interface; metrics_v1.proto defines the keys of its values. A value that this machine does not count
+is left out.
+
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}, and proc(5).
 """
 
@@ -25,7 +30,8 @@ from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.files.disk_use import disk_use
 
 _TICK_NS: Final = NS_PER_SECOND // os.sysconf("SC_CLK_TCK")
-# For each file of a control group: its fields, each with our name and the factor to our unit.
+# For each file of a cgroup: its fields, each with its key in `Counters.values` and the factor to that key's
+# unit. The field "" stands for a file that has only a number.
 _PERIODS: Final = {"nr_periods": ("periods", 1), "nr_throttled": ("throttled_periods", 1)}
 _V2: Final = {
     "cpu.stat": {
@@ -66,17 +72,23 @@ _COLUMNS: Final = {
     for way, first in (("rx", 0), ("tx", 8))
     for number, name in enumerate(("bytes", "packets", "errors", "dropped"))
 }
-# It shows the network namespace that the reading thread is in.
+# This file shows the interfaces of the network namespace that the reading thread is in.
 INTERFACES: Final = "/proc/thread-self/net/dev"
 
 
 async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.ValueType) -> list[Counters]:
-    """Measures as much as `detail` asks for: TOTALS, COUNTERS or SUMMARY. Raises: RuntimeFailure."""
+    """Returns the counters, with those of the node first. Raises: RuntimeFailure.
+
+    `detail` TOTALS gives only totals. COUNTERS adds the cgroups' statistics, disk usage and network
+    interfaces. SUMMARY also adds the system containers and the pods' ephemeral storage.
+    """
     is_brief = detail == TOTALS
     usage = await context.runtime.stats()
     found = [Counters(values=_of_node(context.settings.data_dir))]
-    # What a thread adds: the counters, their control group, and folders by the name of their size.
+    # The input of `_add_details`: a message to fill in, its cgroup's name, and the folders to measure, by the
+    # prefix of their keys.
     details: list[tuple[Counters, str, Mapping[str, Path]]] = []
+    # The counters and the directory of each running pod.
     directories: list[tuple[Counters, PodDirectory]] = []
     for worker in list(pods):
         uid = worker.uid
@@ -120,7 +132,7 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.
 
 
 async def _system_containers(context: WorkerContext, node: Counters) -> list[Counters]:
-    """The agent and its spawner, under the names that a kubelet gives itself and its container runtime."""
+    """Returns the counters of the agent and of its container runtime, under the kubelet's names."""
     found = []
     for name, pid in (("kubelet", os.getpid()), ("runtime", await context.runtime.process_id())):
         if text := read(f"/proc/{pid}/stat"):
@@ -130,8 +142,9 @@ async def _system_containers(context: WorkerContext, node: Counters) -> list[Cou
 
 
 def _process_counters(stat: str, boot_ns: int) -> dict[str, int]:
-    """The counters in a /proc/PID/stat. boot_ns: when the machine has started."""
-    # proc(5) numbers the fields from 1. The second is the program's name, which may contain spaces.
+    """Parses the text of /proc/PID/stat. `boot_ns` is the machine's boot time in Unix nanoseconds."""
+    # proc(5) numbers the fields from 1. The second is the program's name, which may contain spaces. The
+    # others here are minflt (10), majflt (12), utime (14), stime (15), starttime (22) and rss (24).
     fields = dict(enumerate(stat.rpartition(")")[2].split(), start=3))
     resident = int(fields[24]) * os.sysconf("SC_PAGE_SIZE")
     return {
@@ -144,7 +157,7 @@ def _process_counters(stat: str, boot_ns: int) -> dict[str, int]:
 
 
 def _all_pods(pods: list[Counters], node: Counters) -> Counters:
-    """The system container `pods`: the sum of the pods that run."""
+    """Returns the counters of the system container `pods`, which is the sum of all running pods."""
     keys = ("cpu_ns", "usage_bytes", "working_set_bytes", "rss_bytes", "page_faults", "major_page_faults")
     values = {key: sum(pod.values.get(key, 0) for pod in pods) for key in keys}
     return Counters(container="pods", values={**values, "started_ns": node.values["started_ns"]})
@@ -161,8 +174,11 @@ def _add_ephemeral_storage(directories: list[tuple[Counters, PodDirectory]]) -> 
 
 
 def interfaces(uid: str, text: str) -> Iterator[Counters]:
-    """Yields the counters of each interface in /proc/net/dev but the loopback."""
-    # A pod may name an interface with characters at which splitlines() splits.
+    """Parses /proc/net/dev, and yields the counters of each interface except the loopback.
+
+    `uid` is that of the pod, or "" for the node.
+    """
+    # Not splitlines(), which also splits at characters that a pod could put into an interface's name.
     for line in text.split("\n")[2:]:
         name, _, numbers = line.strip(" ").rpartition(":")
         if name not in ("", "lo"):
@@ -199,7 +215,8 @@ def _of_node(data_dir: Path) -> dict[str, int]:
         for line in read(file).splitlines():
             word, number = line.split()[:2]
             if word in fields:
-                values[fields[word][0]] = int(number) * fields[word][1]
+                key, factor = fields[word]
+                values[key] = int(number) * factor
     values["usage_bytes"] = total - values.pop("free_bytes", available)
     if pids_max := read_number("/proc/sys/kernel/pid_max"):
         values["pids_max"] = pids_max
@@ -216,15 +233,22 @@ def _of_node(data_dir: Path) -> dict[str, int]:
 
 
 def _add_details(details: list[tuple[Counters, str, Mapping[str, Path]]], groups: Mapping[str, str]) -> None:
+    """Adds the cgroups' statistics and the folders' disk usage to the counters. It blocks.
+
+    `cgroup_folders` has the agent's top cgroup for each v1 controller, or under the key "" for cgroup v2.
+    """
     for counters, group, folders in details:
         for file, fields in (_V2 if "" in groups else _V1).items():
             top = groups.get("") or groups.get(file.partition(".")[0])
-            for line in read(f"{top}/{group}/{file}").splitlines() if top else ():
+            if not top:
+                continue
+            for line in read(f"{top}/{group}/{file}").splitlines():
                 field, _, number = line.rpartition(" ")
                 if field in fields:
-                    counters.values[fields[field][0]] = int(number) * fields[field][1]
-        # Without a memory controller the working set is the resident memory of the processes, and all that is
-        # known. Clients of the summary expect these fields whenever there is a working set.
+                    key, factor = fields[field]
+                    counters.values[key] = int(number) * factor
+        # Without a memory controller only the working set is known, as the processes' resident memory.
+        # Clients of the summary expect these fields whenever there is a working set.
         for key in ("usage_bytes", "rss_bytes"):
             counters.values.setdefault(key, counters.values["working_set_bytes"])
         for name, folder in folders.items():

@@ -1,4 +1,9 @@
-"""Measures what the node and its pods have used since the masters' history last asked."""
+"""Measures the node and its pods for the usage history that the leading master keeps for the dashboard.
+
+The master requests readings periodically, through `metering.py`. Each reading has the CPU usage, the network
+traffic and the restarts since the previous request, and the current memory. docs/history.md describes the
+feature.
+"""
 
 import contextlib
 from collections.abc import Awaitable, Callable
@@ -14,23 +19,28 @@ from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read
 from orchestra_agent.server.monitoring.counters import INTERFACES, interfaces
 from orchestra_agent.server.monitoring.rates import Reading, rates
 
-# The names of the pod network's own devices begin with this. Their bytes also pass the machine's interface.
+# The name prefix of the pod network's devices. They are skipped, since their traffic is counted elsewhere.
 _OWN_DEVICES: Final = "orch"
 
 
 class Readings:
-    """It keeps the last counters, so that a new leader's first samples have rates too."""
+    """Computes readings from successive counters.
+
+    The previous counters are kept here and not on the master, so that a new leader's first readings have
+    rates.
+    """
 
     def __init__(self, read_totals: Callable[[], Awaitable[Reading]], pods: PodRegistry) -> None:
         self._read_totals = read_totals
         self._pods = pods
         self._last = Reading()
-        # By the pod's uid, or "" for the node: the bytes received and sent, and the restarts.
+        # As of the last reading, by pod uid, or "" for the node: the total bytes received and sent.
         self._traffic: dict[str, tuple[int, int]] = {}
+        # As of the last reading, by pod uid: the total number of container restarts.
         self._restarts: dict[str, int] = {}
 
     async def take(self) -> list[metrics.Reading]:
-        """Returns the node's reading and its pods'. The first ones have no rates. Raises: RuntimeFailure."""
+        """Returns readings of the node and its pods; the first have no rates. Raises: RuntimeFailure."""
         before, self._last = self._last, await self._read_totals()
         seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
         used = {each.uid: each.usage for each in rates(before, self._last)}
@@ -54,10 +64,11 @@ class Readings:
                         )
             if uid in used or reading.restarts:
                 readings[uid] = reading
-        for uid, (received, sent) in traffic.items() if seconds else ():
-            earlier = self._traffic.get(uid, (0, 0))
-            readings[uid].received_bytes_per_second = max(0, received - earlier[0]) / seconds
-            readings[uid].sent_bytes_per_second = max(0, sent - earlier[1]) / seconds
+        if seconds:
+            for uid, (received, sent) in traffic.items():
+                received_before, sent_before = self._traffic.get(uid, (0, 0))
+                readings[uid].received_bytes_per_second = max(0, received - received_before) / seconds
+                readings[uid].sent_bytes_per_second = max(0, sent - sent_before) / seconds
         self._traffic = traffic
         self._restarts = restarts
         return list(readings.values())
@@ -76,6 +87,9 @@ def named_reading(pod: core.Pod) -> metrics.Reading:
 
 
 def _traffic(table: str) -> tuple[int, int]:
-    """Returns the bytes of the busiest interface. A sum would count those of a bond or a bridge twice."""
+    """Returns the bytes received and sent by the busiest interface in the text of /proc/net/dev.
+
+    A sum over all interfaces would count the traffic of a bond or a bridge twice.
+    """
     found = (each.values for each in interfaces("", table) if not each.interface.startswith(_OWN_DEVICES))
     return max(((values["rx_bytes"], values["tx_bytes"]) for values in found), key=sum, default=(0, 0))

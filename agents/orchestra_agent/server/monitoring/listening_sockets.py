@@ -1,6 +1,7 @@
-"""Reads the TCP sockets on which pods listen, for the leader's check of Services' targetPorts.
+"""Lists the TCP sockets on which pods listen, so that the leading master can diagnose a wrong targetPort.
 
-`metering.py` loads this module at the first Measure that names pods. Source: sock_diag(7).
+`metering.py` imports this module when a master's `Measure` request first asks for sockets. Source:
+sock_diag(7).
 """
 
 import asyncio
@@ -22,6 +23,7 @@ log = get_logger("agent")
 # A pod with more sockets is left out of the answer, because a partial list would look like closed ports.
 SOCKETS_MAX: Final = 1000
 
+# SOCK_DIAG_BY_FAMILY, TCP_LISTEN and INET_DIAG_SKV6ONLY.
 _BY_FAMILY: Final = 20
 _STATE_LISTEN: Final = 10
 _ATTRIBUTE_V6_ONLY: Final = 11
@@ -33,7 +35,7 @@ _IPV6_ADDRESS: Final = slice(8, 24)
 
 
 async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSockets]:
-    """Returns the listening sockets of those pods for which they can be read."""
+    """Returns the listening sockets of these pods. It leaves out the pods whose sockets cannot be read."""
     answers = []
     for uid in uids:
         await asyncio.sleep(0)
@@ -59,9 +61,11 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
 def listening(diagnostics: Netlink) -> Iterator[tuple[str, int]]:
     """Yields the address and the port of each listening TCP socket of a network namespace.
 
-    A socket on `::` that also takes IPv4 is yielded for both families. Raises: OSError.
+    A socket on `::` that also accepts IPv4 is yielded for both families. Raises: OSError.
     """
     for family in (socket.AF_INET, socket.AF_INET6):
+        # struct inet_diag_req_v2: the family, the protocol, no extensions, a mask of states, and no socket
+        # id.
         request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, 0, 1 << _STATE_LISTEN)
         for body in diagnostics.iter_replies(_BY_FAMILY, request, DUMP):
             port = int.from_bytes(body[_PORT], "big")

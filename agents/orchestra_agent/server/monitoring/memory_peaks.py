@@ -1,4 +1,4 @@
-"""Reads the most memory that pods have ever held, which the kernel keeps for each control group."""
+"""Reads each pod's peak memory usage from its cgroup, for the usage reports of `metering.py`."""
 
 from collections.abc import Iterable, Mapping
 
@@ -7,9 +7,14 @@ from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_number
 
 
 def add_peaks(pods: Iterable[PodUsage], folders: Mapping[str, str]) -> None:
-    """Sets each pod's peak, if the kernel has it. `folders` has the node's control groups by controller."""
+    """Sets each pod's `memory_peak_bytes`, if the kernel provides it.
+
+    `folders` has the agent's top cgroup for each v1 controller, or under the key "" for cgroup v2.
+    """
     top = folders.get("") or folders.get("memory")
-    # Version 2 has the file since Linux 5.19.
+    if not top:
+        return
+    # cgroup v2 has the file since Linux 5.19.
     file = "memory.peak" if "" in folders else "memory.max_usage_in_bytes"
-    for pod in pods if top else ():
+    for pod in pods:
         pod.usage.memory_peak_bytes = read_number(f"{top}/{pod.uid}/{file}")

@@ -1,4 +1,8 @@
-"""Measures the resource usage of pods when a master or a Prometheus scrape asks for it."""
+"""Answers a master's `Measure` requests about the resource usage of the node and its pods.
+
+Masters send them for the metrics API, the kubelet's monitoring endpoints and the dashboard. The request's
+`detail` selects what to measure, and the other modules of this package measure it.
+"""
 
 import asyncio
 from typing import TYPE_CHECKING
@@ -28,7 +32,7 @@ _WINDOW_S_MAX = 60.0
 
 
 class PodMeter:
-    """Measures on request. Simultaneous requests share one measurement."""
+    """Measures the pods on request. Concurrent measurements of rates run one after another."""
 
     def __init__(self, runtime: Runtime, clock: Clock) -> None:
         self.runtime = runtime
@@ -36,16 +40,18 @@ class PodMeter:
         self._last = Reading()
         self._readings: Readings | None = None
         self._lock = asyncio.Lock()
-        # Bound: a master sends one request at a time for each detail, and for each set of pods.
+        # The tasks are few: a master sends one request at a time for each detail, and for each set of pods.
         self._answers: set[asyncio.Task[None]] = set()
 
     async def read(self) -> Reading:
-        """Reads the totals. Raises: RuntimeFailure."""
+        """Reads the cumulative usage of all pods and containers. Raises: RuntimeFailure."""
         return Reading(self._clock.monotonic_ns(), await self.runtime.stats())
 
     async def measure(self) -> list[metrics.PodUsage]:
-        """Usage since the last measurement, or over the next second if that is old. Raises:
-        RuntimeFailure."""
+        """Returns each pod's usage since the last measurement, or over the next second if that is too old.
+
+        Raises: RuntimeFailure.
+        """
         async with self._lock:
             age_s = (self._clock.monotonic_ns() - self._last.at_ns) / NS_PER_SECOND
             if not self._last.at_ns or age_s > _WINDOW_S_MAX:
@@ -59,7 +65,7 @@ class PodMeter:
     def answer(
         self, order: wire.Measure, stub: "AgentsAsyncStub", node: "WorkerContext", pods: "PodRegistry"
     ) -> None:
-        """Measures for a master, and sends it the result in a call of its own."""
+        """Starts a task that measures, and sends the result to the master in a separate PushUsage call."""
         task = asyncio.get_running_loop().create_task(self._answer(order, stub, node, pods), name="usage")
         self._answers.add(task)
         task.add_done_callback(self._answers.discard)
@@ -72,7 +78,7 @@ class PodMeter:
             if order.detail in (metrics.RATES, metrics.SUMMARY):
                 report.pods.extend(await self.measure())
                 add_peaks(report.pods, await self.runtime.cgroup_folders())
-            # Imported here, so that an agent which nobody scrapes does not load them.
+            # These modules are imported lazily, to keep an agent small that is never asked for them.
             if order.sockets_of:
                 from orchestra_agent.server.monitoring.listening_sockets import sockets_of
 

@@ -1,4 +1,7 @@
-"""The agent's Prometheus metrics, named as in the kubelet and cAdvisor."""
+"""The agent's Prometheus metrics, named as in the kubelet and cAdvisor.
+
+`serve` offers them on the agent's own metrics port, and `metering.py` sends them to a master on request.
+"""
 
 import asyncio
 from collections import Counter
@@ -16,7 +19,7 @@ _MEMORY = "Current working set in bytes."
 
 
 async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> Metrics:
-    """Collects them. Raises: RuntimeFailure."""
+    """Collects the metrics of the node called `name`. Raises: RuntimeFailure."""
     metrics = Metrics()
     usage = await runtime.stats()
     states: Counter[str] = Counter()
@@ -27,9 +30,12 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
             metrics.counter("pod_cpu_usage_seconds_total", _CPU, total.cpu_millis_total / 1000, **pod)
             metrics.gauge("pod_memory_working_set_bytes", _MEMORY, total.memory_bytes, **pod)
         for state in worker.state.containers:
-            states[
-                "running" if state.is_active else "exited" if state.phase is Phase.DONE else "created"
-            ] += 1
+            if state.is_active:
+                states["running"] += 1
+            elif state.phase is Phase.DONE:
+                states["exited"] += 1
+            else:
+                states["created"] += 1
             found = usage.get(worker.runner.name(state.plan.name, state.run))
             if found is None:
                 continue
@@ -55,7 +61,7 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
 
 
 async def serve(node: str, listen: str, runtime: Runtime, registry: PodRegistry) -> None:
-    """Serves /metrics at HOST:PORT. Endless."""
+    """Serves /metrics on the address `listen`, which has the form HOST:PORT, until it is cancelled."""
     async with serve_metrics(listen, lambda: agent_metrics(node, runtime, registry)) as port:
         get_logger("agent").info("serving metrics", listen=listen, port=port)
         await asyncio.Event().wait()

@@ -1,4 +1,4 @@
-"""Turns two readings of the pods' total usage into their rates. Pure."""
+"""Computes each pod's CPU rate and memory from two snapshots of cumulative usage, for `metering.py`."""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -11,14 +11,16 @@ from orchestra_agent.runtime.contract import ResourceUsage
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The total usage of all pods and containers at one time."""
+    """The cumulative usage of all pods and containers at one moment."""
 
+    # The time on the monotonic clock; 0 for the empty snapshot before the first measurement.
     at_ns: int = 0
+    # The key is `UID` for a pod, and `UID/CONTAINER/RUN` for a container, where RUN numbers its starts.
     usage: Mapping[str, ResourceUsage] = field(default_factory=dict)
 
 
 def rates(before: Reading, after: Reading) -> list[metrics.PodUsage]:
-    """Usage between two readings, by pod. New containers count from their start."""
+    """Returns each pod's usage between two snapshots. A new container counts with all its CPU time so far."""
     elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
     pods: dict[str, metrics.PodUsage] = {}
 

@@ -1,8 +1,8 @@
-"""Serves `orchestra attach`: connects a client with a running container.
+"""Serves `orchestra attach` and `kubectl attach`: connects a client to a running container.
 
-Output comes from the container's log, to which the spawner writes the start of a line at once while somebody
-is attached. So several clients can attach, and a slow one delays nobody. Input goes to the container's stdin
-or terminal.
+`dispatcher.py` calls `attach`. The output is read from the container's log file, so several clients can
+attach, and a slow client delays no other. While a client is attached, the spawner (the container runtime)
+writes even partial lines to the log at once. The input goes to the container's stdin or terminal.
 """
 
 import contextlib
@@ -26,15 +26,17 @@ if TYPE_CHECKING:
     from orchestra_agent.pods.worker import PodWorker
 
 
-# A client that detaches at the end of its input still gets the output of this long, such as the answer to its
+# A client that detaches at the end of its input still gets output for this long, such as the answer to its
 # last line. containerd detaches at once.
 _LINGER_S = 0.25
 
 
 class _Input:
-    """One client's input to a container. With stdinOnce the container's stdin ends with it.
+    """One client's input to a container. With stdinOnce, the container's stdin is closed when the input ends.
 
-    detach_at_end: see AttachRequest. Source: containerd's ContainerIO.Attach.
+    With `detach_at_end`, the client is detached when its input ends, unless that closes the container's
+    stdin.
+    Source: containerd's ContainerIO.Attach.
     """
 
     def __init__(
@@ -61,10 +63,13 @@ class _Input:
         if message.end and self._detaches:
             self._detach_at = min(self._detach_at, time.monotonic() + _LINGER_S)
         elif message.end and self._once:
-            await (self._stdin.write(message) if self._tty else self.close())
+            if self._tty:
+                await self._stdin.write(message)
+            else:
+                await self.close()
 
     async def close(self) -> None:
-        """The client has left."""
+        """Ends this client's input. With stdinOnce and no terminal, it also closes the container's stdin."""
         self._target.close()
         if self._once and not self._tty:
             with contextlib.suppress(RuntimeFailure):
@@ -74,7 +79,8 @@ class _Input:
 async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
     """Returns once the container has ended and its exit code is sent, or the client has detached.
 
-    Raises: OrchestraError if it does not run, or takes no input and the client wants to send some.
+    Raises: OrchestraError if the container is not running, or has no stdin although the client wants to
+    write.
     """
     asked = request.attach
     container = request.container
@@ -82,7 +88,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     if state is None or state.is_active or not (asked.from_start and state.run):
         name = running(worker, container)
     else:
-        # `orchestra run --attach` of a container that has ended already: sends its whole log.
+        # `orchestra run --attach` for a container that has ended already. The client gets its whole log.
         name = ""
     spec = worker.runner.manifest_of(container)
     if asked.stdin and not (spec.stdin or spec.tty):
@@ -104,7 +110,8 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     query = LogQuery(follow=True, tail_lines=-1 if asked.from_start else 0)
     runtime = worker.context.runtime
     async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:
-        # Notes the log's end before the spawner starts to write partial lines, so that none is missed.
+        # The first step records the log's end before the spawner writes partial lines, so that none is
+        # missed.
         await anext(chunks)
         fd = await _input_of(runtime, name)
         if fd >= 0:
@@ -121,7 +128,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
                     await call.send(data=stdout)
                 if stderr:
                     await call.send(stderr=stderr)
-                # A container that writes without a pause would otherwise keep the client.
+                # Otherwise a container that writes without a pause would keep the client attached.
                 if runs() and is_detached():
                     break
         finally:
@@ -136,7 +143,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
 
 
 async def _input_of(runtime: Runtime, name: str) -> int:
-    """A descriptor that writes to the container; -1 if it takes no input, or has ended meanwhile."""
+    """Returns a file descriptor for the container's input; -1 if it takes no input, or has ended."""
     try:
         return await runtime.attach(name) if name else -1
     except RuntimeLost:
@@ -146,7 +153,7 @@ async def _input_of(runtime: Runtime, name: str) -> int:
 
 
 def _redraw(terminal: int, size: streams.TerminalSize) -> None:
-    """Changes the terminal's size and back: full-screen programs then draw everything again."""
+    """Resizes the terminal and restores its size, which makes full-screen programs redraw."""
     if size.rows and size.columns:
         resize(terminal, streams.TerminalSize(rows=size.rows, columns=size.columns + 1))
         resize(terminal, size)

@@ -1,4 +1,8 @@
-"""The agent's gRPC call for one client of exec, attach or port-forward."""
+"""Wraps the gRPC call from the agent to a master that carries one stream, such as an exec or a port-forward.
+
+`dispatcher.py` creates it. The master relays the messages to and from the client that has requested the
+stream.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -10,9 +14,9 @@ from orchestra_agent.server.streams.descriptors import Descriptor
 
 
 class StreamCall:
-    """Sends messages of several tasks, one at a time, and receives the client's.
+    """Lets several tasks send on one call, one message at a time, and receives the client's messages.
 
-    A call ends when its reader is cancelled, so the receiving task lives as long as the call.
+    Cancelling a pending read would cancel the whole gRPC call, so the receiving task runs until `close`.
     """
 
     def __init__(self, call: Call) -> None:
@@ -21,22 +25,25 @@ class StreamCall:
         self._receiver: asyncio.Task[None] | None = None
 
     async def send(self, **fields: Any) -> None:
-        """Sends a StreamOutput; waits while the client reads too slowly."""
+        """Sends a StreamOutput with these fields. It waits while the client reads too slowly."""
         async with self._sending:
             await self._call.write(streams.StreamOutput(**fields))
 
     async def copy(self, source: Descriptor, field: str) -> None:
-        """Sends everything that a descriptor has, to its end."""
+        """Reads `source` to its end, and sends the bytes in the StreamOutput field called `field`."""
         while data := await source.read():
             await self.send(**{field: data})
 
     def receive(self, handle: Callable[[streams.StreamInput], Awaitable[None]]) -> None:
-        """Calls `handle` with each message of the client, one after another."""
+        """Starts a task that calls `handle` with each message from the client, one after another."""
         self._receiver = asyncio.get_running_loop().create_task(self._receive(handle))
 
     async def _receive(self, handle: Callable[[streams.StreamInput], Awaitable[None]]) -> None:
         try:
-            while isinstance(message := await self._call.read(), streams.StreamInput):
+            while True:
+                message = await self._call.read()
+                if not isinstance(message, streams.StreamInput):
+                    break
                 await handle(message)
         except CallError:
             # The call has ended; send() fails, too.

@@ -1,16 +1,15 @@
-"""Reads and writes pipes and terminals on the event loop."""
+"""Reads and writes the pipes and terminals of exec and attach without blocking the event loop."""
 
 import asyncio
 import os
 from collections.abc import Callable
-from typing import Any
 
-# Below the size from which malloc asks the kernel for memory each time, and large enough for gRPC.
+# The size of one read. It is just below malloc's default mmap threshold of 128 KiB, so buffers are reused.
 PIECE_BYTES = 120 << 10
 
 
 class Descriptor:
-    """A non-blocking descriptor, which this object closes."""
+    """Owns a non-blocking file descriptor, and closes it in `close`."""
 
     def __init__(self, fd: int) -> None:
         self.fd = fd
@@ -19,7 +18,7 @@ class Descriptor:
         self._finished = False
 
     async def read(self) -> bytes:
-        """The next bytes, b"" at the end. Bound: PIECE_BYTES."""
+        """Returns the next bytes, at most PIECE_BYTES of them, or b"" at the end."""
         while True:
             try:
                 return os.read(self.fd, PIECE_BYTES)
@@ -32,7 +31,7 @@ class Descriptor:
                 return b""
 
     async def write(self, data: bytes) -> None:
-        """Writes all of the data. Raises: OSError when the other end is closed."""
+        """Writes all of the data. Raises: OSError if the reading side is closed."""
         left = memoryview(data)
         while left:
             try:
@@ -41,16 +40,16 @@ class Descriptor:
                 await self._ready(self._loop.add_writer, self._loop.remove_writer)
 
     def finish(self) -> None:
-        """Makes read() end with the bytes that are there now, even if others still have the pipe open."""
+        """Makes `read` end once no bytes are buffered, even if a process still has the pipe open."""
         self._finished = True
         self._wake()
 
     def close(self) -> None:
-        """Closes it; a pending read() or write() fails. May be repeated."""
+        """Closes the file descriptor if it is open. A pending `read` ends, and a pending `write` fails."""
         fd, self.fd = self.fd, -1
         if fd >= 0:
             self._wake()
-            # Before the waiting task runs: by then the number may be another descriptor's.
+            # Unregister now: when the waiting task runs, the number may belong to another file.
             self._loop.remove_reader(fd)
             self._loop.remove_writer(fd)
             os.close(fd)
@@ -59,7 +58,7 @@ class Descriptor:
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_result(None)
 
-    async def _ready(self, watch: Callable[..., Any], forget: Callable[[int], Any]) -> None:
+    async def _ready(self, watch: Callable[..., object], forget: Callable[[int], object]) -> None:
         self._waiting = self._loop.create_future()
         watch(self.fd, self._wake)
         try:

@@ -1,7 +1,8 @@
-"""Serves clients of logs, exec, attach, port-forward and image, and copies of volumes.
+"""Dispatches the masters' streams: logs, exec, attach, port-forward, image commands, volume copies.
 
-Agents only dial out. So the master sends an order for each client, and the agent answers with a gRPC call,
-which the master connects with the client's.
+The agent accepts no connections from masters. So for each client, the master sends a request over the agent's
+session (its long-lived connection). The agent then opens a new gRPC call with that request's id, and the
+master connects this call to the client.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from orchestra.aio.rpc.contract import CallError
+from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.aio.rpc.metadata import OPEN_STREAM_ID
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
@@ -27,15 +28,16 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.streams")
 
+# The most concurrent streams of users.
 STREAMS_MAX = 256
-# The masters' own connections to webhooks and aggregated servers count apart from those of users.
+# A separate limit for the masters' own connections through this node, to webhooks and aggregated API servers.
 MASTERS_STREAMS_MAX = 2048
 
 
 class StreamServer:
-    """One task for each client. Bound: STREAMS_MAX and MASTERS_STREAMS_MAX.
+    """Runs a task for each stream.
 
-    `find` returns a pod's worker by its uid.
+    `find_worker` returns the worker of the pod with a given uid, or None.
     """
 
     def __init__(
@@ -44,6 +46,7 @@ class StreamServer:
         self._images = images
         self._context = context
         self._find = find
+        # All tasks by stream id, and the subset that carries the masters' own connections.
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._of_masters: set[asyncio.Task[None]] = set()
 
@@ -75,12 +78,14 @@ class StreamServer:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _answer(self, id_: str, order: wire.MasterMessage, stub: Any) -> None:
+        """Opens the call to the master, serves the stream on it, and sends the final status."""
         is_log = order.HasField("open_log")
-        grpc_call: Any = (stub.PushLog if is_log else stub.PushStream)(metadata=((OPEN_STREAM_ID, id_),))
+        method = stub.PushLog if is_log else stub.PushStream
+        grpc_call: Call = method(metadata=((OPEN_STREAM_ID, id_),))
         task = asyncio.current_task()
 
         # Without this a task that waits for a quiet container would not notice that the master is gone.
-        def cancel(_: Any) -> None:
+        def cancel(_: object) -> None:
             if task is not None:
                 task.cancel()
 
@@ -100,7 +105,7 @@ class StreamServer:
         except asyncio.CancelledError:
             if not grpc_call.done():
                 grpc_call.cancel()
-        except Exception as error:  # noqa: BLE001 - nobody waits for this task
+        except Exception as error:  # noqa: BLE001 - Nothing awaits this task, so its errors are logged here.
             if grpc_call.done() or isinstance(error, CallError):
                 log.debug("the client of a stream has gone", why=error)
             else:
@@ -109,8 +114,8 @@ class StreamServer:
         finally:
             await call.close()
 
-    async def _serve(self, order: wire.MasterMessage, grpc_call: Any, call: StreamCall) -> None:
-        """Serves one order of the master, by handing it to the module for its kind of stream.
+    async def _serve(self, order: wire.MasterMessage, grpc_call: Call, call: StreamCall) -> None:
+        """Serves one request of the master, by passing it to the module for its kind of stream.
 
         Each of these modules is loaded at its first use, which keeps an idle agent small.
         Raises: OrchestraError, whose text the client gets.
@@ -133,7 +138,7 @@ class StreamServer:
             from orchestra_agent.server.streams import image_commands
 
             context = self._context()
-            why_not = context.why_no_images * context.settings.ignores_images
+            why_not = context.why_no_images if context.settings.ignores_images else ""
             await image_commands.run_command(call, order.open_stream.images, self._images, why_not)
             return
         if order.open_stream.copy:

@@ -1,4 +1,7 @@
-"""Serves `orchestra exec`: runs a command in a container, and copies its streams."""
+"""Serves `orchestra exec` and `kubectl exec`: runs a command in a container, and relays its standard streams.
+
+`dispatcher.py` calls `run_command`. `attach.py` shares the helpers for input and terminals.
+"""
 
 import asyncio
 import contextlib
@@ -17,11 +20,12 @@ if TYPE_CHECKING:
 
 # Ctrl-D, which a terminal turns into the end of input.
 _END_OF_INPUT = b"\x04"
+# The most rows or columns of a terminal.
 _SIZE_MAX = 65535
 
 
 class Stdin:
-    """Writes the client's input to a process. target: its pipe or terminal, None to drop the input."""
+    """Writes the client's input to a process. `target` is its pipe or terminal; None drops the input."""
 
     def __init__(self, target: Descriptor | None, *, tty: bool) -> None:
         self._target = target
@@ -41,7 +45,7 @@ class Stdin:
             elif message.end:
                 self._target.close()
         except OSError:
-            # It has closed its stdin. Its output is still sent.
+            # The process has closed its stdin. Its output is still sent.
             self._target = None
 
 
@@ -55,7 +59,7 @@ def resize(terminal: int, size: streams.TerminalSize) -> None:
 
 
 def running(worker: "PodWorker", container: str) -> str:
-    """The runtime's name for the container. Raises: OrchestraError if it does not run."""
+    """Returns the runtime's name for a container. Raises: OrchestraError if the container is not running."""
     state = worker.state.container(container)
     if state is None or not state.is_running:
         raise OrchestraError(f'container "{container}" of pod {worker.title} is not running')
@@ -63,9 +67,11 @@ def running(worker: "PodWorker", container: str) -> str:
 
 
 def _for_this_node(command: list[str]) -> list[str]:
-    """Lets `kubectl cp` unpack on an ordinary user's node whose containers lack that user's own id.
+    """Adapts the `tar` command of `kubectl cp` on a rootless node. Other commands are returned unchanged.
 
-    As the container's root, tar would give each file the owner that it has on the machine, and fail.
+    The archive's files are typically owned by the user who runs the agent. If the agent's user namespace does
+    not map that uid, tar, as the container's root, would fail to restore their owner. The option -o skips
+    that.
     """
     user = user_ids.machine_user()
     if user and user >= user_ids.own.count and command[:3] == ["tar", "-xmf", "-"]:
@@ -83,6 +89,8 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
         command = await runtime.exec(name, _for_this_node(list(asked.command)), wanted)
     except RuntimeFailure as error:
         raise OrchestraError(explain_start_error(error, asked.command)) from None
+    # A terminal is one file descriptor for input and output. Otherwise there are stdin, if requested, stdout
+    # and stderr.
     ends = [Descriptor(fd) for fd in command.streams]
     outputs = ends if asked.tty else ends[-2:]
     ended = False
@@ -94,7 +102,7 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
                 tasks.create_task(call.copy(source, field))
             code = await command.ended
             ended = True
-            # Its background processes may keep the streams open.
+            # The command's background processes may keep the streams open.
             for source in outputs:
                 source.finish()
         await call.send(exit_code=code)

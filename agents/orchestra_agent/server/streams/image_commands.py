@@ -1,4 +1,7 @@
-"""Carries out the calls of the Images service, which a master passes on."""
+"""Serves the `orchestra image` commands that act on this node's images: list, prune, remove and pull.
+
+A master relays each call of its gRPC service Images as a stream, and `dispatcher.py` calls `run_command`.
+"""
 
 import asyncio
 import os
@@ -17,7 +20,7 @@ _PROGRESS_S: Final = 0.25
 async def run_command(
     call: StreamCall, command: wire.ImageCommand, images: Images, why_no_images: str
 ) -> None:
-    """Lists, prunes, removes or pulls images, as the command says, and sends the answer on `call`.
+    """Runs the command, and sends its response on `call`.
 
     If `why_no_images` is not empty, a pull is refused with that reason. Raises: ImageFailure.
     """
@@ -43,6 +46,8 @@ async def run_command(
 
 
 async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb.PullProgress:
+    """Pulls an image while sending its progress, and returns the final message."""
+    # `ensure` marks the image as in use under this key, until the release below.
     holder = f"pull/{os.urandom(8).hex()}"
     newest = pb.PullProgress()
 

@@ -1,9 +1,13 @@
-"""Serves `orchestra logs`: finds the run that is meant, and sends its log."""
+"""Serves `orchestra logs` and `kubectl logs`: selects a container's log file, and streams it to the master.
+
+`dispatcher.py` calls `push_log`. A *run* is one start of a container; runs are numbered from 1, and each has
+its own log. Every chunk carries a *position*, with which a client can resume after its connection has broken.
+"""
 
 import time
 from contextlib import aclosing
-from typing import Any
 
+from orchestra.aio.rpc.contract import Call
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import ns_of
 from orchestra.pb import agent_v1_pb2 as wire
@@ -15,7 +19,7 @@ from orchestra_agent.pods.logs.reader import LogPosition, LogQuery, read_log_wit
 from orchestra_agent.pods.worker import PodWorker
 
 _DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
-# The kubelet's words for why a container waits, where they are not the reason itself.
+# The kubelet's wording for these waiting reasons. Other reasons are shown as they are.
 _WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 
 
@@ -25,7 +29,7 @@ def _stamp(wall_ns: int) -> str:
 
 
 def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> LogQuery:
-    """The reader's query for a client's options."""
+    """Converts a client's log options into a query for the log reader. `wall_ns` is the current time."""
     since = ""
     at = None
     if options.position:
@@ -46,12 +50,12 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
 
 
 def position_text(run: int, position: LogPosition, since: str) -> str:
-    """A position as clients get it. since: the start time of the first query, which later ones keep."""
+    """Formats a position for clients. `since` is the first query's start time, kept when resuming."""
     return f"{run}/{position.inode}/{position.offset}/{since}"
 
 
 def parse_position(text: str) -> tuple[int, LogPosition, str]:
-    """(run, position, since). Raises: LogFailure."""
+    """Parses the result of `position_text` into the run, the position and `since`. Raises: LogFailure."""
     parts = text.split("/", 3)
     if len(parts) != 4 or not all(part.isascii() and part.isdigit() and len(part) < 20 for part in parts[:3]):
         raise LogFailure(f'"{text[:64]}" is not a position in a log: use that of a log chunk')
@@ -59,6 +63,7 @@ def parse_position(text: str) -> tuple[int, LogPosition, str]:
 
 
 def _state_of(worker: PodWorker, name: str) -> ContainerState:
+    """Returns the state of the named container, or of the pod's default container if `name` is empty."""
     pod = worker.pod.metadata
     names = [c.plan.name for c in worker.state.containers]
     if not name:
@@ -77,13 +82,13 @@ def _state_of(worker: PodWorker, name: str) -> ContainerState:
     return state
 
 
-async def push_log(call: Any, order: wire.OpenLog, worker: PodWorker) -> None:
+async def push_log(call: Call, order: wire.OpenLog, worker: PodWorker) -> None:
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, order.options.container)
     name = state.plan.name
     offset = worker.directory.log_offset
     runs = [number + offset for number in runs_of(worker.directory.logs / name)]
-    # A run that is just being started has no log; the newest one is the last run's.
+    # A run that is still starting has no log yet, so the previous run's log is the newest.
     wanted = state.run - 1 if order.options.previous or state.run not in runs else state.run
     if order.options.position:
         wanted = parse_position(order.options.position)[0]

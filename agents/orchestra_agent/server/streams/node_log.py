@@ -23,7 +23,9 @@ ENTRIES_MAX: Final = 50_000
 
 
 async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> None:
-    """Sends what `path` leads to. folder: None for a node without one, which shows an empty folder.
+    """Sends the file or the directory listing at `path` in the log folder.
+
+    `folder` is None on a node without a log folder, which then appears as empty.
 
     Raises: OrchestraError if reading fails.
     """
@@ -56,15 +58,17 @@ async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> N
 def open_inside(folder: Path, path: bytes) -> int:
     """Opens a regular file or a directory in a folder for reading.
 
-    Raises: PermissionError for anything else, or outside of the folder; OSError; ValueError for a zero byte.
+    Raises: PermissionError for any other file type or a path that leaves the folder; OSError; ValueError for
+    a NUL in the path.
     """
     top = os.path.realpath(os.fsencode(folder))
-    # O_PATH does not open a device or a pipe. Because the checks are on the descriptor, it does not matter if
-    # somebody changes a link meanwhile.
+    # O_PATH does not open a device or a pipe. The checks are made on the file descriptor, so it does not
+    # matter if a pod changes a link meanwhile.
     handle = os.open(top + os.path.normpath(b"/" + path.lstrip(b"/")), os.O_PATH | os.O_CLOEXEC)
     try:
         own_name = f"/proc/self/fd/{handle}".encode()
-        found, resolved = os.fstat(handle), os.readlink(own_name)
+        found = os.fstat(handle)
+        resolved = os.readlink(own_name)
         # A link through /proc/PID/root can lead to a file of the same name in another mount namespace.
         is_inside = os.path.commonpath([top, os.path.join(b"/", resolved)]) == top and os.path.samestat(
             found, os.lstat(resolved)
@@ -105,7 +109,7 @@ async def _send_directory(call: StreamCall, fd: int) -> None:
 
 
 async def _send_file(call: StreamCall, fd: int, size: int) -> None:
-    """Sends no more than the file had at first: it may grow faster than the client reads."""
+    """Sends at most the file's initial `size`, because the file may grow faster than the client reads."""
     await call.send(opened=True, entry=streams.FILE)
     while data := os.read(fd, min(PIECE_BYTES, size)):
         size -= len(data)

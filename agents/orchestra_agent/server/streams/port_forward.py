@@ -1,4 +1,8 @@
-"""Serves `orchestra port-forward`: one connection to a port of a pod."""
+"""Relays one TCP connection between a master and a port of a pod or of the node. `dispatcher.py` calls it.
+
+It serves port-forward, the API's proxy subresources, and the masters' own calls to webhooks and aggregated
+API servers.
+"""
 
 import asyncio
 import contextlib
@@ -19,12 +23,12 @@ _CONNECT_SECONDS = 5.0
 
 
 async def connect_port(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
-    """Returns when both sides have closed. Raises: OrchestraError if the pod does not accept."""
+    """Relays a connection to a pod until both sides close. Raises: OrchestraError if connecting fails."""
     await _carry(call, await _connected(worker, request.port))
 
 
 async def connect_node_port(call: StreamCall, address: str, port: int) -> None:
-    """The same for a port at the node's own address."""
+    """Like `connect_port`, but for a port at the node's own address."""
     try:
         link = await _dial(_socket_for(address), (address, port))
     except OSError as error:
@@ -45,7 +49,7 @@ async def _carry(call: StreamCall, link: socket.socket) -> None:
                     link.shutdown(socket.SHUT_WR)
                     client_ended.set()
             except OSError:
-                # The pod reads no more. What it sends still goes to the client.
+                # The pod has stopped reading. Its output still goes to the client.
                 client_ended.set()
 
         await call.send(opened=True)
@@ -58,14 +62,17 @@ async def _carry(call: StreamCall, link: socket.socket) -> None:
 
 
 async def _connected(worker: "PodWorker", asked: streams.PortRequest) -> socket.socket:
-    """Connects to where a declared container port listens, or to a port that is not declared."""
+    """Connects to a container port of a pod, from inside the pod's network namespace.
+
+    On a node without a pod network, a declared container port may really be another port of the node.
+    """
     network = worker.network
     port = asked.port
     address = network.addresses[0]
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]
     if not asked.HasField("proxy"):
-        # The right to use a proxy does not reach what listens on the loopback alone.
+        # Only port-forward also tries the loopback. The permission to use the proxy does not extend to it.
         addresses.append(("127.0.0.1", addresses[0][1]))
     why = ""
     for target in addresses:
@@ -89,7 +96,7 @@ def _socket_for(address: str) -> socket.socket:
 
 async def _dial(link: socket.socket, target: tuple[str, int]) -> socket.socket:
     link.setblocking(False)
-    # The end of a request would otherwise wait 40 ms for the acknowledgement of its start.
+    # With Nagle's algorithm, the end of a request would wait 40 ms for the acknowledgement of its start.
     link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     try:
         async with asyncio.timeout(_CONNECT_SECONDS):

@@ -1,4 +1,12 @@
-"""Serves the master's CopyCommands: checks each against what the node knows, and runs a copier for it."""
+"""Serves the master's `CopyCommand`s, which move, replicate and back up local PersistentVolumes.
+
+`dispatcher.py` calls `run_command`. It waits until the command is safe according to the node's own view of
+the volume, and then runs it in a child process, the *copier* (`volumes/copier`). It relays the copy's data
+between the copier and the master. copies_v1.proto defines the commands.
+
+A volume's *home* is its directory on the node, in which the folder `data` is what pods mount. A volume is *on
+hold* while an annotation keeps new pods from using it, as during a move.
+"""
 
 import asyncio
 import contextlib
@@ -40,12 +48,11 @@ def objection(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
         return "the volume's data is on this node"
     if command.verb == CopyCommand.INSTALL and not is_held:
         return "the volume is not on hold"
+    # The last step of a move or a restore sends or replaces the data, and must not miss any write of a pod.
     is_last_step = is_held and (command.verb == CopyCommand.INSTALL or command.source == volumes.DATA_FOLDER)
-    return (
-        "a pod still uses the volume"
-        if (takes_data or is_last_step) and catalog.users(command.volume)
-        else ""
-    )
+    if (takes_data or is_last_step) and catalog.users(command.volume):
+        return "a pod still uses the volume"
+    return ""
 
 
 async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> None:
@@ -57,7 +64,10 @@ async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -
 
 
 async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
-    """Waits for pods that the master has forgotten, since it takes this copy for the last one."""
+    """Waits for the volume's pods that the master no longer lists, such as force-deleted ones, to stop.
+
+    The master does not know that they still write, and would take this copy for the final one.
+    """
     try:
         async with asyncio.timeout(_WAIT_S):
             await catalog.wait_for(lambda: not catalog.unlisted_users(volume))
@@ -78,7 +88,11 @@ def _make_home(home: Path, data_dir: Path) -> None:
 
 
 class _Pause:
-    """The agent's part in the pause of a volume's pods: it names their processes, and spares their probes."""
+    """The agent's part in pausing a volume's pods for a consistent copy.
+
+    The copier freezes the containers. This class finds their processes, and records the pause so that probes
+    which fail meanwhile do not count.
+    """
 
     def __init__(self, context: WorkerContext, volume: str) -> None:
         self._context = context
@@ -87,13 +101,13 @@ class _Pause:
         self.lock = context.settings.data_dir / freezer.LOCK_FILE
 
     async def begin(self) -> list[int]:
-        """Returns a process of each container that is to pause."""
+        """Records the pause, and returns a pid of each container to pause."""
         pods = self._context.volumes.users(self._volume)
         self._paused.enter_context(self._context.volumes.pausing(pods))
         return await self._context.runtime.pids(pods)
 
     def close(self) -> None:
-        """Ends the pause, also if the processes that should have done so were killed."""
+        """Ends the pause. It also thaws the containers if the copier was killed before it could do that."""
         freezer.thaw_abandoned(self.lock)
         self._paused.close()
 
@@ -122,6 +136,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
 
 
 async def _run(call: StreamCall, home: Path, words: list[str], pause: _Pause) -> bytes:
+    """Runs the copier, and returns its serialized CopyResult. See `copier/__main__.py` for the protocol."""
     async with contextlib.AsyncExitStack() as stack:
         control, their_control = map(stack.enter_context, socket.socketpair())
         data, their_data = map(stack.enter_context, socket.socketpair())
@@ -161,7 +176,7 @@ async def _end(process: asyncio.subprocess.Process) -> None:
 async def _pass_frames(call: StreamCall, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Passes bytes between the call and the copier in both directions, until the copier ends.
 
-    A failed write is ignored: if the copier leaves input unread, its last line says why.
+    A failed write is ignored: if the copier stops reading, it reports the reason on the control socket.
     """
 
     async def write(message: streams.StreamInput) -> None:
@@ -179,6 +194,7 @@ async def _pass_frames(call: StreamCall, reader: asyncio.StreamReader, writer: a
 
 
 async def _talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pause: _Pause) -> bytes:
+    """Handles the copier's JSON messages on the control socket, and returns its result."""
     with contextlib.closing(writer):
         async for line in reader:
             message = json.loads(line)
