@@ -68,7 +68,7 @@ class Agent:
             stored = await asyncio.to_thread(parts.store.load, boot_id())
             parts.images.only_pushed_folders = runtime.isolation != NAMESPACES
             idle = not recovered.running
-            await parts.images.open(user_ids.own.maps if idle and user_ids.machine_user() else None)
+            await parts.images.open(user_ids.agent_namespace.maps if idle and user_ids.host_uid() else None)
             address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await address.find()
             parts.node_port_proxy.use_sockets(runtime)

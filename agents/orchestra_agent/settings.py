@@ -6,7 +6,7 @@ from pathlib import Path
 
 from orchestra.base.records import dataclass
 from orchestra.security.auth.tokens import JoinString
-from orchestra_agent.node.pressure import Signal
+from orchestra_agent.node.pressure import EvictionSignal
 
 # Below Kubernetes' node ports (30000-32767) and Linux' ephemeral ports (32768-60999).
 PORT_RANGE_DEFAULT = (20_000, 29_999)
@@ -71,7 +71,7 @@ class AgentSettings:
     # The limit on the processes and threads of one pod, or 0 for no limit.
     pod_pids_max: int = 4096
     # Eviction thresholds, as in `{Signal.MEMORY: "100Mi"}`. The defaults are in node/pressure.py.
-    eviction: Mapping[Signal, str] = field(default_factory=dict)
+    eviction: Mapping[EvictionSignal, str] = field(default_factory=dict)
     # The interval between checks of those thresholds.
     pressure_interval_seconds: float = 5.0
     # How long a pressure condition stays on the Node after its cause has ended.

@@ -5,7 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from orchestra.pb import core
-from orchestra_agent.node.pressure import Signal
+from orchestra_agent.node.pressure import EvictionSignal
 from tests.conformance.place import condition, is_true
 from tests.integration.api_master import serving
 from tests.integration.test_agent import pod, running, seen, settings
@@ -25,7 +25,7 @@ def is_running(found: core.Pod) -> bool:
 
 async def test_under_memory_pressure_the_pod_above_its_requests_goes(tmp_path: Path) -> None:
     async with serving() as master:
-        thresholds = {Signal.MEMORY: "1"}
+        thresholds = {EvictionSignal.MEMORY: "1"}
         given = settings(
             master,
             tmp_path,
@@ -39,7 +39,7 @@ async def test_under_memory_pressure_the_pod_above_its_requests_goes(tmp_path: P
         await master.client.create(greedy)
         async with running(given):
             await seen(master, "greedy", is_running)
-            thresholds[Signal.MEMORY] = "100%"
+            thresholds[EvictionSignal.MEMORY] = "100%"
             gone = await seen(master, "greedy", is_evicted)
             said = gone.status.message
             assert said.startswith("The node was low on resource: memory. Threshold quantity: ")
@@ -69,7 +69,9 @@ async def test_a_volume_above_its_size_limit_ends_its_pod(tmp_path: Path) -> Non
 
 async def test_a_full_disk_rejects_new_pods_but_runs_critical_ones(tmp_path: Path) -> None:
     async with serving() as master:
-        given = settings(master, tmp_path, eviction={Signal.DISK: "100%"}, pressure_interval_seconds=0.1)
+        given = settings(
+            master, tmp_path, eviction={EvictionSignal.DISK: "100%"}, pressure_interval_seconds=0.1
+        )
         async with running(given):
             await until(
                 lambda: master.client.list("nodes"),
@@ -87,7 +89,7 @@ async def test_a_full_disk_rejects_new_pods_but_runs_critical_ones(tmp_path: Pat
 
 async def test_disk_pressure_ends_as_soon_as_the_space_is_back(tmp_path: Path) -> None:
     async with serving() as master:
-        thresholds = {Signal.DISK: "100%"}
+        thresholds = {EvictionSignal.DISK: "100%"}
         given = settings(master, tmp_path, eviction=thresholds, pressure_interval_seconds=0.1)
 
         async def has_pressure() -> list[bool]:
@@ -95,5 +97,5 @@ async def test_disk_pressure_ends_as_soon_as_the_space_is_back(tmp_path: Path) -
 
         async with running(replace(given, pressure_transition_seconds=1e6)):
             await until(has_pressure, lambda found: found == [True])
-            thresholds[Signal.DISK] = "1"
+            thresholds[EvictionSignal.DISK] = "1"
             await until(has_pressure, lambda found: found == [False])

@@ -93,10 +93,12 @@ class MasterHandler:
     def _loads(self) -> "LoadReporter":
         """The reporter of usage for autoscalers, which is imported and started at its first use."""
         from orchestra_agent.server.autoscaling.reporter import LoadReporter
-        from orchestra_agent.server.autoscaling.sampler import NodeSampler, running_in
+        from orchestra_agent.server.autoscaling.sampler import NodeSampler, running_containers
 
         parts = self._parts
-        sampler = NodeSampler(parts.runtime, partial(running_in, parts.registry, parts.clock), parts.clock)
+        sampler = NodeSampler(
+            parts.runtime, partial(running_containers, parts.registry, parts.clock), parts.clock
+        )
         reporter = LoadReporter(sampler, parts.clock, parts.session.outbox.report_loads)
         parts.supervisor.start("loads", reporter.run)
         return reporter

@@ -36,7 +36,7 @@ from orchestra_agent.images.contract import (
 from orchestra_agent.images.layout import FILES_FOLDER, ImageStoreLayout, list_entries
 from orchestra_agent.images.puller_process import NoSpaceForImage, PullerJob, PullerProcess
 from orchestra_agent.images.records import ImageRecord
-from orchestra_agent.node.pressure import Signal, disk_thresholds
+from orchestra_agent.node.pressure import EvictionSignal, disk_thresholds
 
 log = get_logger("agent.images")
 # How long the puller keeps running after a pull from the masters, because a user often pushes again soon.
@@ -87,7 +87,7 @@ class NodeImages:
         self.registries = registries
         self._masters = masters
         # The node's eviction thresholds. A pull fails rather than fill the disk up to them.
-        self.eviction: Mapping[Signal, str] = {}
+        self.eviction: Mapping[EvictionSignal, str] = {}
         # Whether the node pulls only pushed folders, because it lacks the Linux namespaces for other images.
         self.only_pushed_folders = False
         self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))

@@ -32,7 +32,7 @@ def check_agent(network_flag: str, isolation: str) -> str:
         return "the agent runs with --network=host"
     if not is_host_root() and not netns.pod_network.is_rootless:
         # An ordinary user needs a user namespace first, and then a network namespace within it.
-        return user_ids.own.why_not or netns.pod_network.unavailable_reason or NOT_ROOT
+        return user_ids.agent_namespace.why_not or netns.pod_network.unavailable_reason or NOT_ROOT
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
     if not nftables.find_program():

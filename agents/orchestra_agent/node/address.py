@@ -104,30 +104,32 @@ class NodeAddress:
     An idle node that finds no address uses 127.0.0.1 after 20 s, so that its pods can run.
     """
 
-    def __init__(self, wanted: str, masters: Sequence[str], former: str = "", *, idle: bool = True) -> None:
-        self._wanted = wanted
+    def __init__(
+        self, configured: str, masters: Sequence[str], former: str = "", *, idle: bool = True
+    ) -> None:
+        self._configured = configured
         self._masters = masters
         # Whether the fallback to 127.0.0.1 is still allowed. It is not once the node has had an address.
-        self._may_use_loopback = idle and not wanted
+        self._may_use_loopback = idle and not configured
         self._on_loopback = False
         # The node's current address.
-        self.value = wanted or former or LOOPBACK
+        self.value = configured or former or LOOPBACK
         # Set while `value` is assigned to this machine.
         self.assigned = asyncio.Event()
 
     async def find(self) -> None:
         """Determines the address when the agent starts."""
-        self._take(await self._look())
+        self._set_address(await self._detect())
         if not self.assigned.is_set():
             log.warning(
                 "this machine does not have the node's address yet: pods that declare ports wait for it",
-                address=self._wanted or "any",
+                address=self._configured or "any",
             )
 
-    async def _look(self) -> str:
+    async def _detect(self) -> str:
         """Returns the address to use, or "" if the machine has none."""
-        if self._wanted:
-            return self._wanted if is_assigned(self._wanted) else ""
+        if self._configured:
+            return self._configured if is_assigned(self._configured) else ""
         found = await asyncio.to_thread(source_address, self._masters)
         if found:
             return found
@@ -135,7 +137,7 @@ class NodeAddress:
         usable = self.value != LOOPBACK or self._on_loopback
         return self.value if usable and is_assigned(self.value) else ""
 
-    def _take(self, found: str) -> None:
+    def _set_address(self, found: str) -> None:
         if not found:
             # `value` stays, because programs that listen on it work again when the address comes back.
             self.assigned.clear()
@@ -158,13 +160,13 @@ class NodeAddress:
                     self._on_loopback = use_loopback
                 await asyncio.sleep(_BATCH_WAIT_S)
                 changed.clear()
-                found = await self._look() or (LOOPBACK if self._on_loopback else "")
+                found = await self._detect() or (LOOPBACK if self._on_loopback else "")
                 if was_assigned and found not in ("", before) and before != LOOPBACK and is_assigned(before):
                     await asyncio.sleep(_SETTLE_S)
-                    if await self._look() != found:
+                    if await self._detect() != found:
                         changed.set()
                         continue
-                self._take(found)
+                self._set_address(found)
                 if (self.value, self.assigned.is_set()) != (before, was_assigned):
                     log.info(
                         "the node's address has changed", address=self.value, assigned=self.assigned.is_set()

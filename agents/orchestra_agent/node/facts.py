@@ -39,8 +39,8 @@ def model() -> str:
 
 def label_value(text: str) -> str:
     """Converts text into a valid label value."""
-    kept = "".join(c if c.isascii() and (c.isalnum() or c in "-_.") else "-" for c in text)
-    return kept[:_LABEL_MAX].strip("-_.")
+    cleaned = "".join(c if c.isascii() and (c.isalnum() or c in "-_.") else "-" for c in text)
+    return cleaned[:_LABEL_MAX].strip("-_.")
 
 
 def memory_bytes() -> int:
@@ -83,7 +83,7 @@ def quantities(amounts: Mapping[str, str]) -> dict[str, meta.Quantity]:
     return {name: meta.Quantity(string=text) for name, text in amounts.items()}
 
 
-def labels(name: str, isolation: str, groups: int, given: Mapping[str, str]) -> dict[str, str]:
+def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[str, str]) -> dict[str, str]:
     """Returns the node's labels. `cgroup_version` is 0 without cgroups. `user_labels` override the others."""
     own = own_target()
     found = {
@@ -93,29 +93,29 @@ def labels(name: str, isolation: str, groups: int, given: Mapping[str, str]) -> 
         # The node's versions of Python and of the C library, which `orchestra push` builds packages for.
         **own.needs(),
         RUNTIME_LABEL: isolation,
-        "orchestra.dev/cgroups": f"v{groups}" if groups else "none",
+        "orchestra.dev/cgroups": f"v{cgroup_version}" if cgroup_version else "none",
     }
     if own.platform.variant:
         found[VARIANT] = own.platform.variant
-    if user := user_ids.machine_user():
+    if user := user_ids.host_uid():
         found[USER_LABEL] = str(user)
-    if user_ids.own.count:
-        found[IDS_LABEL] = str(user_ids.own.count)
+    if user_ids.agent_namespace.count:
+        found[IDS_LABEL] = str(user_ids.agent_namespace.count)
     if board := label_value(model()):
         found["orchestra.dev/model"] = board
-    return {**found, **given}
+    return {**found, **user_labels}
 
 
 def isolation_condition(isolation: str, now_ns: int) -> core.NodeCondition:
     """Returns the Node condition PodsIsolated, which is true if containers run in Linux namespaces."""
-    apart = isolation == NAMESPACES
+    is_isolated = isolation == NAMESPACES
     now = time_from_ns(now_ns)
     return core.NodeCondition(
         type="PodsIsolated",
-        status="True" if apart else "False",
-        reason="NamespacesInUse" if apart else "NoNamespaces",
+        status="True" if is_isolated else "False",
+        reason="NamespacesInUse" if is_isolated else "NoNamespaces",
         message="containers have namespaces"
-        if apart
+        if is_isolated
         else "containers are process groups: namespaces are switched off or not permitted",
         lastHeartbeatTime=now,
         lastTransitionTime=now,
@@ -130,15 +130,15 @@ def addresses(name: str, address: str) -> list[core.NodeAddress]:
     ]
 
 
-def network_condition(address: str, here: bool, now_ns: int) -> core.NodeCondition:
+def network_condition(address: str, is_assigned: bool, now_ns: int) -> core.NodeCondition:
     """Returns the Node condition NetworkUnavailable. `is_assigned` is whether the machine has `address`."""
     now = time_from_ns(now_ns)
     return core.NodeCondition(
         type="NetworkUnavailable",
-        status="False" if here else "True",
-        reason="AddressIsHere" if here else "AddressMissing",
+        status="False" if is_assigned else "True",
+        reason="AddressIsHere" if is_assigned else "AddressMissing",
         message=f"the machine has the address {address}"
-        if here
+        if is_assigned
         else f"the machine does not have the node's address {address}: pods that declare ports wait for it",
         lastHeartbeatTime=now,
         lastTransitionTime=now,
@@ -179,7 +179,7 @@ def swap_status(meminfo: str) -> core.NodeSwapStatus | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Load:
+class MachineUsage:
     """The machine's resource usage."""
 
     # In millicores.
@@ -223,14 +223,14 @@ class LoadMeter:
         idle = fields[3] + fields[4]
         return sum(fields) - idle, sum(fields)
 
-    def read(self) -> Load:
+    def read(self) -> MachineUsage:
         """Returns the current usage. It makes only three small reads, so it may run in the event loop."""
         busy, total = self._ticks()
         share = (busy - self._busy) / (total - self._total) if total > self._total else 0.0
         self._busy = busy
         self._total = total
         total, free = memory()
-        return Load(
+        return MachineUsage(
             int(share * 1000 * (os.cpu_count() or 1)),
             total - free,
             disk_free_bytes(self._data_dir),
@@ -239,8 +239,8 @@ class LoadMeter:
 
 def base_environment() -> dict[str, str]:
     """Returns the environment variables that containers inherit from the agent, such as PATH."""
-    kept = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
-    found = {name: os.environ[name] for name in kept if name in os.environ}
+    names = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
+    found = {name: os.environ[name] for name in names if name in os.environ}
     found.setdefault("PATH", os.defpath)
     # Python buffers 8 KiB when it writes to a log file, which may hold output back for hours.
     found["PYTHONUNBUFFERED"] = "1"

@@ -16,7 +16,7 @@ _DELETE = 0x200
 _DELETE_SELF = 0x400
 _MOVE_SELF = 0x800
 _MASK: Final = _CLOSE_WRITE | _MOVED | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF
-_READ: Final = 1 << 16
+_READ_BYTES: Final = 1 << 16
 
 
 class FolderWatch:
@@ -41,7 +41,7 @@ class FolderWatch:
         self._loop.add_reader(self._fd, self._read)
 
     def _read(self) -> None:
-        os.read(self._fd, _READ)
+        os.read(self._fd, _READ_BYTES)
         self._changed()
 
     def close(self) -> None:

@@ -16,7 +16,7 @@ _COMMAND_LINES: Final = ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
 _PARAMETERS: Final = "cgroup_enable=memory cgroup_memory=1"
 
 
-def remedy(lacking: Sequence[str], controllers: str, command_line: str, file: str) -> str:
+def remedy(missing_controllers: Sequence[str], controllers: str, command_line: str, file: str) -> str:
     """Returns advice on enabling the memory controller if the kernel has it disabled, and otherwise "".
 
     `missing_controllers` are the controllers that the agent cannot use. `controllers` and `command_line` are
@@ -26,13 +26,13 @@ def remedy(lacking: Sequence[str], controllers: str, command_line: str, file: st
     # The columns are: name, hierarchy, number of cgroups, enabled.
     rows = [line.split() for line in controllers.splitlines()]
     enabled = {row[0]: row[3] for row in rows if len(row) == 4}
-    disabled = any(
+    is_disabled_by_flag = any(
         word.startswith("cgroup_disable=") and "memory" in word.partition("=")[2].split(",")
         for word in command_line.split()
     )
     # Newer kernels do not list disabled controllers. A Raspberry Pi has this one disabled by default.
-    off = enabled["memory"] == "0" if "memory" in enabled else (disabled or bool(file))
-    if "memory" not in lacking or not off:
+    is_disabled = enabled["memory"] == "0" if "memory" in enabled else (is_disabled_by_flag or bool(file))
+    if "memory" not in missing_controllers or not is_disabled:
         return ""
     where = f"the line in {file}" if file else "the kernel's command line"
     return f"the kernel's memory controller is disabled: add {_PARAMETERS} to {where}, and reboot"
@@ -72,9 +72,9 @@ def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeConditio
     return found
 
 
-def not_enforced(limits: ResourceLimits, lacking: Sequence[str]) -> list[str]:
+def not_enforced(limits: ResourceLimits, missing_controllers: Sequence[str]) -> list[str]:
     """Returns the names of a container's limits that this node does not enforce.
 
     Memory is never among them: without its controller, the container runtime enforces the limit by measuring.
     """
-    return ["cpu"] if limits.cpu_limit and "cpu" in lacking else []
+    return ["cpu"] if limits.cpu_limit and "cpu" in missing_controllers else []

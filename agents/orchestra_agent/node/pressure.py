@@ -26,7 +26,7 @@ MIB = 1 << 20
 CRITICAL_PRIORITY = 2_000_000_000
 
 
-class Signal(Enum):
+class EvictionSignal(Enum):
     """The kubelet's eviction signals."""
 
     MEMORY = "memory.available"
@@ -37,26 +37,26 @@ class Signal(Enum):
 
 # The default thresholds, as (percentage of the capacity, maximum). Kubernetes' fixed 100 MiB of memory would
 # be too much for small machines.
-_DEFAULTS: Mapping[Signal, tuple[int, int]] = {
-    Signal.MEMORY: (5, 100 * MIB),
-    Signal.DISK: BYTES_THRESHOLD,
-    Signal.INODES: INODES_THRESHOLD,
-    Signal.PIDS: (5, 500),
+_DEFAULTS: Mapping[EvictionSignal, tuple[int, int]] = {
+    EvictionSignal.MEMORY: (5, 100 * MIB),
+    EvictionSignal.DISK: BYTES_THRESHOLD,
+    EvictionSignal.INODES: INODES_THRESHOLD,
+    EvictionSignal.PIDS: (5, 500),
 }
 _RESOURCES = {
-    Signal.MEMORY: "memory",
-    Signal.DISK: "ephemeral-storage",
-    Signal.INODES: "inodes",
-    Signal.PIDS: "pids",
+    EvictionSignal.MEMORY: "memory",
+    EvictionSignal.DISK: "ephemeral-storage",
+    EvictionSignal.INODES: "inodes",
+    EvictionSignal.PIDS: "pids",
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class PressureReading:
     """The machine's capacity, and how much of it is available."""
 
-    capacity: Mapping[Signal, int]
-    available: Mapping[Signal, int]
+    capacity: Mapping[EvictionSignal, int]
+    available: Mapping[EvictionSignal, int]
 
 
 def pids_max(proc: Path = Path("/proc/sys/kernel")) -> int:
@@ -67,39 +67,39 @@ def pids_max(proc: Path = Path("/proc/sys/kernel")) -> int:
     return min(int((proc / name).read_text()) for name in ("pid_max", "threads-max"))
 
 
-def measure(data_dir: Path) -> Reading:
+def measure(data_dir: Path) -> PressureReading:
     """Reads the machine's capacity and what is available. It makes only five small reads."""
     total, free = memory()
     disk = os.statvfs(data_dir)
     pids = pids_max()
     # The fourth word has the form RUNNING/TOTAL, and counts threads.
     threads = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[2])
-    return Reading(
+    return PressureReading(
         {
-            Signal.MEMORY: total,
-            Signal.DISK: disk.f_blocks * disk.f_frsize,
-            Signal.INODES: disk.f_files,
-            Signal.PIDS: pids,
+            EvictionSignal.MEMORY: total,
+            EvictionSignal.DISK: disk.f_blocks * disk.f_frsize,
+            EvictionSignal.INODES: disk.f_files,
+            EvictionSignal.PIDS: pids,
         },
         {
-            Signal.MEMORY: free,
-            Signal.DISK: disk.f_bavail * disk.f_frsize,
-            Signal.INODES: disk.f_favail,
-            Signal.PIDS: pids - threads,
+            EvictionSignal.MEMORY: free,
+            EvictionSignal.DISK: disk.f_bavail * disk.f_frsize,
+            EvictionSignal.INODES: disk.f_favail,
+            EvictionSignal.PIDS: pids - threads,
         },
     )
 
 
-def parse_thresholds(words: Iterable[str]) -> dict[Signal, str]:
+def parse_thresholds(words: Iterable[str]) -> dict[EvictionSignal, str]:
     """Parses thresholds such as `memory.available<100Mi` and `nodefs.available<10%`. Raises: UsageError."""
     found = {}
     for word in words:
         name, less, amount = word.partition("<")
         try:
-            signal = Signal(name)
+            signal = EvictionSignal(name)
             parse_quantity(amount.removesuffix("%"))
         except ValueError:
-            known = ", ".join(signal.value for signal in Signal)
+            known = ", ".join(signal.value for signal in EvictionSignal)
             raise UsageError(
                 f'"{word}" is not a threshold: use one of {known}, then < and a quantity or a percentage: '
                 "memory.available<100Mi, nodefs.available<10%"
@@ -110,7 +110,7 @@ def parse_thresholds(words: Iterable[str]) -> dict[Signal, str]:
     return found
 
 
-def threshold(signal: Signal, settings: Mapping[Signal, str], capacity: int) -> int:
+def threshold(signal: EvictionSignal, settings: Mapping[EvictionSignal, str], capacity: int) -> int:
     """Returns the amount that must stay available. It is 0 for inodes if they are unlimited."""
     text = settings.get(signal)
     if not capacity:
@@ -122,18 +122,20 @@ def threshold(signal: Signal, settings: Mapping[Signal, str], capacity: int) -> 
     return parse_quantity(text).value()
 
 
-def disk_thresholds(path: Path, settings: Mapping[Signal, str]) -> tuple[int, int]:
+def disk_thresholds(path: Path, settings: Mapping[EvictionSignal, str]) -> tuple[int, int]:
     """The bytes and inodes that have to be available on the disk of a path. Raises: OSError."""
     disk = os.statvfs(path)
     size = disk.f_blocks * disk.f_frsize
-    return threshold(Signal.DISK, settings, size), threshold(Signal.INODES, settings, disk.f_files)
+    return threshold(EvictionSignal.DISK, settings, size), threshold(
+        EvictionSignal.INODES, settings, disk.f_files
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class Shortage:
     """A threshold that is met: less is available than it demands."""
 
-    signal: Signal
+    signal: EvictionSignal
     threshold: int
     available: int
 
@@ -143,13 +145,15 @@ class Shortage:
         return _RESOURCES[self.signal]
 
 
-def shortages(reading: Reading, settings: Mapping[Signal, str], percent: int = 100) -> list[Shortage]:
+def shortages(
+    reading: PressureReading, settings: Mapping[EvictionSignal, str], percent: int = 100
+) -> list[Shortage]:
     """Returns the thresholds that are met, with memory first because it is the most urgent.
 
     `percent` scales all thresholds.
     """
     found = []
-    for signal in Signal:
+    for signal in EvictionSignal:
         needed = threshold(signal, settings, reading.capacity[signal]) * percent // 100
         if reading.available[signal] < needed:
             found.append(Shortage(signal, needed, reading.available[signal]))
@@ -191,40 +195,41 @@ def victim(candidates: Iterable[Candidate]) -> Candidate | None:
     Pods that exceed their request come first, then those with a lower priority, then those with a larger
     excess.
     """
-    able = [each for each in candidates if each.priority < CRITICAL_PRIORITY and each.used]
+    evictable = [each for each in candidates if each.priority < CRITICAL_PRIORITY and each.used]
     return min(
-        able,
+        evictable,
         key=lambda each: (each.used <= each.requested, each.priority, each.requested - each.used),
         default=None,
     )
 
 
-def is_worth_stopping(pod: Candidate, short: Shortage) -> bool:
+def is_worth_stopping(pod: Candidate, shortage: Shortage) -> bool:
     """Returns whether evicting a pod with local PersistentVolumes would relieve a full disk enough.
 
     Such a pod may be unable to run on another node, and its volumes stay on the disk. So it is evicted only
     if its other files amount to at least a tenth of the missing space.
     """
-    return pod.used * 10 >= short.threshold - short.available
+    return pod.used * 10 >= shortage.threshold - shortage.available
 
 
-def _shown(signal: Signal, amount: int) -> str:
-    if signal in (Signal.INODES, Signal.PIDS):
+def _format_amount(signal: EvictionSignal, amount: int) -> str:
+    if signal in (EvictionSignal.INODES, EvictionSignal.PIDS):
         return str(amount)
     # Rounded up to KiB.
     return str(quantity_of_bytes(-(-amount // 1024) * 1024))
 
 
-def message(short: Shortage, chosen: Candidate) -> str:
+def message(shortage: Shortage, chosen: Candidate) -> str:
     """Returns the kubelet's eviction message: which resource ran out, and how much the containers used."""
-    signal = short.signal
+    signal = shortage.signal
     parts = [
-        f"The node was low on resource: {short.resource}. Threshold quantity: "
-        f"{_shown(signal, short.threshold)}, available: {_shown(signal, short.available)}. "
+        f"The node was low on resource: {shortage.resource}. "
+        f"Threshold quantity: {_format_amount(signal, shortage.threshold)}, "
+        f"available: {_format_amount(signal, shortage.available)}. "
     ]
     parts += [
-        f"Container {name} was using {_shown(signal, used)}, request is {_shown(signal, requested)}, "
-        f"has larger consumption of {short.resource}. "
+        f"Container {name} was using {_format_amount(signal, used)}, "
+        f"request is {_format_amount(signal, requested)}, has larger consumption of {shortage.resource}. "
         for name, used, requested in chosen.containers
         if used > requested
     ]

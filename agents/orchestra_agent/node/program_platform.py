@@ -14,7 +14,7 @@ from orchestra.images.oci.labels import DEFAULT_PATH
 from orchestra.images.oci.platforms import Platform, platform_of
 from orchestra.images.oci.targets import ARM_ON_64_BITS, NO_PYTHON, Target
 
-_ASKING_S = 10
+_VERSION_TIMEOUT_S = 10
 
 
 def platform_of_programs(machine: str, bits: int) -> Platform:
@@ -49,10 +49,12 @@ def python_version(path: str = DEFAULT_PATH) -> str:
     import subprocess
 
     try:
-        said = subprocess.run([program, "-V"], capture_output=True, timeout=_ASKING_S, check=False).stdout
+        output = subprocess.run(
+            [program, "-V"], capture_output=True, timeout=_VERSION_TIMEOUT_S, check=False
+        ).stdout
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    found = re.match(r"Python (3\.\d+)", said.decode(errors="replace"))
+    found = re.match(r"Python (3\.\d+)", output.decode(errors="replace"))
     return found[1] if found else ""
 
 

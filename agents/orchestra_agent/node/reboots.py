@@ -23,8 +23,8 @@ log = get_logger("agent")
 _REQUIRED: Final = Path("/run/reboot-required")
 # The end of a line in /proc/self/cgroup if the agent runs as its systemd unit.
 _UNIT: Final = ":/system.slice/orchestra-agent.service"
-_LOOK_SECONDS: Final = 60.0
-_COMMAND_SECONDS: Final = 600.0
+_POLL_SECONDS: Final = 60.0
+_COMMAND_TIMEOUT_SECONDS: Final = 600.0
 
 
 def default_command() -> tuple[str, ...]:
@@ -51,7 +51,7 @@ class Rebooter:
         self._changed = changed
         self._required = required
         self._is_required = required.exists()
-        self._ordered = asyncio.Event()
+        self._requested = asyncio.Event()
         # The id of the last accepted request.
         self._id = ""
         # The message about the last failure of the command, or "".
@@ -61,9 +61,9 @@ class Rebooter:
         """Returns the conditions CanReboot and RebootRequired, or none if the agent may not reboot."""
         if not self._command:
             return []
-        able = ("True", "HasCommand", "the agent may reboot its machine")
+        can_reboot = ("True", "HasCommand", "the agent may reboot its machine")
         if self._failure:
-            able = ("False", "CommandFailed", self._failure)
+            can_reboot = ("False", "CommandFailed", self._failure)
         required = ("False", "NotAskedFor", f"{self._required} does not exist")
         if self._is_required:
             required = ("True", "AskedFor", f"{self._required} exists")
@@ -77,18 +77,18 @@ class Rebooter:
                 lastHeartbeatTime=now,
                 lastTransitionTime=now,
             )
-            for type_, (status, reason, message) in ((CAN_REBOOT, able), (REBOOT_REQUIRED, required))
+            for type_, (status, reason, message) in ((CAN_REBOOT, can_reboot), (REBOOT_REQUIRED, required))
         ]
 
-    def take(self, order: wire.Reboot) -> None:
+    def take(self, request: wire.Reboot) -> None:
         """Accepts a request to reboot.
 
         The master repeats a request until the machine is back. So each request counts only once, and only
         during the boot whose id it names.
         """
-        if order.boot_id == self._boot_id and order.id != self._id:
-            self._id = order.id
-            self._ordered.set()
+        if request.boot_id == self._boot_id and request.id != self._id:
+            self._id = request.id
+            self._requested.set()
 
     async def run(self) -> None:
         """Runs requested reboots and polls whether a reboot is required, until it is cancelled.
@@ -97,10 +97,10 @@ class Rebooter:
         """
         while True:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._ordered.wait(), _LOOK_SECONDS)
+                await asyncio.wait_for(self._requested.wait(), _POLL_SECONDS)
             before = self._failure, self._is_required
-            if self._ordered.is_set():
-                self._ordered.clear()
+            if self._requested.is_set():
+                self._requested.clear()
                 reboot_id = self._id
                 why = await self._run_command()
                 self._failure = failure_message(reboot_id, why) if why else ""
@@ -117,10 +117,10 @@ class Rebooter:
         except OSError as error:
             return f"cannot run {program}: {error.strerror}"
         try:
-            code = await asyncio.wait_for(process.wait(), _COMMAND_SECONDS)
+            code = await asyncio.wait_for(process.wait(), _COMMAND_TIMEOUT_SECONDS)
         except TimeoutError:
             process.kill()
             await process.wait()
-            return f"{program} has not ended within {_COMMAND_SECONDS:g} seconds"
+            return f"{program} has not ended within {_COMMAND_TIMEOUT_SECONDS:g} seconds"
         # A negative code means a signal. That is no failure, since the shutdown itself may kill the command.
         return f"{program} ended with status {code}: see the agent's log" if code > 0 else ""

@@ -34,18 +34,18 @@ def remove_tree(path: Path) -> None:
         os.rmdir(path)
 
 
-def _open_writable(name: str, at: int | None = None) -> int:
+def _open_writable(name: str, dir_fd: int | None = None) -> int:
     """Opens a directory and makes it writable: some are read-only, such as Go's module cache."""
-    fd = os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=at)
+    fd = os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=dir_fd)
     with contextlib.suppress(OSError):
         os.chmod(f"/proc/self/fd/{fd}", 0o700)
     return fd
 
 
-def _remove_if_empty(name: str, at: int) -> bool:
+def _remove_if_empty(name: str, dir_fd: int) -> bool:
     """Removes a directory if it is empty, and returns whether it did. Raises: OSError for any mount point."""
     try:
-        os.rmdir(name, dir_fd=at)
+        os.rmdir(name, dir_fd=dir_fd)
     except OSError as error:
         if error.errno == errno.EBUSY:
             raise

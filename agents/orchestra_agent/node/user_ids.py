@@ -11,7 +11,7 @@ from orchestra.base.records import dataclass
 
 
 @dataclass
-class OwnIds:
+class AgentUserNamespace:
     """The user namespace of a rootless agent. `network/rootless/user_namespace.py` fills it in at start-up.
 
     The defaults describe an agent that has not entered a user namespace.
@@ -27,9 +27,9 @@ class OwnIds:
     why_not: str = ""
 
 
-own: Final = OwnIds()
+agent_namespace: Final = AgentUserNamespace()
 
 
-def machine_user() -> int:
+def host_uid() -> int:
     """Returns this process's uid on the host. It is 0 only for the real root."""
-    return own.user or os.geteuid()
+    return agent_namespace.user or os.geteuid()

@@ -205,10 +205,10 @@ class PodWorker(Actor[Message]):
         failure = unsupported_pod_failure(
             self._pod,
             runtime.isolation,
-            user_ids.machine_user(),
+            user_ids.host_uid(),
             own_network=own_network,
             unsupported=runtime.unsupported,
-            id_count=user_ids.own.count,
+            id_count=user_ids.agent_namespace.count,
         )
         failure = failure or pressure_failure(self._pod, self._context.pressure_conditions())
         failure = failure or resize.admission_failure(self._pod, self._context.resources_for(self.uid))

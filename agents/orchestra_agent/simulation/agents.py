@@ -35,7 +35,7 @@ from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.shared_updates import Bookmark
 from orchestra_agent.node import facts as node
 from orchestra_agent.server.autoscaling.reporter import LoadReporter
-from orchestra_agent.server.autoscaling.simulated import Load, SimulatedSampler, idle
+from orchestra_agent.server.autoscaling.simulated import LoadFunction, SimulatedSampler, idle
 from orchestra_agent.server.monitoring.history_readings import named_reading
 from orchestra_agent.simulation.pods import SimulatedPods
 
@@ -97,7 +97,7 @@ class SimulatedAgent:
         self._clock = clock or SystemClock()
         # Returns a container's simulated usage, as millicores and bytes of memory. It may be replaced at any
         # time.
-        self.load: Load = idle
+        self.load: LoadFunction = idle
         sampler = SimulatedSampler(self.pods.containers, self._load_now, self._clock)
         self._loads = LoadReporter(sampler, self._clock, self.session.outbox.report_loads)
         # The stub of the Identity service on the session's connection.

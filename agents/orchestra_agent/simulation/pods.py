@@ -23,7 +23,7 @@ from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
 from orchestra_agent.pod_model.lifecycle.status import StatusFacts, container_id, status_of
 from orchestra_agent.pod_model.spec.container_ports import listening_ports
 from orchestra_agent.pods.event_correlator import EventCorrelator
-from orchestra_agent.server.autoscaling.simulated import Running
+from orchestra_agent.server.autoscaling.simulated import SimulatedContainer
 
 # The offset of the first pod address in a CIDR. Offset 0 is the network address, and 1 is the node's bridge.
 _FIRST_HOST = 2
@@ -79,7 +79,7 @@ class SimulatedPods:
         report = self.running.pop(uid, None)
         return None if report is None else wire.PodReport.FromString(report)
 
-    def containers(self, uid: str) -> Iterator[Running]:
+    def containers(self, uid: str) -> Iterator[SimulatedContainer]:
         """Yields the pod, the name, the run number and the start time in ns of each running container."""
         if uid in self.running:
             pod = core.Pod.FromString(self.manifests[uid])

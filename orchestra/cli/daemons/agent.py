@@ -24,7 +24,7 @@ from orchestra.cli.session import Session
 from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 
 if TYPE_CHECKING:
-    from orchestra_agent.node.pressure import Signal
+    from orchestra_agent.node.pressure import EvictionSignal
     from orchestra_agent.settings import AgentSettings
 
 # The delay before a container's second restart. It doubles with each further restart.
@@ -100,7 +100,7 @@ def _node_log_dir(options: Any) -> Path | None:
 
     if options.node_log_dir:
         return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
-    if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not user_ids.machine_user():
+    if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not user_ids.host_uid():
         # The agent uses the system service's data directory, and runs as the machine's root.
         return Path("/var/log")
     return None
@@ -207,7 +207,7 @@ def _addresses(values: Sequence[str]) -> tuple[str, ...]:
     return tuple(check_address(address) for address in values if address)
 
 
-def _thresholds(values: list[str]) -> "dict[Signal, str]":
+def _thresholds(values: list[str]) -> "dict[EvictionSignal, str]":
     from orchestra_agent.node.pressure import parse_thresholds
 
     return parse_thresholds(values)

@@ -19,7 +19,12 @@ from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Termination
 from orchestra_agent.server.autoscaling.reporter import LoadReporter
-from orchestra_agent.server.autoscaling.simulated import Load, Running, SimulatedSampler, idle
+from orchestra_agent.server.autoscaling.simulated import (
+    LoadFunction,
+    SimulatedContainer,
+    SimulatedSampler,
+    idle,
+)
 from tests.simulation.cluster.leases import Lease
 from tests.simulation.cluster.masters import RATE_ERROR, MachineClock
 from tests.simulation.cluster.pods import ModelPod
@@ -65,7 +70,7 @@ class Node:
         # Whether it refuses a pod.
         self.refuses: Callable[[core.Pod], bool] = lambda pod: False
         # What its containers use. It may be set at any time.
-        self.load: Load = idle
+        self.load: LoadFunction = idle
         self._loads: tuple[LoadReporter, asyncio.Task[None]] | None = None
         self.capacity = capacity
         self.conditions: list[core.NodeCondition] = []
@@ -357,7 +362,7 @@ class Node:
     def _load_now(self, pod: core.Pod, container: str) -> tuple[int, int]:
         return self.load(pod, container)
 
-    def _containers(self, uid: str) -> Iterator[Running]:
+    def _containers(self, uid: str) -> Iterator[SimulatedContainer]:
         if (pod := self.pods.get(uid)) is not None:
             for each in pod.machine.state.containers:
                 if (each.plan.name, each.run) in pod.running:

@@ -3,7 +3,7 @@
 from orchestra.cli.verbs.top import node_rows, pod_rows
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.runtime.contract import ResourceUsage
-from orchestra_agent.server.monitoring.rates import Reading, rates
+from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
 MIB = 1 << 20
 
@@ -41,10 +41,10 @@ def test_pods_containers_and_their_sum() -> None:
 
 
 def test_two_readings_make_a_rate() -> None:
-    before = Reading(
+    before = UsageSnapshot(
         1_000_000_000, {"p/a/1": ResourceUsage(500, MIB, 1), "p": ResourceUsage(700, 2 * MIB, 1)}
     )
-    after = Reading(
+    after = UsageSnapshot(
         3_000_000_000,
         {
             "p/a/1": ResourceUsage(1500, 3 * MIB, 2),
@@ -60,5 +60,5 @@ def test_two_readings_make_a_rate() -> None:
 
 def test_without_groups_a_pod_is_the_sum_of_its_containers() -> None:
     usage = {"p/a/1": ResourceUsage(100, MIB, 1), "p/b/1": ResourceUsage(100, MIB, 2)}
-    (found,) = rates(Reading(1, {}), Reading(1_000_000_001, usage))
+    (found,) = rates(UsageSnapshot(1, {}), UsageSnapshot(1_000_000_001, usage))
     assert found.usage == metrics.Usage(cpu_millis=200, memory_bytes=2 * MIB, processes=3)

@@ -21,7 +21,7 @@ def detect_environment(
     has_relay: whether a second HAProxy forwards connections to the proxy (see `relay.py`).
     """
     program_folders = _folders_of(program)
-    is_root = not user_ids.machine_user()
+    is_root = not user_ids.host_uid()
     # The folders that the proxy's user must be able to enter. Without a mount namespace these include all
     # parents.
     required_folders = (
@@ -30,7 +30,7 @@ def detect_environment(
         else [each for path in (*program_folders, folder) for each in (path, *path.parents)]
     )
     # An agent that is not root can switch only to the user ids that its user namespace maps.
-    can_use_own_user = (is_root or user_ids.own.count > PROXY_USER_ID) and all(
+    can_use_own_user = (is_root or user_ids.agent_namespace.count > PROXY_USER_ID) and all(
         map(_is_world_searchable, required_folders)
     )
     sockets = str(folder / "sockets") if has_relay else ""

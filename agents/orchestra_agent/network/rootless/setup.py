@@ -72,14 +72,14 @@ _holder: Final = _HolderLink()
 def enter_namespaces(settings: AgentSettings) -> None:
     """Enters the user namespace, and opens the network namespace. The process must have only one thread.
 
-    The outcome is recorded in `user_ids.own` for the user namespace, and in `netns.pod_network` for the
-    network namespace. If a namespace is unavailable, the reason is recorded there too, and the agent runs
-    without it.
+    The outcome is recorded in `user_ids.agent_namespace` for the user namespace, and in `netns.pod_network`
+    for the network namespace. If a namespace is unavailable, the reason is recorded there too, and the agent
+    runs without it.
 
     Raises: OrchestraError if the data directory cannot be used.
     """
     if settings.runtime == "host":
-        user_ids.own.why_not = "the agent runs with --runtime=host"
+        user_ids.agent_namespace.why_not = "the agent runs with --runtime=host"
         return
     netns.pod_network.unavailable_reason = rootless.why_no_network()
     if netns.pod_network.unavailable_reason or settings.network == HOST:
@@ -104,7 +104,7 @@ def enter_namespaces(settings: AgentSettings) -> None:
             id_file.write_text(_holder.network_id)
         _connect_to_holder()
     except user_namespace.UserNamespaceUnavailable as error:
-        user_ids.own.why_not = str(error)
+        user_ids.agent_namespace.why_not = str(error)
     except OSError as error:
         netns.pod_network.unavailable_reason = str(error)
         user_namespace.enter_for(settings.data_dir)
@@ -177,7 +177,7 @@ def _start_holder(connection: socket.socket) -> None:
 
 def _is_in_user_namespace() -> bool:
     # This is the number of ids that the namespace maps, which is 0 until the process has entered it.
-    return user_ids.own.count > 0
+    return user_ids.agent_namespace.count > 0
 
 
 def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:

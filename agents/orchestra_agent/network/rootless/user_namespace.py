@@ -6,7 +6,7 @@ files of every owner as they do under root. One of these helpers is the spawner,
 It outlives the agent, so a restarted agent has to enter the namespace that its spawner is in.
 
 `setup.py` calls this module when an agent starts, and so do the commands that delete an agent's files. The
-outcome is recorded in `own`, the process-wide record of `node/user_ids.py`.
+outcome is recorded in `agent_namespace`, the process-wide record of `node/user_ids.py`.
 
 Source: user_namespaces(7), newuidmap(1).
 """
@@ -19,7 +19,7 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import rootless
 from orchestra_agent.images.layout import ImageStoreLayout
-from orchestra_agent.node.user_ids import own
+from orchestra_agent.node.user_ids import agent_namespace
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.isolation import namespaces
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
@@ -161,16 +161,17 @@ def enter(namespace: int) -> None:
     os.environ.setdefault("HOME", os.path.expanduser("~"))
     syscalls.setns(namespace, syscalls.CLONE_NEWUSER)
     id_maps = [Path("/proc/self", name).read_text().split() for name in _ID_MAP_FILES]
-    own.user = uid_on_machine
-    own.maps = "\n".join(" ".join(fields) for fields in id_maps)
+    agent_namespace.user = uid_on_machine
+    agent_namespace.maps = "\n".join(" ".join(fields) for fields in id_maps)
     # Every third field of a map is the size of a range. Only ids that exist as both user and group count.
-    own.count = min(sum(map(int, fields[2::3])) for fields in id_maps)
+    agent_namespace.count = min(sum(map(int, fields[2::3])) for fields in id_maps)
 
 
 def enter_for(data_dir: Path) -> None:
     """Enters a user namespace that owns the files in an agent's data directory. Does nothing for root.
 
-    If that fails, the reason is recorded in `own.why_not`, and the process goes on without the namespace.
+    If that fails, the reason is recorded in `agent_namespace.why_not`, and the process goes on without the
+    namespace.
     """
     if os.geteuid() == 0:
         return
@@ -178,4 +179,4 @@ def enter_for(data_dir: Path) -> None:
         with open(open_spawner_namespace(data_dir) or create(), "rb", buffering=0) as namespace:
             enter(namespace.fileno())
     except (UserNamespaceUnavailable, OSError) as error:
-        own.why_not = str(error)
+        agent_namespace.why_not = str(error)

@@ -8,7 +8,7 @@ containers in more ways than Kubernetes does:
 - On a node without Linux namespaces, containers are plain processes and nothing can be mounted for them.
   Environment variables then give them the real paths of their volumes.
 - The node agent may be an unprivileged user. With ranges in /etc/subuid and /etc/subgid it runs in a user
-  namespace that has `user_ids.own.count` ids; otherwise that count is 0.
+  namespace that has `user_ids.agent_namespace.count` ids; otherwise that count is 0.
 """
 
 import os
@@ -95,8 +95,8 @@ def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_i
     If an unprivileged agent has a user namespace, an image can use all ids in it, as if the agent were root.
     A container on the node's files runs as the agent's user.
     """
-    id_count = user_ids.own.count
-    user = 0 if of_image and id_count else user_ids.machine_user()
+    id_count = user_ids.agent_namespace.count
+    user = 0 if of_image and id_count else user_ids.host_uid()
     security = security_of(pod, container, user, image_user, of_image=of_image)
     highest_id = max(security.user or 0, security.group or 0, *security.groups)
     if of_image and 0 < id_count <= highest_id:

@@ -19,7 +19,7 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core
 from orchestra_agent.node import pressure
-from orchestra_agent.node.pressure import Candidate, Shortage, Signal
+from orchestra_agent.node.pressure import Candidate, EvictionSignal, Shortage
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.states import Stage
 from orchestra_agent.pod_model.spec.storage_limits import exceeded_limit_message, has_limits
@@ -42,26 +42,26 @@ _RECOVERED_PERCENT = 120
 # false.
 _CONDITIONS = {
     "MemoryPressure": (
-        (Signal.MEMORY,),
+        (EvictionSignal.MEMORY,),
         ("AgentHasInsufficientMemory", "the agent has insufficient memory available"),
         ("AgentHasSufficientMemory", "the agent has sufficient memory available"),
     ),
     "DiskPressure": (
-        (Signal.DISK, Signal.INODES),
+        (EvictionSignal.DISK, EvictionSignal.INODES),
         ("AgentHasDiskPressure", "the agent has disk pressure"),
         ("AgentHasNoDiskPressure", "the agent has no disk pressure"),
     ),
     "PIDPressure": (
-        (Signal.PIDS,),
+        (EvictionSignal.PIDS,),
         ("AgentHasInsufficientPID", "the agent has insufficient PID available"),
         ("AgentHasSufficientPID", "the agent has sufficient PID available"),
     ),
 }
-_RESOURCE_OF = {Signal.MEMORY: "memory", Signal.DISK: "ephemeral-storage"}
+_RESOURCE_OF = {EvictionSignal.MEMORY: "memory", EvictionSignal.DISK: "ephemeral-storage"}
 
 
 def _has_disk_shortage(shortages: Sequence[Shortage]) -> bool:
-    return any(each.signal in (Signal.DISK, Signal.INODES) for each in shortages)
+    return any(each.signal in (EvictionSignal.DISK, EvictionSignal.INODES) for each in shortages)
 
 
 class EvictionManager:
@@ -167,7 +167,7 @@ class EvictionManager:
 
     async def _evict_one(self, shortage: Shortage) -> None:
         workers = {worker.uid: worker for worker in self._evictable()}
-        if shortage.signal in (Signal.DISK, Signal.INODES):
+        if shortage.signal in (EvictionSignal.DISK, EvictionSignal.INODES):
             candidates = [
                 await self._candidate_by_disk(worker, shortage.signal) for worker in workers.values()
             ]
@@ -181,7 +181,7 @@ class EvictionManager:
         else:
             usage = await self._context.runtime.stats()
             used = {
-                name: each.memory_bytes if shortage.signal is Signal.MEMORY else each.processes
+                name: each.memory_bytes if shortage.signal is EvictionSignal.MEMORY else each.processes
                 for name, each in usage.items()
             }
             candidates = [
@@ -195,7 +195,9 @@ class EvictionManager:
             self._pod_filled_disk |= chosen.used >= shortage.threshold
         await self._evict(workers[chosen.uid], pressure.message(shortage, chosen))
 
-    def _candidate_by_usage(self, worker: PodWorker, used: dict[str, int], signal: Signal) -> Candidate:
+    def _candidate_by_usage(
+        self, worker: PodWorker, used: dict[str, int], signal: EvictionSignal
+    ) -> Candidate:
         """Describes a pod's use of memory or process IDs. The keys of `used` are pod uids and containers."""
         # This uses the allocated resources, because a resize that the node has refused must not protect a
         # pod.
@@ -212,10 +214,10 @@ class EvictionManager:
         requested = pressure.request_of(pod, resource)
         return Candidate(worker.uid, pod.spec.priority, total, requested, tuple(parts))
 
-    async def _candidate_by_disk(self, worker: PodWorker, signal: Signal) -> Candidate:
+    async def _candidate_by_disk(self, worker: PodWorker, signal: EvictionSignal) -> Candidate:
         usage = await asyncio.to_thread(worker.directory.disk_use)
         requested = pressure.request_of(worker.pod, _RESOURCE_OF.get(signal, ""))
-        used = usage.size if signal is Signal.DISK else usage.files
+        used = usage.size if signal is EvictionSignal.DISK else usage.files
         return Candidate(worker.uid, worker.pod.spec.priority, used, requested)
 
     async def _evict(self, worker: PodWorker, why: str) -> None:

@@ -180,8 +180,8 @@ def sandbox_spec(
 def _own_network_sysctls() -> dict[str, str]:
     """Returns sysctls that let any user ping and listen on low ports, as containerd's defaults do."""
     # The kernel refuses a range with a group that does not exist in the user namespace of a rootless agent.
-    # `ids.own.count` is the number of ids in that namespace, or 0 without one.
-    highest_gid = min(ids.own.count or 1 << 31, 1 << 31) - 1
+    # `ids.agent_namespace.count` is the number of ids in that namespace, or 0 without one.
+    highest_gid = min(ids.agent_namespace.count or 1 << 31, 1 << 31) - 1
     return {"net.ipv4.ip_unprivileged_port_start": "0", _PING_GROUP_RANGE: f"0 {highest_gid}"}
 
 

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra_agent.server.autoscaling.spikes import SPANS, Series
+from orchestra_agent.server.autoscaling.spikes import RISE_SPANS, SpikeDetector
 
 SAMPLE_NS: Final = NS_PER_SECOND // 2
 # The shortest window, except around a sharp rise. Also, a query gets no pods if the last sample is older.
@@ -30,7 +30,7 @@ _CPU_FLOOR_MILLIS: Final = 10
 _MEMORY_FLOOR_KIB: Final = 4096
 
 
-class Sample(NamedTuple):
+class ContainerSample(NamedTuple):
     """The counters of a running container."""
 
     # The number of the container's start. A restart increases it, and resets `cpu_ns`.
@@ -44,10 +44,10 @@ class Sample(NamedTuple):
 
 
 # By the pod's uid and the container's name.
-Samples = Mapping[str, Mapping[str, Sample]]
+Samples = Mapping[str, Mapping[str, ContainerSample]]
 
 
-class _Mark(NamedTuple):
+class _CpuPoint(NamedTuple):
     """A container's cumulative CPU time at the moment of one sample."""
 
     at_ns: int
@@ -55,114 +55,118 @@ class _Mark(NamedTuple):
     spent_ns: int
 
 
-class _Trace:
+class _ContainerHistory:
     """The recent samples of one container, since its last restart."""
 
     __slots__ = (
         "counts_from_ns",
         "cpu",
+        "cpu_points",
         "last",
         "last_window_start",
-        "marks",
         "memory",
         "next_window_start",
         "rise_ns",
     )
 
-    def __init__(self, now_ns: int, sample: Sample) -> None:
+    def __init__(self, now_ns: int, sample: ContainerSample) -> None:
         self.last = sample
         # The end of the container's warm-up.
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
-        self.cpu = Series(_CPU_FLOOR_MILLIS)
-        self.memory = Series(_MEMORY_FLOOR_KIB)
-        self.marks = deque([_Mark(now_ns, 0)], maxlen=SPANS[-1])
+        self.cpu = SpikeDetector(_CPU_FLOOR_MILLIS)
+        self.memory = SpikeDetector(_MEMORY_FLOOR_KIB)
+        self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=RISE_SPANS[-1])
         # The start of the next report's window, and the start of the last report's window.
-        self.since = self.before = self.marks[0]
+        self.next_window_start = self.last_window_start = self.cpu_points[0]
         # The duration of the sharp rise of CPU that ends with the newest sample; 0 if there is none.
         self.rise_ns = 0
 
-    def add(self, now_ns: int, sample: Sample) -> bool:
+    def add(self, now_ns: int, sample: ContainerSample) -> bool:
         """Adds a sample. Returns whether CPU or memory has risen sharply."""
         # Without cgroups the counter is a sum over processes, and can decrease when a process ends.
         spent_ns = max(0, sample.cpu_ns - self.last.cpu_ns)
         self.last = sample
-        then_ns, total_ns = self.marks[-1]
-        self.marks.append(_Mark(now_ns, total_ns + spent_ns))
+        then_ns, total_ns = self.cpu_points[-1]
+        self.cpu_points.append(_CpuPoint(now_ns, total_ns + spent_ns))
         if then_ns < self.counts_from_ns:
-            self.since = self.before = self.marks[-1]
+            self.next_window_start = self.last_window_start = self.cpu_points[-1]
             return False
         span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
         # The first sample of a rise is left out, because the rise has begun somewhere within it.
-        self.rise_ns = now_ns - self.marks[-span].at_ns if span else 0
+        self.rise_ns = now_ns - self.cpu_points[-span].at_ns if span else 0
         memory_span = self.memory.add(sample.memory_bytes >> 10)
         return span > 0 or memory_span > 0
 
-    def start_of(self, window_ns: int) -> _Mark:
+    def start_of(self, window_ns: int) -> _CpuPoint:
         """Returns the start of a window that ends now and has about this length.
 
         If the length is 0 or exceeds the kept samples, the window starts at the last report. If that window
         would be too short, it starts where the last report's window did.
         """
-        end_ns = self.marks[-1].at_ns
-        if 0 < window_ns < end_ns - self.marks[0].at_ns + SAMPLE_NS // 2:
-            return min(list(self.marks)[:-1], key=lambda mark: abs(end_ns - mark.at_ns - window_ns))
-        return self.since if end_ns - self.since.at_ns >= WINDOW_NS_MIN else self.before
+        end_ns = self.cpu_points[-1].at_ns
+        if 0 < window_ns < end_ns - self.cpu_points[0].at_ns + SAMPLE_NS // 2:
+            return min(list(self.cpu_points)[:-1], key=lambda point: abs(end_ns - point.at_ns - window_ns))
+        return (
+            self.next_window_start
+            if end_ns - self.next_window_start.at_ns >= WINDOW_NS_MIN
+            else self.last_window_start
+        )
 
-    def report(self, start: _Mark, into: metrics.Usage) -> int:
+    def report(self, start: _CpuPoint, into: metrics.Usage) -> int:
         """Fills in the usage from `start` until the last sample, and returns the length of that window."""
-        end = self.marks[-1]
+        end = self.cpu_points[-1]
         window_ns = max(1, end.at_ns - start.at_ns)
         # It rounds up, as Kubernetes does.
         into.cpu_millis = -((start.spent_ns - end.spent_ns) * 1000 // window_ns)
         into.memory_bytes = self.last.memory_bytes
-        self.cpu.reported(into.cpu_millis)
-        self.memory.reported(into.memory_bytes >> 10)
-        self.before = start
-        self.since = end
+        self.cpu.record_reported(into.cpu_millis)
+        self.memory.record_reported(into.memory_bytes >> 10)
+        self.last_window_start = start
+        self.next_window_start = end
         return window_ns
 
 
 class _Pod:
     """The sampling state of one pod."""
 
-    __slots__ = ("ends_ns", "is_measured", "needs_report", "traces")
+    __slots__ = ("ends_ns", "histories", "is_measured", "needs_report")
 
     def __init__(self) -> None:
         # By container name.
-        self.traces: dict[str, _Trace] = {}
+        self.histories: dict[str, _ContainerHistory] = {}
         # The time at which sampling stops. None while the pod is followed.
         self.ends_ns: int | None = None
         # Whether each running container has been sampled for a full window after its warm-up.
         self.is_measured = False
         # Whether a leader has started following the pod again, and has not had a report since.
-        self.is_owed = False
+        self.needs_report = False
 
-    def add(self, now_ns: int, samples: Mapping[str, Sample]) -> bool:
+    def add(self, now_ns: int, samples: Mapping[str, ContainerSample]) -> bool:
         """Adds the samples of the running containers. Returns whether one of them has risen sharply."""
-        known = self.traces
-        self.traces = {}
+        existing = self.histories
+        self.histories = {}
         has_risen = False
         for name, sample in samples.items():
-            trace = known.get(name)
-            if trace is None or trace.last.run != sample.run:
-                trace = _Trace(now_ns, sample)
+            history = existing.get(name)
+            if history is None or history.last.run != sample.run:
+                history = _ContainerHistory(now_ns, sample)
                 self.is_measured = False
             else:
-                has_risen |= trace.add(now_ns, sample)
-            self.traces[name] = trace
+                has_risen |= history.add(now_ns, sample)
+            self.histories[name] = history
         if not samples or not self.is_measured:
             # A pod is reported with all its containers or not at all, because a part would look like less
             # load.
-            begins = [trace.since.at_ns for trace in self.traces.values()]
+            begins = [history.next_window_start.at_ns for history in self.histories.values()]
             self.is_measured = now_ns - max(begins, default=now_ns) >= WINDOW_NS_MIN
         return has_risen
 
     def report(self, into: metrics.PodUsage, window_ns: int) -> None:
         """Fills in the usage over about `window_ns`, or since the last report if that is 0."""
-        for name, trace in self.traces.items():
-            length_ns = trace.report(trace.start_of(window_ns), into.containers.add(name=name).usage)
+        for name, history in self.histories.items():
+            length_ns = history.report(history.start_of(window_ns), into.containers.add(name=name).usage)
             into.window_ms = max(into.window_ms, length_ns // NS_PER_MS)
-        self.is_owed = False
+        self.needs_report = False
 
 
 class LoadWatch:
@@ -184,11 +188,11 @@ class LoadWatch:
             if uid not in followed and pod.ends_ns is None:
                 pod.ends_ns = now_ns + LINGER_NS
         for uid in followed:
-            if (known := self._pods.get(uid)) is None:
+            if (existing := self._pods.get(uid)) is None:
                 self._pods[uid] = _Pod()
-            elif known.ends_ns is not None:
-                known.ends_ns = None
-                known.is_owed = True
+            elif existing.ends_ns is not None:
+                existing.ends_ns = None
+                existing.needs_report = True
 
     def step(self, now_ns: int, samples: Samples) -> wire.LoadReport:
         """Adds the samples of one moment. Returns the report to send without a query, usually empty."""
@@ -204,8 +208,8 @@ class LoadWatch:
                 if was_measured:
                     # An entry without usage tells the leader to drop its measurement of the pod.
                     report.pods.add(uid=uid)
-            elif has_risen or pod.is_owed or not was_measured:
-                rises = [trace.rise_ns for trace in pod.traces.values() if trace.rise_ns]
+            elif has_risen or pod.needs_report or not was_measured:
+                rises = [history.rise_ns for history in pod.histories.values() if history.rise_ns]
                 pod.report(report.pods.add(uid=uid), min(rises, default=0))
                 if not was_measured:
                     report.fresh.append(uid)

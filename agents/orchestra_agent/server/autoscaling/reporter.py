@@ -14,7 +14,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.server.autoscaling.load_watch import LoadWatch, Samples
 
 
-class Sampler(Protocol):
+class LoadSampler(Protocol):
     """The source of the containers' counters."""
 
     # The time to wait between two calls of `sample`.
@@ -31,7 +31,7 @@ class LoadReporter:
     The caller runs `run` as a background task, which is idle while there are no pods to sample.
     """
 
-    def __init__(self, sampler: Sampler, clock: Clock, send: Callable[[wire.LoadReport], None]) -> None:
+    def __init__(self, sampler: LoadSampler, clock: Clock, send: Callable[[wire.LoadReport], None]) -> None:
         self._sampler = sampler
         self._clock = clock
         self._send = send

@@ -16,9 +16,9 @@ from orchestra_agent.pod_model.lifecycle.states import Phase
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_field
-from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, Sample, Samples
+from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSample, Samples
 
-_RUNS: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
+_RUNNING_PHASES: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
 # Memory does not grow without CPU time. So it is not read again until the container has used this much CPU.
 _BUSY_NS: Final = NS_PER_MS
 # memory.stat is expensive to read. It is read again only when the usage has changed by this fraction.
@@ -28,11 +28,11 @@ _MEMORY_AGE_NS_MAX: Final = 15 * NS_PER_SECOND
 # The most containers whose CPU file stays open. The agent may be limited to 1,024 file descriptors.
 _OPEN_MAX: Final = 200
 # Without cgroups, a sample scans every process of the machine. The pause after it is this many times as long.
-_SCAN_PAUSES: Final = 50
+_SCAN_PAUSE_FACTOR: Final = 50
 _PAUSE_NS_MAX: Final = 2 * NS_PER_SECOND
 
 
-class Layout(NamedTuple):
+class CounterFiles(NamedTuple):
     """The files with the counters in one version of cgroups. Each path has {} in place of a cgroup's name."""
 
     # The file with the CPU time, and the unit of that time.
@@ -45,7 +45,7 @@ class Layout(NamedTuple):
     inactive: str
 
 
-def layout_of(folders: Mapping[str, str]) -> Layout | None:
+def find_counter_files(folders: Mapping[str, str]) -> CounterFiles | None:
     """Returns the counter files below the agent's cgroups, or None unless both CPU and memory are counted.
 
     `folders` has the agent's top cgroup for each v1 controller, or under the key "" for cgroup v2.
@@ -54,12 +54,12 @@ def layout_of(folders: Mapping[str, str]) -> Layout | None:
         if os.path.exists(f"{top}/memory.current"):
             group = f"{top}/{{}}"
             files = f"{group}/memory.current", f"{group}/memory.stat"
-            return Layout(f"{group}/cpu.stat", 1000, *files, "inactive_file")
+            return CounterFiles(f"{group}/cpu.stat", 1000, *files, "inactive_file")
     elif folders.get("cpuacct") and folders.get("memory"):
         cpu = folders["cpuacct"]
         memory = folders["memory"]
         files = f"{memory}/{{}}/memory.usage_in_bytes", f"{memory}/{{}}/memory.stat"
-        return Layout(f"{cpu}/{{}}/cpuacct.usage", 1, *files, "total_inactive_file")
+        return CounterFiles(f"{cpu}/{{}}/cpuacct.usage", 1, *files, "total_inactive_file")
     return None
 
 
@@ -88,14 +88,14 @@ class _NumberFile:
             self._fd = -1
 
 
-class Group:
+class ContainerCgroup:
     """Reads the counters of the cgroup of one container run."""
 
-    def __init__(self, layout: Layout, name: str, *, keeps_open: bool) -> None:
-        self._layout = layout
+    def __init__(self, counter_files: CounterFiles, name: str, *, keeps_open: bool) -> None:
+        self._counter_files = counter_files
         self._name = name
-        self._cpu = _NumberFile(layout.cpu.replace("{}", name), keeps_open=keeps_open)
-        self._usage = _NumberFile(layout.usage.replace("{}", name), keeps_open=False)
+        self._cpu = _NumberFile(counter_files.cpu.replace("{}", name), keeps_open=keeps_open)
+        self._usage = _NumberFile(counter_files.usage.replace("{}", name), keeps_open=False)
         # The CPU time when the memory usage was last read, and the working set in bytes at that moment.
         self._cpu_ns = 0
         self._memory = 0
@@ -107,13 +107,15 @@ class Group:
 
     def read(self, now_ns: int) -> tuple[int, int]:
         """Returns the CPU time in ns and the working set in bytes. Raises: OSError after an exit."""
-        layout = self._layout
-        cpu_ns = self._cpu.read() * layout.cpu_unit_ns
+        counter_files = self._counter_files
+        cpu_ns = self._cpu.read() * counter_files.cpu_unit_ns
         is_old = self._stat_ns is None or now_ns - self._stat_ns >= _MEMORY_AGE_NS_MAX
         if is_old or cpu_ns - self._cpu_ns >= _BUSY_NS:
             usage = self._usage.read()
             if is_old or abs(usage - self._stat_usage) > self._memory * _USAGE_CHANGE:
-                self._inactive = read_field(layout.stat.replace("{}", self._name), layout.inactive)
+                self._inactive = read_field(
+                    counter_files.stat.replace("{}", self._name), counter_files.inactive
+                )
                 self._stat_ns = now_ns
                 self._stat_usage = usage
             self._cpu_ns = cpu_ns
@@ -126,20 +128,20 @@ class Group:
 
 
 # A running container: its pod's uid, its name, its run, and its age in nanoseconds.
-Running = tuple[str, str, int, int]
+RunningContainer = tuple[str, str, int, int]
 
 
-def running_in(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> Iterator[Running]:
+def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> Iterator[RunningContainer]:
     """Yields the running containers of these pods, except ephemeral (debugging) containers."""
     wall_ns = clock.wall_ns()
     for uid in uids:
-        # A packed pod is kept in a compact form without a worker, and `get` would rebuild that.
+        # A packed pod has finished, and is kept in a compact form that `get` would unpack.
         if pods.is_packed(uid):
             continue
         worker = pods.get(uid)
         if worker is not None:
             for each in (*worker.state.init_containers, *worker.state.app_containers):
-                if each.phase in _RUNS:
+                if each.phase in _RUNNING_PHASES:
                     yield uid, each.plan.name, each.run, wall_ns - each.started_ns
 
 
@@ -147,34 +149,40 @@ class NodeSampler:
     """A `reporter.LoadSampler` that reads cgroups. Without them, it has the runtime add up the processes."""
 
     def __init__(
-        self, runtime: Runtime, running: Callable[[Sequence[str]], Iterable[Running]], clock: Clock
+        self, runtime: Runtime, running: Callable[[Sequence[str]], Iterable[RunningContainer]], clock: Clock
     ) -> None:
         self.pause_ns = SAMPLE_NS
         self._runtime = runtime
         self._running = running
         self._clock = clock
-        self._has_looked = False
-        self._layout: Layout | None = None
+        self._has_checked_cgroups = False
+        self._counter_files: CounterFiles | None = None
         # The cgroups of the last sample, by pod uid, container name and run.
-        self._groups: dict[tuple[str, str, int], Group] = {}
+        self._groups: dict[tuple[str, str, int], ContainerCgroup] = {}
 
     async def sample(self, uids: Sequence[str]) -> Samples:
         """Reads the counters. Raises: RuntimeFailure."""
-        if not self._has_looked:
-            self._layout = layout_of(await self._runtime.cgroup_folders())
-            self._has_looked = True
-        return self._from_groups(uids, self._layout) if self._layout else await self._from_processes(uids)
+        if not self._has_checked_cgroups:
+            self._counter_files = find_counter_files(await self._runtime.cgroup_folders())
+            self._has_checked_cgroups = True
+        return (
+            self._from_groups(uids, self._counter_files)
+            if self._counter_files
+            else await self._from_processes(uids)
+        )
 
-    def _from_groups(self, uids: Sequence[str], layout: Layout) -> Samples:
+    def _from_groups(self, uids: Sequence[str], counter_files: CounterFiles) -> Samples:
         now_ns = self._clock.monotonic_ns()
         ended = set(self._groups)
-        found: dict[str, dict[str, Sample]] = {}
+        found: dict[str, dict[str, ContainerSample]] = {}
         for uid, name, run, age_ns in self._running(uids):
             key = uid, name, run
             ended.discard(key)
             if (group := self._groups.get(key)) is None:
                 keeps_open = len(self._groups) < _OPEN_MAX
-                group = self._groups[key] = Group(layout, f"{uid}/{name}.{run}", keeps_open=keeps_open)
+                group = self._groups[key] = ContainerCgroup(
+                    counter_files, f"{uid}/{name}.{run}", keeps_open=keeps_open
+                )
             try:
                 cpu_ns, memory = group.read(now_ns)
             except OSError as error:
@@ -182,7 +190,7 @@ class NodeSampler:
                 if error.errno not in (errno.ENOENT, errno.ENODEV):
                     raise
             else:
-                found.setdefault(uid, {})[name] = Sample(run, age_ns, cpu_ns, memory)
+                found.setdefault(uid, {})[name] = ContainerSample(run, age_ns, cpu_ns, memory)
         for key in ended:
             self._groups.pop(key).close()
         return found
@@ -190,12 +198,12 @@ class NodeSampler:
     async def _from_processes(self, uids: Sequence[str]) -> Samples:
         began_ns = self._clock.monotonic_ns()
         usage = await self._runtime.stats()
-        pause_ns = (self._clock.monotonic_ns() - began_ns) * _SCAN_PAUSES
+        pause_ns = (self._clock.monotonic_ns() - began_ns) * _SCAN_PAUSE_FACTOR
         self.pause_ns = min(max(SAMPLE_NS, pause_ns), _PAUSE_NS_MAX)
-        found: dict[str, dict[str, Sample]] = {}
+        found: dict[str, dict[str, ContainerSample]] = {}
         for uid, name, run, age_ns in self._running(uids):
             used = usage.get(f"{uid}/{name}/{run}")
             if used is not None and used.processes:
                 cpu_ns = used.cpu_millis_total * NS_PER_MS
-                found.setdefault(uid, {})[name] = Sample(run, age_ns, cpu_ns, used.memory_bytes)
+                found.setdefault(uid, {})[name] = ContainerSample(run, age_ns, cpu_ns, used.memory_bytes)
         return found

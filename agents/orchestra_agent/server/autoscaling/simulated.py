@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterable, Sequence
 
 from orchestra.base.clock import Clock
 from orchestra.pb import core
-from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, Sample, Samples
+from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSample, Samples
 
 # Takes a pod and a container's name, and returns the current usage: CPU in millicores, and memory in bytes.
-Load = Callable[[core.Pod, str], tuple[int, int]]
+LoadFunction = Callable[[core.Pod, str], tuple[int, int]]
 # A running container: its pod, its name, the number of its start, and its start time in Unix nanoseconds.
-Running = tuple[core.Pod, str, int, int]
+SimulatedContainer = tuple[core.Pod, str, int, int]
 
 
 def idle(pod: core.Pod, container: str) -> tuple[int, int]:
@@ -28,7 +28,9 @@ class SimulatedSampler:
 
     pause_ns = SAMPLE_NS
 
-    def __init__(self, running: Callable[[str], Iterable[Running]], load: Load, clock: Clock) -> None:
+    def __init__(
+        self, running: Callable[[str], Iterable[SimulatedContainer]], load: LoadFunction, clock: Clock
+    ) -> None:
         self._running = running
         self._load = load
         self._clock = clock
@@ -39,13 +41,13 @@ class SimulatedSampler:
         """Returns the counters, assuming that the current load has applied since the last sample."""
         then_ns = self._at_ns
         self._at_ns = self._clock.monotonic_ns()
-        found: dict[str, dict[str, Sample]] = {}
+        found: dict[str, dict[str, ContainerSample]] = {}
         for uid in uids:
             for pod, name, run, started_ns in self._running(uid):
                 millis, memory = self._load(pod, name)
                 last = self._last.get(uid, {}).get(name)
                 cpu_ns = last.cpu_ns + (self._at_ns - then_ns) * millis // 1000 if last else 0
                 age_ns = self._clock.wall_ns() - started_ns
-                found.setdefault(uid, {})[name] = Sample(run, age_ns, cpu_ns, memory)
+                found.setdefault(uid, {})[name] = ContainerSample(run, age_ns, cpu_ns, memory)
         self._last = found
         return found

@@ -12,15 +12,15 @@ from typing import Final
 # A rise must last for one of these numbers of samples, which are half a second apart. A burst of up to one
 # second affects at most three samples. The longer span finds a lasting rise that is no higher than recent
 # short bursts.
-SPANS: Final = (4, 12)
+RISE_SPANS: Final = (4, 12)
 # The number of samples to keep. They cover 75 seconds, so that work that recurs every minute is among them.
-HISTORY: Final = 150
+HISTORY_SAMPLES: Final = 150
 # The factor by which a rise must exceed the earlier level. Autoscalers ignore changes of up to a tenth, and
 # the regular reports come soon enough for changes below this factor.
-FACTOR: Final = 1.25
+RISE_FACTOR: Final = 1.25
 
 
-class Series:
+class SpikeDetector:
     """The recent samples of one resource of a container.
 
     `floor` is added to each threshold, in the samples' unit, so that tiny changes of an idle container do not
@@ -31,34 +31,34 @@ class Series:
 
     def __init__(self, floor: int) -> None:
         self._floor = floor
-        self._samples: deque[int] = deque(maxlen=HISTORY)
+        self._samples: deque[int] = deque(maxlen=HISTORY_SAMPLES)
         # The value that samples must exceed, derived from the last report. There is no rise before the first.
-        self._bar = float("inf")
+        self._threshold = float("inf")
         # An upper bound of how many of the newest samples exceed `_threshold`. It saves scanning the history.
         self._streak = 0
 
-    def reported(self, value: int) -> None:
+    def record_reported(self, value: int) -> None:
         """Records the value that was last reported to the autoscalers."""
-        self._bar = self._above(value)
+        self._threshold = self._threshold_for(value)
         # The value may be a mean that hides a rise in progress, so recent samples may exceed the new
         # threshold.
-        self._streak = SPANS[0]
+        self._streak = RISE_SPANS[0]
 
     def add(self, sample: int) -> int:
         """Adds a sample. Returns the length, in samples, of the sharp rise that ends with it, or else 0."""
         self._samples.append(sample)
-        self._streak = self._streak + 1 if sample > self._bar else 0
-        if self._streak >= SPANS[0]:
+        self._streak = self._streak + 1 if sample > self._threshold else 0
+        if self._streak >= RISE_SPANS[0]:
             samples = list(self._samples)
-            for span in SPANS:
+            for span in RISE_SPANS:
                 earlier = samples[:-span]
                 least = min(samples[-span:])
-                if earlier and least > self._bar and least > self._above(_peak(earlier, span)):
+                if earlier and least > self._threshold and least > self._threshold_for(_peak(earlier, span)):
                     return span
         return 0
 
-    def _above(self, level: float) -> float:
-        return level * FACTOR + self._floor
+    def _threshold_for(self, level: float) -> float:
+        return level * RISE_FACTOR + self._floor
 
 
 def _peak(samples: list[int], span: int) -> float:

@@ -33,7 +33,7 @@ _TICK_NS: Final = NS_PER_SECOND // os.sysconf("SC_CLK_TCK")
 # For each file of a cgroup: its fields, each with its key in `Counters.values` and the factor to that key's
 # unit. The field "" stands for a file that has only a number.
 _PERIODS: Final = {"nr_periods": ("periods", 1), "nr_throttled": ("throttled_periods", 1)}
-_V2: Final = {
+_CGROUP_V2_FIELDS: Final = {
     "cpu.stat": {
         "user_usec": ("user_ns", 1000),
         "system_usec": ("system_ns", 1000),
@@ -49,7 +49,7 @@ _V2: Final = {
     },
     "memory.events": {"oom_kill": ("oom_kills", 1)},
 }
-_V1: Final = {
+_CGROUP_V1_FIELDS: Final = {
     "cpuacct.stat": {"user": ("user_ns", _TICK_NS), "system": ("system_ns", _TICK_NS)},
     "cpu.stat": {"throttled_time": ("throttled_ns", 1), **_PERIODS},
     "memory.usage_in_bytes": {"": ("usage_bytes", 1)},
@@ -62,21 +62,23 @@ _V1: Final = {
     "memory.oom_control": {"oom_kill": ("oom_kills", 1)},
 }
 # The same for files about the whole machine.
-_NODE: Final = {
+_NODE_FIELDS: Final = {
     "/proc/meminfo": {"MemFree:": ("free_bytes", 1024), "AnonPages:": ("rss_bytes", 1024)},
     "/proc/vmstat": {"pgfault": ("page_faults", 1), "pgmajfault": ("major_page_faults", 1)},
 }
 # The columns of /proc/net/dev.
 _COLUMNS: Final = {
-    f"{way}_{name}": first + number
-    for way, first in (("rx", 0), ("tx", 8))
+    f"{direction}_{name}": first + number
+    for direction, first in (("rx", 0), ("tx", 8))
     for number, name in enumerate(("bytes", "packets", "errors", "dropped"))
 }
 # This file shows the interfaces of the network namespace that the reading thread is in.
-INTERFACES: Final = "/proc/thread-self/net/dev"
+NET_DEV_PATH: Final = "/proc/thread-self/net/dev"
 
 
-async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.ValueType) -> list[Counters]:
+async def read_counters(
+    context: WorkerContext, pods: PodRegistry, detail: Detail.ValueType
+) -> list[Counters]:
     """Returns the counters, with those of the node first. Raises: RuntimeFailure.
 
     `detail` TOTALS gives only totals. COUNTERS adds the cgroups' statistics, disk usage and network
@@ -84,7 +86,7 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.
     """
     is_brief = detail == TOTALS
     usage = await context.runtime.stats()
-    found = [Counters(values=_of_node(context.settings.data_dir))]
+    found = [Counters(values=_node_counters(context.settings.data_dir))]
     # The input of `_add_details`: a message to fill in, its cgroup's name, and the folders to measure, by the
     # prefix of their keys.
     details: list[tuple[Counters, str, Mapping[str, Path]]] = []
@@ -119,12 +121,14 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, detail: Detail.
         if worker.network.has_own_namespace and not is_brief:
             # The pod may have ended meanwhile.
             with contextlib.suppress(RuntimeFailure, OSError):
-                found += interfaces(uid, await worker.network.call_in_namespace(partial(read, INTERFACES)))
+                found += interface_counters(
+                    uid, await worker.network.call_in_namespace(partial(read, NET_DEV_PATH))
+                )
     if detail == SUMMARY:
         found += await _system_containers(context, found[0])
         await asyncio.to_thread(_add_ephemeral_storage, directories)
     if not is_brief:
-        found += interfaces("", read(INTERFACES))
+        found += interface_counters("", read(NET_DEV_PATH))
         await asyncio.to_thread(_add_details, details, await context.runtime.cgroup_folders())
     if detail == SUMMARY:
         found.append(_all_pods([counters for counters, _ in directories], found[0]))
@@ -173,7 +177,7 @@ def _add_ephemeral_storage(directories: list[tuple[Counters, PodDirectory]]) -> 
         counters.values["ephemeral_bytes"], counters.values["ephemeral_inodes"] = directory.disk_use()
 
 
-def interfaces(uid: str, text: str) -> Iterator[Counters]:
+def interface_counters(uid: str, text: str) -> Iterator[Counters]:
     """Parses /proc/net/dev, and yields the counters of each interface except the loopback.
 
     `uid` is that of the pod, or "" for the node.
@@ -196,7 +200,7 @@ def _totals(*parts: ResourceUsage) -> dict[str, int]:
     }
 
 
-def _of_node(data_dir: Path) -> dict[str, int]:
+def _node_counters(data_dir: Path) -> dict[str, int]:
     total, available = facts.memory()
     disk = os.statvfs(data_dir)
     values = {
@@ -211,7 +215,7 @@ def _of_node(data_dir: Path) -> dict[str, int]:
         "fs_inodes_free": disk.f_ffree,
         "fs_inodes_used": disk.f_files - disk.f_ffree,
     }
-    for file, fields in _NODE.items():
+    for file, fields in _NODE_FIELDS.items():
         for line in read(file).splitlines():
             word, number = line.split()[:2]
             if word in fields:
@@ -232,14 +236,16 @@ def _of_node(data_dir: Path) -> dict[str, int]:
     return values
 
 
-def _add_details(details: list[tuple[Counters, str, Mapping[str, Path]]], groups: Mapping[str, str]) -> None:
+def _add_details(
+    details: list[tuple[Counters, str, Mapping[str, Path]]], cgroup_folders: Mapping[str, str]
+) -> None:
     """Adds the cgroups' statistics and the folders' disk usage to the counters. It blocks.
 
     `cgroup_folders` has the agent's top cgroup for each v1 controller, or under the key "" for cgroup v2.
     """
     for counters, group, folders in details:
-        for file, fields in (_V2 if "" in groups else _V1).items():
-            top = groups.get("") or groups.get(file.partition(".")[0])
+        for file, fields in (_CGROUP_V2_FIELDS if "" in cgroup_folders else _CGROUP_V1_FIELDS).items():
+            top = cgroup_folders.get("") or cgroup_folders.get(file.partition(".")[0])
             if not top:
                 continue
             for line in read(f"{top}/{group}/{file}").splitlines():

@@ -16,24 +16,24 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read
-from orchestra_agent.server.monitoring.counters import INTERFACES, interfaces
-from orchestra_agent.server.monitoring.rates import Reading, rates
+from orchestra_agent.server.monitoring.counters import NET_DEV_PATH, interface_counters
+from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
 # The name prefix of the pod network's devices. They are skipped, since their traffic is counted elsewhere.
-_OWN_DEVICES: Final = "orch"
+_POD_NETWORK_DEVICE_PREFIX: Final = "orch"
 
 
-class Readings:
+class HistoryMeter:
     """Computes readings from successive counters.
 
     The previous counters are kept here and not on the master, so that a new leader's first readings have
     rates.
     """
 
-    def __init__(self, read_totals: Callable[[], Awaitable[Reading]], pods: PodRegistry) -> None:
+    def __init__(self, read_totals: Callable[[], Awaitable[UsageSnapshot]], pods: PodRegistry) -> None:
         self._read_totals = read_totals
         self._pods = pods
-        self._last = Reading()
+        self._last = UsageSnapshot()
         # As of the last reading, by pod uid, or "" for the node: the total bytes received and sent.
         self._traffic: dict[str, tuple[int, int]] = {}
         # As of the last reading, by pod uid: the total number of container restarts.
@@ -45,7 +45,7 @@ class Readings:
         seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
         used = {each.uid: each.usage for each in rates(before, self._last)}
         readings = {"": metrics.Reading()}
-        traffic = {"": _traffic(read(INTERFACES))}
+        traffic = {"": _traffic(read(NET_DEV_PATH))}
         restarts = {}
         for worker in list(self._pods):
             uid = worker.uid
@@ -60,7 +60,7 @@ class Readings:
                 with contextlib.suppress(RuntimeFailure, OSError):
                     if worker.network.has_own_namespace:
                         traffic[uid] = _traffic(
-                            await worker.network.call_in_namespace(partial(read, INTERFACES))
+                            await worker.network.call_in_namespace(partial(read, NET_DEV_PATH))
                         )
             if uid in used or reading.restarts:
                 readings[uid] = reading
@@ -91,5 +91,9 @@ def _traffic(table: str) -> tuple[int, int]:
 
     A sum over all interfaces would count the traffic of a bond or a bridge twice.
     """
-    found = (each.values for each in interfaces("", table) if not each.interface.startswith(_OWN_DEVICES))
+    found = (
+        each.values
+        for each in interface_counters("", table)
+        if not each.interface.startswith(_POD_NETWORK_DEVICE_PREFIX)
+    )
     return max(((values["rx_bytes"], values["tx_bytes"]) for values in found), key=sum, default=(0, 0))

@@ -49,8 +49,8 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
                 "container_start_time_seconds", "Start of the container, in Unix time.", started, **labels
             )
     metrics.gauge("kubelet_running_pods", "Pods that the agent has.", len(registry))
-    for name_, count in states.items():
-        metrics.gauge("kubelet_running_containers", "Containers by state.", count, container_state=name_)
+    for state_name, count in states.items():
+        metrics.gauge("kubelet_running_containers", "Containers by state.", count, container_state=state_name)
     metrics.gauge("kubelet_node_name", "The node's name; always 1.", 1, node=name)
     metrics.gauge("machine_cpu_cores", "Processors that may be used.", facts.cpu_count())
     metrics.gauge("machine_memory_bytes", "All of the machine's memory.", facts.memory_bytes())

@@ -10,7 +10,7 @@ from orchestra_agent.runtime.contract import ResourceUsage
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class UsageSnapshot:
     """The cumulative usage of all pods and containers at one moment."""
 
     # The time on the monotonic clock; 0 for the empty snapshot before the first measurement.
@@ -19,7 +19,7 @@ class Reading:
     usage: Mapping[str, ResourceUsage] = field(default_factory=dict)
 
 
-def rates(before: Reading, after: Reading) -> list[metrics.PodUsage]:
+def rates(before: UsageSnapshot, after: UsageSnapshot) -> list[metrics.PodUsage]:
     """Returns each pod's usage between two snapshots. A new container counts with all its CPU time so far."""
     elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
     pods: dict[str, metrics.PodUsage] = {}

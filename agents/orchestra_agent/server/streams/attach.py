@@ -19,8 +19,8 @@ from orchestra_agent.pods.logs.reader import LogQuery, read_records
 from orchestra_agent.pods.logs.records import split_streams
 from orchestra_agent.runtime.contract import Runtime, RuntimeFailure, RuntimeLost
 from orchestra_agent.server.streams.call import StreamCall
-from orchestra_agent.server.streams.descriptors import Descriptor
-from orchestra_agent.server.streams.exec import Stdin, resize, running
+from orchestra_agent.server.streams.descriptors import AsyncFile
+from orchestra_agent.server.streams.exec import Stdin, resize, running_container_name
 
 if TYPE_CHECKING:
     from orchestra_agent.pods.worker import PodWorker
@@ -40,7 +40,7 @@ class _Input:
     """
 
     def __init__(
-        self, runtime: Runtime, name: str, target: Descriptor, spec: core.Container, *, detach_at_end: bool
+        self, runtime: Runtime, name: str, target: AsyncFile, spec: core.Container, *, detach_at_end: bool
     ) -> None:
         self._runtime = runtime
         self._name = name
@@ -82,32 +82,32 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     Raises: OrchestraError if the container is not running, or has no stdin although the client wants to
     write.
     """
-    asked = request.attach
+    options = request.attach
     container = request.container
     state = worker.state.container(container)
-    if state is None or state.is_active or not (asked.from_start and state.run):
-        name = running(worker, container)
+    if state is None or state.is_active or not (options.from_start and state.run):
+        name = running_container_name(worker, container)
     else:
         # `orchestra run --attach` for a container that has ended already. The client gets its whole log.
         name = ""
     spec = worker.runner.manifest_of(container)
-    if asked.stdin and not (spec.stdin or spec.tty):
+    if options.stdin and not (spec.stdin or spec.tty):
         raise OrchestraError(f"container {container} takes no input: its manifest has to say stdin: true")
     assert state is not None
     run = state.run
 
-    given: _Input | None = None
+    client_input: _Input | None = None
 
     def is_detached() -> bool:
-        return given is not None and given.is_detached
+        return client_input is not None and client_input.is_detached
 
-    def runs() -> bool:
+    def is_same_run_active() -> bool:
         return state.run == run and state.is_active
 
     def ended() -> bool:
-        return not runs() or is_detached()
+        return not is_same_run_active() or is_detached()
 
-    query = LogQuery(follow=True, tail_lines=-1 if asked.from_start else 0)
+    query = LogQuery(follow=True, tail_lines=-1 if options.from_start else 0)
     runtime = worker.context.runtime
     async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:
         # The first step records the log's end before the spawner writes partial lines, so that none is
@@ -115,13 +115,13 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
         await anext(chunks)
         fd = await _input_of(runtime, name)
         if fd >= 0:
-            given = _Input(runtime, name, Descriptor(fd), spec, detach_at_end=asked.detach_at_end)
+            client_input = _Input(runtime, name, AsyncFile(fd), spec, detach_at_end=options.detach_at_end)
         try:
             await call.send(opened=True)
-            if given is not None and asked.stdin:
+            if client_input is not None and options.stdin:
                 if spec.tty:
-                    _redraw(fd, asked.size)
-                call.receive(given.write)
+                    _redraw(fd, options.size)
+                call.receive(client_input.write)
             async for records, _ in chunks:
                 stdout, stderr = split_streams(records)
                 if stdout:
@@ -129,16 +129,16 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
                 if stderr:
                     await call.send(stderr=stderr)
                 # Otherwise a container that writes without a pause would keep the client attached.
-                if runs() and is_detached():
+                if is_same_run_active() and is_detached():
                     break
         finally:
-            if given is not None and asked.stdin:
-                await given.close()
+            if client_input is not None and options.stdin:
+                await client_input.close()
             elif fd >= 0:
                 os.close(fd)
-    for found in (state.termination, state.last_termination):
-        if found is not None and found.run == run:
-            await call.send(exit_code=found.code)
+    for termination in (state.termination, state.last_termination):
+        if termination is not None and termination.run == run:
+            await call.send(exit_code=termination.code)
             return
 
 

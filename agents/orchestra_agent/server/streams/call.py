@@ -10,7 +10,7 @@ from typing import Any
 
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra_agent.server.streams.descriptors import Descriptor
+from orchestra_agent.server.streams.descriptors import AsyncFile
 
 
 class StreamCall:
@@ -29,7 +29,7 @@ class StreamCall:
         async with self._sending:
             await self._call.write(streams.StreamOutput(**fields))
 
-    async def copy(self, source: Descriptor, field: str) -> None:
+    async def copy(self, source: AsyncFile, field: str) -> None:
         """Reads `source` to its end, and sends the bytes in the StreamOutput field called `field`."""
         while data := await source.read():
             await self.send(**{field: data})

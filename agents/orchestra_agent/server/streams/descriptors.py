@@ -8,7 +8,7 @@ from collections.abc import Callable
 PIECE_BYTES = 120 << 10
 
 
-class Descriptor:
+class AsyncFile:
     """Owns a non-blocking file descriptor, and closes it in `close`."""
 
     def __init__(self, fd: int) -> None:

@@ -41,34 +41,37 @@ class StreamServer:
     """
 
     def __init__(
-        self, find: Callable[[str], PodWorker | None], images: Images, context: Callable[[], WorkerContext]
+        self,
+        find_worker: Callable[[str], PodWorker | None],
+        images: Images,
+        context: Callable[[], WorkerContext],
     ) -> None:
         self._images = images
         self._context = context
-        self._find = find
+        self._find_worker = find_worker
         # All tasks by stream id, and the subset that carries the masters' own connections.
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._of_masters: set[asyncio.Task[None]] = set()
+        self._master_tasks: set[asyncio.Task[None]] = set()
 
     @property
     def is_busy(self) -> bool:
         """Whether a stream is open."""
         return bool(self._tasks)
 
-    def handle(self, order: wire.MasterMessage, stub: AgentsAsyncStub) -> None:
+    def handle(self, message: wire.MasterMessage, stub: AgentsAsyncStub) -> None:
         """Handles an OpenLog, OpenStream or CloseStream."""
-        if order.HasField("close_stream"):
-            ended = self._tasks.get(order.close_stream.id)
+        if message.HasField("close_stream"):
+            ended = self._tasks.get(message.close_stream.id)
             if ended is not None:
                 ended.cancel()
             return
-        id_ = order.open_log.id if order.HasField("open_log") else order.open_stream.id
-        task = asyncio.get_running_loop().create_task(self._answer(id_, order, stub), name="stream")
+        id_ = message.open_log.id if message.HasField("open_log") else message.open_stream.id
+        task = asyncio.get_running_loop().create_task(self._run_stream(id_, message, stub), name="stream")
         self._tasks[id_] = task
         task.add_done_callback(lambda _: self._tasks.pop(id_, None))
-        if order.open_stream.request.port.for_master:
-            self._of_masters.add(task)
-            task.add_done_callback(self._of_masters.discard)
+        if message.open_stream.request.port.for_master:
+            self._master_tasks.add(task)
+            task.add_done_callback(self._master_tasks.discard)
 
     async def close(self) -> None:
         """Ends every stream."""
@@ -77,9 +80,9 @@ class StreamServer:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _answer(self, id_: str, order: wire.MasterMessage, stub: Any) -> None:
+    async def _run_stream(self, id_: str, message: wire.MasterMessage, stub: Any) -> None:
         """Opens the call to the master, serves the stream on it, and sends the final status."""
-        is_log = order.HasField("open_log")
+        is_log = message.HasField("open_log")
         method = stub.PushLog if is_log else stub.PushStream
         grpc_call: Call = method(metadata=((OPEN_STREAM_ID, id_),))
         task = asyncio.current_task()
@@ -94,7 +97,7 @@ class StreamServer:
         try:
             error_text = ""
             try:
-                await self._serve(order, grpc_call, call)
+                await self._serve(message, grpc_call, call)
             except OrchestraError as failure:
                 error_text = str(failure)
             end = streams.StreamEnd(error=error_text)
@@ -114,39 +117,39 @@ class StreamServer:
         finally:
             await call.close()
 
-    async def _serve(self, order: wire.MasterMessage, grpc_call: Call, call: StreamCall) -> None:
+    async def _serve(self, message: wire.MasterMessage, grpc_call: Call, call: StreamCall) -> None:
         """Serves one request of the master, by passing it to the module for its kind of stream.
 
         Each of these modules is loaded at its first use, which keeps an idle agent small.
         Raises: OrchestraError, whose text the client gets.
         """
-        if order.open_stream.request.port.for_master:
-            if len(self._of_masters) > MASTERS_STREAMS_MAX:
+        if message.open_stream.request.port.for_master:
+            if len(self._master_tasks) > MASTERS_STREAMS_MAX:
                 raise OrchestraError(
                     f"the masters have {MASTERS_STREAMS_MAX} connections to this node already"
                 )
-        elif len(self._tasks) - len(self._of_masters) > STREAMS_MAX:
+        elif len(self._tasks) - len(self._master_tasks) > STREAMS_MAX:
             raise OrchestraError(
                 f"this node serves {STREAMS_MAX} logs, commands and connections already: close some"
             )
-        if order.HasField("open_log"):
+        if message.HasField("open_log"):
             from orchestra_agent.server.streams.logs import push_log
 
-            await push_log(grpc_call, order.open_log, self._pod(order.open_log.uid))
+            await push_log(grpc_call, message.open_log, self._pod(message.open_log.uid))
             return
-        if order.open_stream.HasField("images"):
+        if message.open_stream.HasField("images"):
             from orchestra_agent.server.streams import image_commands
 
             context = self._context()
-            why_not = context.why_no_images if context.settings.ignores_images else ""
-            await image_commands.run_command(call, order.open_stream.images, self._images, why_not)
+            pull_refusal = context.why_no_images if context.settings.ignores_images else ""
+            await image_commands.run_command(call, message.open_stream.images, self._images, pull_refusal)
             return
-        if order.open_stream.copy:
+        if message.open_stream.copy:
             from orchestra_agent.server.streams import volume_copies
 
-            await volume_copies.run_command(call, order.open_stream.copy, self._context())
+            await volume_copies.run_command(call, message.open_stream.copy, self._context())
             return
-        request = order.open_stream.request
+        request = message.open_stream.request
         if request.HasField("node_log"):
             from orchestra_agent.server.streams.node_log import send_node_log
 
@@ -157,18 +160,18 @@ class StreamServer:
             if request.port.node:
                 await connect_node_port(call, self._context().node.address, request.port.port)
             else:
-                await connect_port(call, request, self._pod(order.open_stream.uid))
+                await connect_port(call, request, self._pod(message.open_stream.uid))
         elif request.HasField("attach"):
             from orchestra_agent.server.streams.attach import attach
 
-            await attach(call, request, self._pod(order.open_stream.uid))
+            await attach(call, request, self._pod(message.open_stream.uid))
         else:
             from orchestra_agent.server.streams.exec import run_command
 
-            await run_command(call, request, self._pod(order.open_stream.uid))
+            await run_command(call, request, self._pod(message.open_stream.uid))
 
     def _pod(self, uid: str) -> PodWorker:
-        worker = self._find(uid)
+        worker = self._find_worker(uid)
         if worker is None:
             raise OrchestraError("the pod is not on this node any more")
         return worker

@@ -13,7 +13,7 @@ from orchestra_agent.node import user_ids
 from orchestra_agent.pods.start_errors import explain_start_error
 from orchestra_agent.runtime.contract import CommandStreams, RuntimeFailure
 from orchestra_agent.server.streams.call import StreamCall
-from orchestra_agent.server.streams.descriptors import Descriptor
+from orchestra_agent.server.streams.descriptors import AsyncFile
 
 if TYPE_CHECKING:
     from orchestra_agent.pods.worker import PodWorker
@@ -27,7 +27,7 @@ _SIZE_MAX = 65535
 class Stdin:
     """Writes the client's input to a process. `target` is its pipe or terminal; None drops the input."""
 
-    def __init__(self, target: Descriptor | None, *, tty: bool) -> None:
+    def __init__(self, target: AsyncFile | None, *, tty: bool) -> None:
         self._target = target
         self._tty = tty
 
@@ -58,7 +58,7 @@ def resize(terminal: int, size: streams.TerminalSize) -> None:
             termios.tcsetwinsize(terminal, (min(size.rows, _SIZE_MAX), min(size.columns, _SIZE_MAX)))
 
 
-def running(worker: "PodWorker", container: str) -> str:
+def running_container_name(worker: "PodWorker", container: str) -> str:
     """Returns the runtime's name for a container. Raises: OrchestraError if the container is not running."""
     state = worker.state.container(container)
     if state is None or not state.is_running:
@@ -66,37 +66,37 @@ def running(worker: "PodWorker", container: str) -> str:
     return worker.runner.name(container, state.run)
 
 
-def _for_this_node(command: list[str]) -> list[str]:
+def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     """Adapts the `tar` command of `kubectl cp` on a rootless node. Other commands are returned unchanged.
 
     The archive's files are typically owned by the user who runs the agent. If the agent's user namespace does
     not map that uid, tar, as the container's root, would fail to restore their owner. The option -o skips
     that.
     """
-    user = user_ids.machine_user()
-    if user and user >= user_ids.own.count and command[:3] == ["tar", "-xmf", "-"]:
+    user = user_ids.host_uid()
+    if user and user >= user_ids.agent_namespace.count and command[:3] == ["tar", "-xmf", "-"]:
         return ["tar", "-o", *command[1:]]
     return command
 
 
 async def run_command(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
     """Returns once the command has ended and its exit code is sent. Raises: OrchestraError."""
-    asked = request.exec
-    name = running(worker, request.container)
-    wanted = CommandStreams(asked.stdin, asked.tty, asked.size.rows, asked.size.columns)
+    options = request.exec
+    name = running_container_name(worker, request.container)
+    wanted = CommandStreams(options.stdin, options.tty, options.size.rows, options.size.columns)
     runtime = worker.context.runtime
     try:
-        command = await runtime.exec(name, _for_this_node(list(asked.command)), wanted)
+        command = await runtime.exec(name, _adapt_kubectl_cp(list(options.command)), wanted)
     except RuntimeFailure as error:
-        raise OrchestraError(explain_start_error(error, asked.command)) from None
+        raise OrchestraError(explain_start_error(error, options.command)) from None
     # A terminal is one file descriptor for input and output. Otherwise there are stdin, if requested, stdout
     # and stderr.
-    ends = [Descriptor(fd) for fd in command.streams]
-    outputs = ends if asked.tty else ends[-2:]
+    files = [AsyncFile(fd) for fd in command.streams]
+    outputs = files if options.tty else files[-2:]
     ended = False
     try:
         await call.send(opened=True)
-        call.receive(Stdin(ends[0] if asked.stdin or asked.tty else None, tty=asked.tty).write)
+        call.receive(Stdin(files[0] if options.stdin or options.tty else None, tty=options.tty).write)
         async with asyncio.TaskGroup() as tasks:
             for source, field in zip(outputs, ("data", "stderr"), strict=False):
                 tasks.create_task(call.copy(source, field))
@@ -107,8 +107,8 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
                 source.finish()
         await call.send(exit_code=code)
     finally:
-        for end in ends:
-            end.close()
-        if not ended and not asked.outlasts_call:
+        for file in files:
+            file.close()
+        if not ended and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
                 await runtime.hang_up(command.name)

@@ -23,7 +23,7 @@ _DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 _WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 
 
-def _stamp(wall_ns: int) -> str:
+def _format_timestamp(wall_ns: int) -> str:
     seconds, nanos = divmod(max(0, wall_ns), NS_PER_SECOND)
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)) + f".{nanos:09d}Z"
 
@@ -35,9 +35,9 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
     if options.position:
         _, at, since = parse_position(options.position)
     elif options.HasField("since_seconds"):
-        since = _stamp(wall_ns - options.since_seconds * NS_PER_SECOND)
+        since = _format_timestamp(wall_ns - options.since_seconds * NS_PER_SECOND)
     elif options.HasField("since_time"):
-        since = _stamp(ns_of(options.since_time))
+        since = _format_timestamp(ns_of(options.since_time))
     return LogQuery(
         options.follow,
         options.tail_lines if options.HasField("tail_lines") else -1,
@@ -82,33 +82,33 @@ def _state_of(worker: PodWorker, name: str) -> ContainerState:
     return state
 
 
-async def push_log(call: Call, order: wire.OpenLog, worker: PodWorker) -> None:
+async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None:
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
-    state = _state_of(worker, order.options.container)
+    state = _state_of(worker, request.options.container)
     name = state.plan.name
     offset = worker.directory.log_offset
     runs = [number + offset for number in runs_of(worker.directory.logs / name)]
     # A run that is still starting has no log yet, so the previous run's log is the newest.
-    wanted = state.run - 1 if order.options.previous or state.run not in runs else state.run
-    if order.options.position:
-        wanted = parse_position(order.options.position)[0]
-    if order.options.previous and (wanted < 1 or wanted not in runs):
-        raise LogFailure(f'previous terminated container "{name}" in pod "{order.pod}" not found')
+    wanted = state.run - 1 if request.options.previous or state.run not in runs else state.run
+    if request.options.position:
+        wanted = parse_position(request.options.position)[0]
+    if request.options.previous and (wanted < 1 or wanted not in runs):
+        raise LogFailure(f'previous terminated container "{name}" in pod "{request.pod}" not found')
     if wanted not in runs and state.is_running:
         raise LogFailure(
-            f'the log of container "{name}" in pod "{order.pod}" has been removed from its node: a new one '
+            f'the log of container "{name}" in pod "{request.pod}" has been removed from its node: a new one '
             "begins with the container's next output"
         )
     if wanted not in runs:
         why = waiting_reason(worker.state, state)
         raise LogFailure(
-            f'container "{name}" in pod "{order.pod}" is waiting to start: {_WAITING.get(why, why)}'
+            f'container "{name}" in pod "{request.pod}" is waiting to start: {_WAITING.get(why, why)}'
         )
 
     def ended() -> bool:
         return state.run != wanted or not state.is_active
 
-    query = query_of(order.options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
+    query = query_of(request.options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
     async with aclosing(read_log_with_positions(worker.directory.log(name, wanted), query, ended)) as pieces:
         async for data, position in pieces:
             await call.write(api.LogChunk(data=data, position=position_text(wanted, position, query.since)))

@@ -44,11 +44,11 @@ async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> N
         await call.send(opened=True, entry=streams.MISSING)
         return
     try:
-        found = os.fstat(fd)
-        if stat.S_ISDIR(found.st_mode):
+        status = os.fstat(fd)
+        if stat.S_ISDIR(status.st_mode):
             await _send_directory(call, fd)
         else:
-            await _send_file(call, fd, found.st_size)
+            await _send_file(call, fd, status.st_size)
     except OSError as error:
         raise OrchestraError(f"cannot read the node's log: {error.strerror}") from None
     finally:
@@ -67,13 +67,13 @@ def open_inside(folder: Path, path: bytes) -> int:
     handle = os.open(top + os.path.normpath(b"/" + path.lstrip(b"/")), os.O_PATH | os.O_CLOEXEC)
     try:
         own_name = f"/proc/self/fd/{handle}".encode()
-        found = os.fstat(handle)
+        status = os.fstat(handle)
         resolved = os.readlink(own_name)
         # A link through /proc/PID/root can lead to a file of the same name in another mount namespace.
         is_inside = os.path.commonpath([top, os.path.join(b"/", resolved)]) == top and os.path.samestat(
-            found, os.lstat(resolved)
+            status, os.lstat(resolved)
         )
-        if not is_inside or not (stat.S_ISREG(found.st_mode) or stat.S_ISDIR(found.st_mode)):
+        if not is_inside or not (stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)):
             raise PermissionError("not a file or a directory in the log folder")
         return os.open(own_name, os.O_RDONLY | os.O_CLOEXEC)
     finally:

@@ -24,29 +24,29 @@ _CONNECT_SECONDS = 5.0
 
 async def connect_port(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
     """Relays a connection to a pod until both sides close. Raises: OrchestraError if connecting fails."""
-    await _carry(call, await _connected(worker, request.port))
+    await _relay(call, await _connect_to_pod(worker, request.port))
 
 
 async def connect_node_port(call: StreamCall, address: str, port: int) -> None:
     """Like `connect_port`, but for a port at the node's own address."""
     try:
-        link = await _dial(_socket_for(address), (address, port))
+        connection = await _dial(_socket_for(address), (address, port))
     except OSError as error:
-        raise OrchestraError(f"cannot connect to port {port} of the node: {_why(error)}") from None
-    await _carry(call, link)
+        raise OrchestraError(f"cannot connect to port {port} of the node: {_describe_error(error)}") from None
+    await _relay(call, connection)
 
 
-async def _carry(call: StreamCall, link: socket.socket) -> None:
+async def _relay(call: StreamCall, connection: socket.socket) -> None:
     loop = asyncio.get_running_loop()
-    with link:
+    with connection:
         client_ended = asyncio.Event()
 
         async def write(message: streams.StreamInput) -> None:
             try:
                 if message.data:
-                    await loop.sock_sendall(link, message.data)
+                    await loop.sock_sendall(connection, message.data)
                 if message.end:
-                    link.shutdown(socket.SHUT_WR)
+                    connection.shutdown(socket.SHUT_WR)
                     client_ended.set()
             except OSError:
                 # The pod has stopped reading. Its output still goes to the client.
@@ -55,23 +55,23 @@ async def _carry(call: StreamCall, link: socket.socket) -> None:
         await call.send(opened=True)
         call.receive(write)
         with contextlib.suppress(ConnectionError):
-            while data := await loop.sock_recv(link, PIECE_BYTES):
+            while data := await loop.sock_recv(connection, PIECE_BYTES):
                 await call.send(data=data)
         await call.send(data_end=True)
         await client_ended.wait()
 
 
-async def _connected(worker: "PodWorker", asked: streams.PortRequest) -> socket.socket:
+async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest) -> socket.socket:
     """Connects to a container port of a pod, from inside the pod's network namespace.
 
     On a node without a pod network, a declared container port may really be another port of the node.
     """
     network = worker.network
-    port = asked.port
+    port = port_request.port
     address = network.addresses[0]
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]
-    if not asked.HasField("proxy"):
+    if not port_request.HasField("proxy"):
         # Only port-forward also tries the loopback. The permission to use the proxy does not extend to it.
         addresses.append(("127.0.0.1", addresses[0][1]))
     why = ""
@@ -79,14 +79,14 @@ async def _connected(worker: "PodWorker", asked: streams.PortRequest) -> socket.
         try:
             return await _dial(await network.call_in_namespace(partial(_socket_for, target[0])), target)
         except OSError as error:
-            why = why or _why(error)
+            why = why or _describe_error(error)
     port_text = f"port {port}" + (
         f" ({addresses[0][1]} on the node)" if declared and not network.has_own_namespace else ""
     )
     raise OrchestraError(f"cannot connect to {port_text} of pod {worker.title}: {why}")
 
 
-def _why(error: OSError) -> str:
+def _describe_error(error: OSError) -> str:
     return os.strerror(error.errno).lower() if error.errno else "it does not answer"
 
 
@@ -94,14 +94,14 @@ def _socket_for(address: str) -> socket.socket:
     return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
 
 
-async def _dial(link: socket.socket, target: tuple[str, int]) -> socket.socket:
-    link.setblocking(False)
+async def _dial(connection: socket.socket, target: tuple[str, int]) -> socket.socket:
+    connection.setblocking(False)
     # With Nagle's algorithm, the end of a request would wait 40 ms for the acknowledgement of its start.
-    link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     try:
         async with asyncio.timeout(_CONNECT_SECONDS):
-            await asyncio.get_running_loop().sock_connect(link, target)
+            await asyncio.get_running_loop().sock_connect(connection, target)
     except BaseException:
-        link.close()
+        connection.close()
         raise
-    return link
+    return connection

@@ -33,7 +33,7 @@ _WAIT_S: Final = 60.0
 _PIECE_BYTES: Final = 256 << 10
 
 
-def objection(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
+def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     """Returns why the command is not safe on this node at present, or "" if it is safe."""
     volume = catalog.volumes.get(command.volume)
     if volume is None or not catalog.is_current or int(volume.metadata.resourceVersion) < command.revision:
@@ -42,15 +42,17 @@ def objection(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
         return "the volume was deleted"
     if catalog.is_outdated(command.volume):
         return OUTDATED_MESSAGE
-    is_held = volumes.HOLD in volume.metadata.annotations
-    takes_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
-    if takes_data and volumes.node_of(volume) == node:
+    is_on_hold = volumes.HOLD in volume.metadata.annotations
+    removes_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
+    if removes_data and volumes.node_of(volume) == node:
         return "the volume's data is on this node"
-    if command.verb == CopyCommand.INSTALL and not is_held:
+    if command.verb == CopyCommand.INSTALL and not is_on_hold:
         return "the volume is not on hold"
     # The last step of a move or a restore sends or replaces the data, and must not miss any write of a pod.
-    is_last_step = is_held and (command.verb == CopyCommand.INSTALL or command.source == volumes.DATA_FOLDER)
-    if (takes_data or is_last_step) and catalog.users(command.volume):
+    is_last_step = is_on_hold and (
+        command.verb == CopyCommand.INSTALL or command.source == volumes.DATA_FOLDER
+    )
+    if (removes_data or is_last_step) and catalog.users(command.volume):
         return "a pod still uses the volume"
     return ""
 
@@ -58,8 +60,8 @@ def objection(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
 async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_WAIT_S):
-            await catalog.wait_for(lambda: not objection(command, catalog, node))
-    if why := objection(command, catalog, node):
+            await catalog.wait_for(lambda: not why_unsafe(command, catalog, node))
+    if why := why_unsafe(command, catalog, node):
         raise OrchestraError(why)
 
 
@@ -135,26 +137,26 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     await call.send(result=result)
 
 
-async def _run(call: StreamCall, home: Path, words: list[str], pause: _Pause) -> bytes:
+async def _run(call: StreamCall, home: Path, arguments: list[str], pause: _Pause) -> bytes:
     """Runs the copier, and returns its serialized CopyResult. See `copier/__main__.py` for the protocol."""
     async with contextlib.AsyncExitStack() as stack:
-        control, their_control = map(stack.enter_context, socket.socketpair())
-        data, their_data = map(stack.enter_context, socket.socketpair())
+        control, copier_control = map(stack.enter_context, socket.socketpair())
+        data, copier_data = map(stack.enter_context, socket.socketpair())
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.volumes.copier"),
-            *(str(home), str(pause.lock), str(their_control.fileno()), *words),
-            stdin=their_data.fileno(),
-            stdout=their_data.fileno(),
-            pass_fds=[their_control.fileno()],
+            *(str(home), str(pause.lock), str(copier_control.fileno()), *arguments),
+            stdin=copier_data.fileno(),
+            stdout=copier_data.fileno(),
+            pass_fds=[copier_control.fileno()],
             start_new_session=True,
         )
-        stack.push_async_callback(_end, process)
-        their_control.close()
-        their_data.close()
-        talking = asyncio.create_task(_talk(*await _streams(control, stack), pause))
-        stack.callback(talking.cancel)
+        stack.push_async_callback(_kill, process)
+        copier_control.close()
+        copier_data.close()
+        control_task = asyncio.create_task(_handle_control_messages(*await _streams(control, stack), pause))
+        stack.callback(control_task.cancel)
         await _pass_frames(call, *await _streams(data, stack))
-        return await talking
+        return await control_task
 
 
 async def _streams(
@@ -167,7 +169,7 @@ async def _streams(
     return reader, writer
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _kill(process: asyncio.subprocess.Process) -> None:
     with contextlib.suppress(ProcessLookupError):
         process.kill()
     await process.wait()
@@ -193,7 +195,9 @@ async def _pass_frames(call: StreamCall, reader: asyncio.StreamReader, writer: a
             await call.send(data=data)
 
 
-async def _talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pause: _Pause) -> bytes:
+async def _handle_control_messages(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pause: _Pause
+) -> bytes:
     """Handles the copier's JSON messages on the control socket, and returns its result."""
     with contextlib.closing(writer):
         async for line in reader:

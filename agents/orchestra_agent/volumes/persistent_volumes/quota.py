@@ -55,7 +55,7 @@ def limit_folder(folder: Path, size: int) -> bool:
     Raises: OSError, VolumeFailure.
     """
     # Only the host's real root, uid 0, may set quotas.
-    if user_ids.machine_user() != 0:
+    if user_ids.host_uid() != 0:
         return False
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

@@ -70,7 +70,7 @@ class SystemMounts:
     """
 
     def __init__(self, spawner_root: str, namespace: str) -> None:
-        if not namespace or user_ids.machine_user() != 0:
+        if not namespace or user_ids.host_uid() != 0:
             raise VolumeFailure("only an agent that runs as root, with namespaces, mounts NFS and devices")
         self._root = spawner_root
         self._enter = ["nsenter", f"--mount={namespace}", "--"]

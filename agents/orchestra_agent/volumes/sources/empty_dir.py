@@ -37,7 +37,7 @@ def fs_group(pod: core.Pod) -> int:
     A rootless agent can use only the groups that its user namespace maps.
     """
     context = pod.spec.securityContext
-    can_give = user_ids.machine_user() == 0 or context.fsGroup < user_ids.own.count
+    can_give = user_ids.host_uid() == 0 or context.fsGroup < user_ids.agent_namespace.count
     return context.fsGroup if context.HasField("fsGroup") and can_give else -1
 
 

@@ -220,7 +220,7 @@ class PodTokens:
         if self._follows_kubelet_defaults and (token_path.is_symlink() or not token_path.exists()):
             files = {name: VolumeFile(text, _FILE_MODE) for name, text in texts.items()}
             # Only the host's root can give the token to any uid. A rootless agent may not have it mapped.
-            if user_ids.machine_user() == 0:
+            if user_ids.host_uid() == 0:
                 files[service_account_files.TOKEN] = token_file(token, self._pod.spec)
             provide_empty_dir(core.EmptyDirVolumeSource(), folder, fs_group(self._pod), is_sticky=True)
             write_files(folder, files, fs_group(self._pod))

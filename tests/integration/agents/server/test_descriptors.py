@@ -1,11 +1,11 @@
-"""Descriptor, with pipes."""
+"""AsyncFile, with pipes."""
 
 import asyncio
 import os
 
 import pytest
 
-from orchestra_agent.server.streams.descriptors import Descriptor
+from orchestra_agent.server.streams.descriptors import AsyncFile
 
 
 def pipe() -> tuple[int, int]:
@@ -13,7 +13,7 @@ def pipe() -> tuple[int, int]:
 
 
 async def test_all_data_passes_through_a_small_pipe() -> None:
-    source, target = map(Descriptor, pipe())
+    source, target = map(AsyncFile, pipe())
     data = os.urandom(3_000_000)
 
     async def write() -> None:
@@ -32,7 +32,7 @@ async def test_all_data_passes_through_a_small_pipe() -> None:
 
 async def test_finish_ends_reading_after_the_data_that_is_there() -> None:
     read, write = pipe()
-    source = Descriptor(read)
+    source = AsyncFile(read)
     waiting = asyncio.create_task(source.read())
     await asyncio.sleep(0)
     source.finish()
@@ -46,7 +46,7 @@ async def test_finish_ends_reading_after_the_data_that_is_there() -> None:
 
 async def test_close_ends_a_waiting_read() -> None:
     read, write = pipe()
-    source, target = Descriptor(read), Descriptor(write)
+    source, target = AsyncFile(read), AsyncFile(write)
     reading = asyncio.create_task(source.read())
     writing = asyncio.create_task(target.write(bytes(1_000_000)))
     await asyncio.sleep(0)
@@ -62,7 +62,7 @@ async def test_close_ends_a_waiting_read() -> None:
 
 async def test_writing_fails_without_a_reader() -> None:
     read, write = pipe()
-    target = Descriptor(write)
+    target = AsyncFile(write)
     os.close(read)
     with pytest.raises(BrokenPipeError):
         await target.write(b"x")

@@ -13,9 +13,9 @@ from orchestra_agent.node.pressure import (
     CRITICAL_PRIORITY,
     MIB,
     Candidate,
-    Reading,
+    EvictionSignal,
+    PressureReading,
     Shortage,
-    Signal,
     is_worth_stopping,
     message,
     parse_thresholds,
@@ -33,32 +33,45 @@ GIB = 1024 * MIB
 @pytest.mark.parametrize(
     ("signal", "capacity", "said", "wanted"),
     [
-        (Signal.MEMORY, 512 * MIB, None, 512 * MIB // 20),
-        (Signal.MEMORY, 8 * GIB, None, 100 * MIB),
-        (Signal.DISK, 8 * GIB, None, 8 * GIB // 10),
-        (Signal.DISK, 4096 * GIB, None, GIB),
-        (Signal.DISK, 100 * GIB, "10%", 10 * GIB),
-        (Signal.MEMORY, 8 * GIB, "1Gi", GIB),
-        (Signal.INODES, 0, "5%", 0),
+        (EvictionSignal.MEMORY, 512 * MIB, None, 512 * MIB // 20),
+        (EvictionSignal.MEMORY, 8 * GIB, None, 100 * MIB),
+        (EvictionSignal.DISK, 8 * GIB, None, 8 * GIB // 10),
+        (EvictionSignal.DISK, 4096 * GIB, None, GIB),
+        (EvictionSignal.DISK, 100 * GIB, "10%", 10 * GIB),
+        (EvictionSignal.MEMORY, 8 * GIB, "1Gi", GIB),
+        (EvictionSignal.INODES, 0, "5%", 0),
     ],
 )
-def test_threshold(signal: Signal, capacity: int, said: str | None, wanted: int) -> None:
+def test_threshold(signal: EvictionSignal, capacity: int, said: str | None, wanted: int) -> None:
     assert threshold(signal, {signal: said} if said else {}, capacity) == wanted
 
 
 def test_parse_thresholds() -> None:
     said = parse_thresholds(["memory.available<100Mi", "nodefs.available<10%"])
-    assert said == {Signal.MEMORY: "100Mi", Signal.DISK: "10%"}
+    assert said == {EvictionSignal.MEMORY: "100Mi", EvictionSignal.DISK: "10%"}
     for wrong in ("memory<1Gi", "memory.available", "memory.available<lots"):
         with pytest.raises(UsageError):
             parse_thresholds([wrong])
 
 
 def test_memory_shortage_comes_first() -> None:
-    capacity = {Signal.MEMORY: GIB, Signal.DISK: 10 * GIB, Signal.INODES: 0, Signal.PIDS: 32768}
-    free = {Signal.MEMORY: 10 * MIB, Signal.DISK: MIB, Signal.INODES: 0, Signal.PIDS: 30000}
-    assert [each.signal for each in shortages(Reading(capacity, free), {})] == [Signal.MEMORY, Signal.DISK]
-    assert shortages(Reading(capacity, capacity), {}) == []
+    capacity = {
+        EvictionSignal.MEMORY: GIB,
+        EvictionSignal.DISK: 10 * GIB,
+        EvictionSignal.INODES: 0,
+        EvictionSignal.PIDS: 32768,
+    }
+    free = {
+        EvictionSignal.MEMORY: 10 * MIB,
+        EvictionSignal.DISK: MIB,
+        EvictionSignal.INODES: 0,
+        EvictionSignal.PIDS: 30000,
+    }
+    assert [each.signal for each in shortages(PressureReading(capacity, free), {})] == [
+        EvictionSignal.MEMORY,
+        EvictionSignal.DISK,
+    ]
+    assert shortages(PressureReading(capacity, capacity), {}) == []
 
 
 @pytest.mark.parametrize(
@@ -101,7 +114,7 @@ def test_pods_are_ranked_by_pod_level_requests_sidecars_and_overhead() -> None:
 
 
 def test_eviction_message() -> None:
-    short = Shortage(Signal.MEMORY, 100 * MIB, 50 * MIB)
+    short = Shortage(EvictionSignal.MEMORY, 100 * MIB, 50 * MIB)
     chosen = Candidate("u", 0, 300 * MIB, 100 * MIB, (("a", 250 * MIB, 50 * MIB), ("b", 50 * MIB, 50 * MIB)))
     assert message(short, chosen) == (
         "The node was low on resource: memory. Threshold quantity: 100Mi, available: 50Mi. "
@@ -117,7 +130,7 @@ def test_maximum_of_processes(tmp_path: Path, numbers: int, threads: int, most: 
 
 
 def test_a_pod_with_claims_goes_only_if_that_helps_the_disk() -> None:
-    short = Shortage(Signal.DISK, 300 * MIB, 0)
+    short = Shortage(EvictionSignal.DISK, 300 * MIB, 0)
     assert not is_worth_stopping(Candidate("db", 0, MIB, 0), short)
     assert is_worth_stopping(Candidate("db", 0, 30 * MIB, 0), short)
 

@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.base.units import NS_PER_MS
 from orchestra.pb.agent_v1_pb2 import LoadQuery, LoadReport
-from orchestra_agent.server.autoscaling.load_watch import LoadWatch, Sample
+from orchestra_agent.server.autoscaling.load_watch import ContainerSample, LoadWatch
 
 MIB = 1 << 20
 # A function of the time in milliseconds.
@@ -34,7 +34,7 @@ class Pod:
         self.watch.follow(0, ["p"])
         self.cpu, self.memory = cpu, memory
         self.now_ms, self.started_ms, self.run, self.cpu_ns = 0, -age_ms, 1, 0
-        self.others: dict[str, Sample] = {}
+        self.others: dict[str, ContainerSample] = {}
         self.is_running = True
 
     def restart(self) -> None:
@@ -46,7 +46,7 @@ class Pod:
             self.cpu_ns += sum(self.cpu(ms) * 10_000 for ms in range(self.now_ms, self.now_ms + 500, 10))
             self.now_ms += 500
             age_ns = (self.now_ms - self.started_ms) * NS_PER_MS
-            main = Sample(self.run, age_ns, self.cpu_ns, self.memory(self.now_ms))
+            main = ContainerSample(self.run, age_ns, self.cpu_ns, self.memory(self.now_ms))
             samples = {"p": {"main": main, **self.others}} if self.is_running else {}
             told += self._told(self.watch.step(self.now_ms * NS_PER_MS, samples))
             if self.now_ms % 15_000 == 500:
@@ -139,7 +139,7 @@ def test_the_work_of_starting_is_no_load() -> None:
 
 def test_a_restart_withdraws_the_whole_pod_until_the_new_run_is_measured() -> None:
     pod = Pod(lambda ms: 300)
-    pod.others["side"] = Sample(1, 60_000 * NS_PER_MS, 5, MIB)
+    pod.others["side"] = ContainerSample(1, 60_000 * NS_PER_MS, 5, MIB)
     pod.until(18_000)
     pod.restart()
     whole = {"main": (300, 50 * MIB), "side": (0, MIB)}

@@ -3,16 +3,16 @@
 from pathlib import Path
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra_agent.server.autoscaling.sampler import Group, layout_of
+from orchestra_agent.server.autoscaling.sampler import ContainerCgroup, find_counter_files
 
 MIB = 1 << 20
 
 
 def test_the_working_set_leaves_out_idle_page_cache_and_follows_changes(tmp_path: Path) -> None:
-    assert layout_of({"": str(tmp_path)}) is None
+    assert find_counter_files({"": str(tmp_path)}) is None
     (tmp_path / "memory.current").touch()
     (folder := tmp_path / "main.1").mkdir()
-    group = Group(layout_of({"": str(tmp_path)}), "main.1", keeps_open=True)
+    group = ContainerCgroup(find_counter_files({"": str(tmp_path)}), "main.1", keeps_open=True)
 
     def working_set_mib(seconds: int, cpu_ms: int, usage_mib: int, inactive_mib: int) -> int:
         (folder / "cpu.stat").write_text(f"usage_usec {cpu_ms * 1000}\nuser_usec 1\n")

@@ -5,7 +5,7 @@ import pytest
 from orchestra.objects import volumes
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb.copies_v1_pb2 import CopyCommand
-from orchestra_agent.server.streams.volume_copies import objection
+from orchestra_agent.server.streams.volume_copies import why_unsafe
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from tests.unit.control.controllers.storage.plans.copies.test_planner import World
 
@@ -36,4 +36,4 @@ def test_objections_for_a_volume_on_n1(fields, node, state, why):
         advance(catalog.last_known.setdefault("v", World().volume))
     if "used" in state:
         catalog.use("pod", {"v"})
-    assert objection(CopyCommand(**{"volume": "v", "uid": "u"} | fields), catalog, node) == why
+    assert why_unsafe(CopyCommand(**{"volume": "v", "uid": "u"} | fields), catalog, node) == why
