@@ -83,7 +83,7 @@ class MasterHandler:
 
     def follow_loads(self, uids: Sequence[str]) -> None:
         """Replaces the set of pods whose CPU and memory usage the node reports for autoscalers."""
-        self._loads.set_folders(uids)
+        self._loads.follow(uids)
 
     def handle_load_query(self, query: wire.LoadQuery) -> None:
         """Reports the current usage of the pods that were passed to `follow_loads`."""
