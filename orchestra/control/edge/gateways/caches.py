@@ -1,4 +1,8 @@
-"""Caches of the Gateway API's whole objects. The shared informers keep only the metadata of custom kinds."""
+"""Runs informers that cache whole objects of the Gateway API.
+
+The leader's shared informers keep only the metadata of custom resources, so the Gateway controller
+(`controllers.py`) and the dashboard (`insight/gateway_routes.py`) run their own through `run_with_caches`.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
@@ -15,16 +19,21 @@ from orchestra.pb import custom
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
 
-# The definitions come and change together.
+# The Gateway API's CustomResourceDefinitions are applied together. Waiting this long after the first change
+# avoids a restart for each of them.
 _SETTLE_SECONDS: Final = 0.1
 
-Reader = Callable[[Mapping[str, Informer[custom.CustomObject]]], Awaitable[None]]
+# A coroutine function that gets the informers by the name of their kind. They may not have synced yet.
+CacheReader = Callable[[Mapping[str, Informer[custom.CustomObject]]], Awaitable[None]]
 
 
-async def run_with_caches(objects: ObjectStore, kinds: Collection[str], name: str, reader: Reader) -> None:
-    """Runs a reader under a name, with the caches of those kinds that are defined, until it is cancelled.
+async def run_with_caches(
+    objects: ObjectStore, kinds: Collection[str], name: str, reader: CacheReader
+) -> None:
+    """Runs `reader` with an informer for each of `kinds` that is installed, until it is cancelled.
 
-    The reader begins again with new caches whenever one of the definitions changes.
+    Whenever the CustomResourceDefinition of one of these kinds changes, `reader` is cancelled and started
+    again with new informers. `name` is the name of its task.
     """
     redefined = asyncio.Event()
 
@@ -39,7 +48,7 @@ async def run_with_caches(objects: ObjectStore, kinds: Collection[str], name: st
             defined: Iterable[Kind[Any]] = filter(
                 None, (objects.kinds.in_group(GROUP, each) for each in kinds)
             )
-            caches = {kind.kind: Informer(objects, kind, trim=_outline) for kind in defined}
+            caches = {kind.kind: Informer(objects, kind, trim=_trim) for kind in defined}
             async with Supervisor("gateways", rng=objects.rng) as tasks:
                 for kind, cache in caches.items():
                     tasks.start(f"informer/{kind}", cache.run)
@@ -50,7 +59,8 @@ async def run_with_caches(objects: ObjectStore, kinds: Collection[str], name: st
         unfollow()
 
 
-def _outline(obj: custom.CustomObject) -> custom.CustomObject:
-    outline = copy_of(obj)
-    outline.metadata.annotations.pop(LAST_APPLIED, None)
-    return compact(outline)
+def _trim(obj: custom.CustomObject) -> custom.CustomObject:
+    """Returns a copy for the cache that needs less memory, without kubectl's last-applied annotation."""
+    trimmed = copy_of(obj)
+    trimmed.metadata.annotations.pop(LAST_APPLIED, None)
+    return compact(trimmed)

@@ -1,4 +1,12 @@
-"""Follows the Gateway API's objects, and runs their planner and the writer of their statuses."""
+"""The main loop of the Gateway API controller. `edge/loader.py` calls `run` on the leader.
+
+It watches the Gateway API's objects and the built-in objects to which they refer, and reports each change to
+the `Planner`. The planner computes a plan for each object (its routes and conditions, without I/O) and puts
+the routes into the table that is sent to the nodes' proxies. `status_writer.py` then writes the statuses.
+
+A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
+addresses, and "NAMESPACE/GATEWAY/PORT" for a port behind a Gateway's Service.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
@@ -17,20 +25,25 @@ from orchestra.control.edge.front_services import is_front_service
 from orchestra.control.edge.gateways.caches import run_with_caches
 from orchestra.control.edge.gateways.plans.inputs import (
     GATEWAY,
-    GRANT,
-    POOL,
+    POOL_FACT,
+    REFERENCE_GRANT,
     ROUTE_KINDS,
     TLS_POLICY,
-    Cluster,
+    ClusterLookups,
     Fact,
-    Given,
-    Ref,
+    ParsedResource,
+    ResourceRef,
 )
 from orchestra.control.edge.gateways.plans.listeners import secrets_of
 from orchestra.control.edge.gateways.plans.patterns import compile_ahead, has_patterns
 from orchestra.control.edge.gateways.plans.planner import KINDS, Planner
 from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
-from orchestra.control.edge.gateways.status_writer import OWN_CLASS, StatusReconciler, own_class, service_name
+from orchestra.control.edge.gateways.status_writer import (
+    DEFAULT_CLASS_REF,
+    GatewayStatusReconciler,
+    default_gateway_class,
+    service_name,
+)
 from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.pb import core, custom
@@ -42,17 +55,17 @@ _WORKERS: Final = 4
 
 
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
-    """Works until it is cancelled, and reads all objects again whenever one of their definitions changes.
+    """Runs until cancelled, and reads all objects again whenever one of their definitions changes.
 
-    The table keeps its routes meanwhile.
+    The route table keeps its routes meanwhile. `caught_up` is called once all existing objects are planned.
     """
     await run_with_caches(
-        edge.context.objects, KINDS, "planner", lambda caches: _Planning(edge, caches).run(caught_up)
+        edge.context.objects, KINDS, "planner", lambda caches: _PlannerLoop(edge, caches).run(caught_up)
     )
 
 
-class _Planning:
-    """Tells a planner of each change, and lets it take one step at a time."""
+class _PlannerLoop:
+    """Passes each change to the planner, and yields to the event loop after planning each object."""
 
     def __init__(self, edge: Edge, caches: Mapping[str, Informer[custom.CustomObject]]) -> None:
         self._edge = edge
@@ -60,14 +73,15 @@ class _Planning:
         self._services = edge.context.informers.of(SERVICE)
         self._namespaces = edge.context.informers.of(NAMESPACE)
         self._cidrs = edge.context.informers.of(SERVICE_CIDR)
-        self._queue: WorkQueue[Ref] = WorkQueue(rng=edge.context.objects.rng)
+        # The objects whose status may have to be written.
+        self._queue: WorkQueue[ResourceRef] = WorkQueue(rng=edge.context.objects.rng)
         self._has_work = asyncio.Event()
         self._ports = TargetPorts()
         # Each Gateway, by the key of its Service.
-        self._by_service: dict[Key, Ref] = {}
-        cluster = Cluster(
+        self._gateways_by_service: dict[Key, ResourceRef] = {}
+        cluster = ClusterLookups(
             self._services.get,
-            self._labels,
+            self._namespace_labels,
             self._certificate,
             lambda: edge.front_services.has_pool,
             is_front_service,
@@ -86,32 +100,33 @@ class _Planning:
             self._adopt_ports()
             for unsubscribe in self._subscribe():
                 stack.callback(unsubscribe)
-            self._planner.outdate(OWN_CLASS)
-            # An object may have gone while no planner ran.
+            self._planner.invalidate(DEFAULT_CLASS_REF)
+            # The table may have routes of objects that were deleted while no planner was running.
             for kind in (GATEWAY, *ROUTE_KINDS):
                 for source in edge.table.sources(kind):
-                    self._planner.outdate(Ref(*source.split("/")[:3]))
+                    self._planner.invalidate(ResourceRef(*source.split("/")[:3]))
             await self._plan_all()
             caught_up()
             async with Supervisor("statuses", rng=edge.context.objects.rng) as tasks:
-                reconciler = StatusReconciler(edge, self._planner, self._caches, self._queue)
+                reconciler = GatewayStatusReconciler(edge, self._planner, self._caches, self._queue)
                 tasks.start("controller/gateway", Controller("gateway", reconciler, _WORKERS).run)
                 while True:
                     await self._has_work.wait()
                     await self._plan_all()
 
     def _adopt_ports(self) -> None:
-        """Each Gateway's Service has the target ports that the last leader has chosen."""
+        """Recovers the previous leader's choice of target ports from each Gateway's Service."""
         gateways = self._caches[GATEWAY].list() if GATEWAY in self._caches else []
-        for its in sorted(
+        for metadata in sorted(
             (each.metadata for each in gateways), key=lambda each: each.creationTimestamp.seconds
         ):
-            ref = Ref(GATEWAY, its.namespace, its.name)
-            # Planning the oldest first keeps a younger one from having the nodes' ports for a moment.
-            self._planner.outdate(ref)
-            service = self._services.get(its.namespace, service_name(its.name))
-            for port in () if service is None else service.spec.ports:
-                self._ports.adopt(ref, port.port, port.targetPort.intVal)
+            ref = ResourceRef(GATEWAY, metadata.namespace, metadata.name)
+            # Planning the oldest first keeps a younger Gateway from getting the nodes' ports for a moment.
+            self._planner.invalidate(ref)
+            service = self._services.get(metadata.namespace, service_name(metadata.name))
+            if service is not None:
+                for port in service.spec.ports:
+                    self._ports.adopt(ref, port.port, port.targetPort.intVal)
 
     def _subscribe(self) -> list[Callable[[], None]]:
         edge = self._edge
@@ -120,50 +135,52 @@ class _Planning:
             self._services.subscribe(self._service_changed),
             self._namespaces.subscribe(partial(self._built_in_changed, "Namespace")),
             edge.secrets.informer.subscribe(partial(self._built_in_changed, "Secret")),
-            self._cidrs.subscribe(lambda old, new: self._changed(POOL)),
+            self._cidrs.subscribe(lambda old, new: self._fact_changed(POOL_FACT)),
             *edge.front_services.subscribe(self._front_service_changed),
             edge.front_status_changed.subscribe(self._front_status_changed),
             edge.rejections_changed.subscribe(self._rejections_changed),
         ]
 
     async def _plan_all(self) -> None:
-        while (ref := self._planner.next_due()) is not None:
+        while (ref := self._planner.next_outdated()) is not None:
             try:
                 if ref.kind == GATEWAY:
                     await self._check_secrets(ref)
                 elif ref.kind in ROUTE_KINDS:
                     await self._compile_patterns(ref)
-                self._planner.plan(ref, self._given(ref))
+                self._planner.plan(ref, self._parsed(ref))
             except Exception as error:  # noqa: BLE001 - a definition without its schema admits any object
                 log.error("an object cannot be planned, and is not served", error, object=str(ref))
                 self._planner.plan(ref, None)
             await asyncio.sleep(0)
         self._has_work.clear()
 
-    async def _check_secrets(self, ref: Ref) -> None:
-        """Checks a Gateway's certificates in steps, because together they may take long."""
-        if (gateway := self._given(ref)) is not None:
+    async def _check_secrets(self, ref: ResourceRef) -> None:
+        """Validates a Gateway's TLS Secrets, one per event loop iteration, to cache them for its plan."""
+        if (gateway := self._parsed(ref)) is not None:
             for listener in gateway.spec["listeners"]:
                 for secret in secrets_of(gateway, listener):
                     self._certificate(secret.namespace, secret.name)
                     await asyncio.sleep(0)
 
-    async def _compile_patterns(self, ref: Ref) -> None:
+    async def _compile_patterns(self, ref: ResourceRef) -> None:
         """Compiles a route's regular expressions in a thread, so that its plan finds them cached."""
         obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
         if obj is not None and has_patterns(obj):
             await compute_in_thread(partial(compile_ahead, obj), "ingress")
 
-    def _given(self, ref: Ref) -> Given | None:
+    def _parsed(self, ref: ResourceRef) -> ParsedResource | None:
+        """Returns the parsed object, or None if it does not exist."""
         if (cache := self._caches.get(ref.kind)) is None:
             return None
         obj = cache.get(ref.namespace, ref.name)
-        if obj is None and ref == OWN_CLASS:
-            # It is about to be created again, and its Gateways keep their addresses meanwhile.
-            obj = own_class(cache.kind)
-        return None if obj is None else Given.of(ref, obj)
+        if obj is None and ref == DEFAULT_CLASS_REF:
+            # Orchestra's own class is about to be created again, and its Gateways keep their addresses
+            # meanwhile.
+            obj = default_gateway_class(cache.kind)
+        return None if obj is None else ParsedResource.parse(ref, obj)
 
-    def _labels(self, name: str) -> Mapping[str, str]:
+    def _namespace_labels(self, name: str) -> Mapping[str, str]:
         namespace = self._namespaces.get("", name)
         return {} if namespace is None else namespace.metadata.labels
 
@@ -174,56 +191,59 @@ class _Planning:
     def _object_changed(
         self, kind: str, old: custom.CustomObject | None, new: custom.CustomObject | None
     ) -> None:
-        ref = _ref(kind, old, new)
+        ref = _ref_of(kind, old, new)
         if kind == GATEWAY and old is None:
-            self._by_service[ref.namespace, service_name(ref.name)] = ref
+            self._gateways_by_service[ref.namespace, service_name(ref.name)] = ref
         elif kind == GATEWAY and new is None:
-            self._by_service.pop((ref.namespace, service_name(ref.name)), None)
-        if old is None or new is None or _planned_part(old) != _planned_part(new):
-            self._planner.outdate(ref)
+            self._gateways_by_service.pop((ref.namespace, service_name(ref.name)), None)
+        if old is None or new is None or _plan_version(old) != _plan_version(new):
+            self._planner.invalidate(ref)
             self._has_work.set()
-        elif kind not in (GRANT, TLS_POLICY):
+        elif kind not in (REFERENCE_GRANT, TLS_POLICY):
+            # The plan is still valid, but the status may have been overwritten.
             self._queue.add(ref)
 
     def _built_in_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:
-        self._changed(_ref(kind, old, new))
+        self._fact_changed(_ref_of(kind, old, new))
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         if old is None or new is None or old.spec != new.spec:
             self._built_in_changed("Service", old, new)
 
-    def _changed(self, fact: Fact) -> None:
-        if self._planner.changed(fact):
+    def _fact_changed(self, fact: Fact) -> None:
+        if self._planner.invalidate_dependents(fact):
             self._has_work.set()
 
     def _front_service_changed(self, key: Key) -> None:
-        if (ref := self._by_service.get(key)) in self._planner.gateways:
+        if (ref := self._gateways_by_service.get(key)) in self._planner.gateways:
             self._queue.add(ref)
 
     def _front_status_changed(self, fronts: Collection[str] | None) -> None:
-        """A Gateway's own front concerns only that Gateway, and a port of the nodes may concern all."""
+        """Queues the Gateways whose fronts have changed. A port of the nodes may concern all Gateways."""
         if fronts is None or any(front.count("/") != 2 for front in fronts):
             self._queue_gateways()
             return
         for front in fronts:
-            self._queue.add(Ref(GATEWAY, *front.split("/")[:2]))
+            self._queue.add(ResourceRef(GATEWAY, *front.split("/")[:2]))
 
     def _queue_gateways(self) -> None:
         for ref in self._planner.gateways:
             self._queue.add(ref)
 
     def _rejections_changed(self, name: str) -> None:
+        """Handles a changed conflict between routes, or a changed refusal by a proxy."""
         words = name.split("/")
         if len(words) == 2:
-            # It is a certificate.
+            # It is the NAMESPACE/NAME of a TLS Secret, which any Gateway may use.
             self._queue_gateways()
         elif len(words) == 3 and words[0] in ROUTE_KINDS:
-            self._queue.add(Ref(*words))
+            self._queue.add(ResourceRef(*words))
 
 
-def _ref(kind: str, old: ApiObject | None, new: ApiObject | None) -> Ref:
-    return Ref(kind, *key_of(latest(old, new)))
+def _ref_of(kind: str, old: ApiObject | None, new: ApiObject | None) -> ResourceRef:
+    return ResourceRef(kind, *key_of(latest(old, new)))
 
 
-def _planned_part(obj: ApiObject) -> tuple[int, dict[str, str]]:
+def _plan_version(obj: ApiObject) -> tuple[int, dict[str, str]]:
+    """Returns the values that change whenever an object has to be planned again."""
     return obj.metadata.generation, dict(obj.metadata.annotations)

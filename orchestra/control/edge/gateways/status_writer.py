@@ -1,4 +1,10 @@
-"""Writes what follows from the plans: statuses, each Gateway's Service, and the class `orchestra`."""
+"""The reconciler that makes all writes of the Gateway API controller. `controllers.py` runs it.
+
+It writes the statuses of GatewayClasses, Gateways and routes, maintains a Service for each Gateway, and
+creates the GatewayClass `orchestra`. It works from plans, which are the routes and conditions that the
+`Planner` has computed for each object, and from the nodes' reports about their fronts (the ports on which
+proxies listen).
+"""
 
 import hashlib
 import re
@@ -16,9 +22,19 @@ from orchestra.control.edge.context import Edge
 from orchestra.control.edge.front_services import is_front_service
 from orchestra.control.edge.gateways.plans import statuses
 from orchestra.control.edge.gateways.plans.gateways import GatewayPlan
-from orchestra.control.edge.gateways.plans.inputs import GATEWAY, GATEWAY_CLASS, Given, Json, Ref
+from orchestra.control.edge.gateways.plans.inputs import (
+    GATEWAY,
+    GATEWAY_CLASS,
+    Json,
+    ParsedResource,
+    ResourceRef,
+)
 from orchestra.control.edge.gateways.plans.planner import Planner
-from orchestra.control.edge.gateways.plans.programmed import Observed, next_change, reach_of
+from orchestra.control.edge.gateways.plans.programmed import (
+    ObservedGateway,
+    next_certificate_change,
+    programmed_status,
+)
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.kinds import SERVICE, Kind, kind_of
 from orchestra.objects.names import dns_1035_label, label_value
@@ -27,55 +43,60 @@ from orchestra.objects.times import format_seconds
 from orchestra.pb import core, custom, meta
 from orchestra.store.informer import Informer
 
-OWN_CLASS: Final = Ref(GATEWAY_CLASS, "", CLASS)
-# While routes come in a flood, a Gateway's attachedRoutes is written this often.
+DEFAULT_CLASS_REF: Final = ResourceRef(GATEWAY_CLASS, "", CLASS)
+# While many routes are being created, a Gateway's attachedRoutes is written at most this often.
 _COOLDOWN_NS: Final = NS_PER_SECOND // 10
-# No event says that a quota or a webhook would now let a Service pass.
+# When to retry a refused write of a Service. No watch event shows that a quota or a webhook would now admit
+# it.
 _RETRY_NS: Final = 10 * NS_PER_SECOND
 
 
-def own_class(kind: Kind[custom.CustomObject]) -> custom.CustomObject:
-    """The GatewayClass that every cluster with the definitions has."""
-    made = kind.new()
-    made.apiVersion = f"{GROUP}/v1"
-    made.metadata.name = CLASS
-    made.content = encoded_content({"spec": {"controllerName": CONTROLLER}})
-    return made
+def default_gateway_class(kind: Kind[custom.CustomObject]) -> custom.CustomObject:
+    """Returns the GatewayClass `orchestra`, which every cluster with the Gateway API's definitions gets."""
+    gateway_class = kind.new()
+    gateway_class.apiVersion = f"{GROUP}/v1"
+    gateway_class.metadata.name = CLASS
+    gateway_class.content = encoded_content({"spec": {"controllerName": CONTROLLER}})
+    return gateway_class
 
 
 def service_name(gateway: str) -> str:
-    """The name of a Gateway's Service. A Gateway's name may be too long for one, or have dots."""
-    if not dns_1035_label(name := f"{gateway}-orchestra"):
+    """Returns the name of a Gateway's Service. The Gateway's own name may be too long, or have dots."""
+    name = f"{gateway}-orchestra"
+    name_errors = dns_1035_label(name)
+    if not name_errors:
         return name
     readable = re.sub("^[^a-z]+", "", gateway.replace(".", "-"))[:40] or "gateway"
     return f"{readable}-orchestra-{hashlib.sha256(gateway.encode()).hexdigest()[:8]}"
 
 
-def _service_metadata(gateway: Given) -> meta.ObjectMeta:
-    given = gateway.spec.get("infrastructure", {})
+def _service_metadata(gateway: ParsedResource) -> meta.ObjectMeta:
+    infrastructure = gateway.spec.get("infrastructure", {})
     name = gateway.ref.name
-    named = {} if label_value(name) else {f"{GROUP}/gateway-name": name}
+    # The standard label is left out if the Gateway's name is not a valid label value.
+    value_errors = label_value(name)
+    name_label = {} if value_errors else {f"{GROUP}/gateway-name": name}
     owner = meta.OwnerReference(
         apiVersion=f"{GROUP}/v1", kind=GATEWAY, name=name, uid=gateway.metadata.uid, controller=True
     )
     return meta.ObjectMeta(
         namespace=gateway.ref.namespace,
         name=service_name(name),
-        labels={**given.get("labels", {}), **named},
-        annotations=given.get("annotations", {}),
+        labels={**infrastructure.get("labels", {}), **name_label},
+        annotations=infrastructure.get("annotations", {}),
         ownerReferences=[owner],
     )
 
 
-class StatusReconciler:
-    """Its keys are classes, Gateways and routes. `caches` has the informer of each kind that is defined."""
+class GatewayStatusReconciler:
+    """Reconciles GatewayClasses, Gateways and routes. `caches` has an informer for each installed kind."""
 
     def __init__(
         self,
         edge: Edge,
         planner: Planner,
         caches: Mapping[str, Informer[custom.CustomObject]],
-        queue: WorkQueue[Ref],
+        queue: WorkQueue[ResourceRef],
     ) -> None:
         self.queue = queue
         self.informers = edge.front_services.informers
@@ -84,90 +105,102 @@ class StatusReconciler:
         self._caches = caches
         self._objects = edge.context.objects
 
-    def all_keys(self) -> list[Ref]:
-        """Returns none, because the planner has queued all keys."""
+    def all_keys(self) -> list[ResourceRef]:
+        """Returns no keys, because the planner has queued all of them."""
         return []
 
-    async def reconcile(self, key: Ref) -> ReconcileResult:
-        """Writes what differs from an object's plan. A plan that is outdated queues its key again."""
+    async def reconcile(self, key: ResourceRef) -> ReconcileResult:
+        """Writes what differs from an object's plan. If the plan is outdated, the planner queues it again."""
         cache = self._caches.get(key.kind)
-        if cache is None or self._planner.is_due(key):
+        if cache is None or self._planner.is_outdated(key):
             return DONE
         obj = cache.get(key.namespace, key.name)
         now = format_seconds(self._objects.clock.wall_ns() // NS_PER_SECOND)
         if key.kind == GATEWAY:
-            return await self._keep_gateway(key, obj, now)
+            return await self._reconcile_gateway(key, obj, now)
         if obj is None:
-            if key == OWN_CLASS and not self._objects.defined.is_deleted(cache.kind):
+            if key == DEFAULT_CLASS_REF and not self._objects.defined.is_deleted(cache.kind):
                 with suppress(AlreadyExists):
-                    await self._objects.create(own_class(cache.kind))
+                    await self._objects.create(default_gateway_class(cache.kind))
         elif key.kind == GATEWAY_CLASS:
-            await self._keep_class(key, obj, now)
+            await self._reconcile_class(key, obj, now)
         else:
             plan = self._planner.routes.get(key)
             source = str(key)
             refusal = self._edge.proxies.refusal_reason(source)
-            losses = self._edge.table.conflicts_of(source)
-            await self._write(obj, lambda before: statuses.route_status(before, plan, refusal, losses, now))
+            conflicts = self._edge.table.conflicts_of(source)
+            await self._write_status(
+                obj, lambda before: statuses.route_status(before, plan, refusal, conflicts, now)
+            )
         return DONE
 
-    async def _keep_class(self, key: Ref, obj: custom.CustomObject, now: str) -> None:
+    async def _reconcile_class(self, key: ResourceRef, obj: custom.CustomObject, now: str) -> None:
         if (plan := self._planner.classes.get(key)) is None:
             return
         status = partial(statuses.class_status, plan=plan, now=now)
         try:
-            await self._write(obj, status)
+            await self._write_status(obj, status)
         except Invalid:
-            # In the experimental channel of release 1.1, features are plain strings.
-            await self._write(obj, lambda before: {"conditions": status(before)["conditions"]})
+            # In the experimental channel of Gateway API 1.1, supportedFeatures has plain strings. Omit it.
+            await self._write_status(obj, lambda before: {"conditions": status(before)["conditions"]})
 
-    async def _keep_gateway(self, key: Ref, obj: custom.CustomObject | None, now: str) -> ReconcileResult:
+    async def _reconcile_gateway(
+        self, key: ResourceRef, obj: custom.CustomObject | None, now: str
+    ) -> ReconcileResult:
         plan = self._planner.gateways.get(key)
         if plan is None and obj is not None and self._is_orphaned(key, obj):
-            # The definition's default says that the Gateway waits for a controller.
-            await self._write(obj, lambda before: {})
+            # An empty status gets the definition's default, which says that the Gateway waits for a
+            # controller.
+            await self._write_status(obj, lambda before: {})
         if plan is None or not plan.fronts:
             await self._edge.services.remove(key.namespace, service_name(key.name))
         if obj is None or plan is None or obj.metadata.HasField("deletionTimestamp"):
             return DONE
-        service = await self._keep_service(plan) if plan.fronts else ""
+        # It is the Service, or why it was refused, or "" if the Gateway needs none.
+        service = await self._reconcile_service(plan) if plan.fronts else ""
         proxies = self._edge.proxies
-        fronts = (*plan.fronts.values(), *plan.shared.values())
-        serving = {front.name: proxies.front_status(front.name) for front in fronts}
+        fronts = (*plan.fronts.values(), *plan.node_fronts.values())
+        front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
-        is_known = all(each.is_known for each in serving.values())
+        is_known = all(each.is_known for each in front_statuses.values())
         # After a change of leader, a Gateway keeps its status until the nodes have reported.
         if is_known or not statuses.is_programmed(_status(obj), obj.metadata.generation):
-            reach = reach_of(
-                plan, Observed(serving, service, proxies.refusal_reason, now_ns // NS_PER_SECOND)
+            programmed = programmed_status(
+                plan,
+                ObservedGateway(front_statuses, service, proxies.refusal_reason, now_ns // NS_PER_SECOND),
             )
-            attached = partial(self._planner.attached, key)
-            await self._write(obj, lambda before: statuses.gateway_status(before, plan, reach, attached, now))
+            attached = partial(self._planner.attached_routes, key)
+            await self._write_status(
+                obj, lambda before: statuses.gateway_status(before, plan, programmed, attached, now)
+            )
         delays_ns = [_RETRY_NS] if isinstance(service, str) and service else []
-        # No event says that a certificate has expired.
-        if (change := next_change(plan, now_ns // NS_PER_SECOND)) is not None:
+        # No watch event shows that a certificate has expired, so a timer is needed.
+        if (change := next_certificate_change(plan, now_ns // NS_PER_SECOND)) is not None:
             delays_ns.append(change * NS_PER_SECOND - now_ns)
         return ReconcileResult(min(delays_ns, default=None), _COOLDOWN_NS)
 
-    def _is_orphaned(self, key: Ref, obj: custom.CustomObject) -> bool:
-        """Whether a Gateway that was ours has no class now, so that no controller corrects its status."""
+    def _is_orphaned(self, key: ResourceRef, obj: custom.CustomObject) -> bool:
+        """Whether a Gateway that Orchestra served has lost its class, so that no controller updates it."""
         service = self._edge.context.informers.of(SERVICE).get(key.namespace, service_name(key.name))
         if service is None or not is_front_service(service):
             return False
         classes = self._caches.get(GATEWAY_CLASS)
-        return classes is None or classes.get("", Given.of(key, obj).spec["gatewayClassName"]) is None
+        return (
+            classes is None
+            or classes.get("", ParsedResource.parse(key, obj).spec["gatewayClassName"]) is None
+        )
 
-    async def _keep_service(self, plan: GatewayPlan) -> core.Service | str:
-        """Returns a Gateway's Service, or why it was refused."""
-        metadata = _service_metadata(plan.given)
-        wished = plan.wished[0] if plan.wished else ""
+    async def _reconcile_service(self, plan: GatewayPlan) -> core.Service | str:
+        """Creates or updates a Gateway's Service. Returns it, or the message with which it was refused."""
+        metadata = _service_metadata(plan.resource)
+        requested_address = plan.requested_addresses[0] if plan.requested_addresses else ""
         try:
-            return await self._edge.services.apply(metadata, [*plan.fronts.values()], wished)
+            return await self._edge.services.apply(metadata, [*plan.fronts.values()], requested_address)
         except (AlreadyExists, Forbidden, InternalError, Invalid) as error:
             return error.message
 
-    async def _write(self, obj: custom.CustomObject, status: Callable[[Json], Json]) -> None:
-        """Replaces a status by what `status` makes of it, unless that is the same."""
+    async def _write_status(self, obj: custom.CustomObject, status: Callable[[Json], Json]) -> None:
+        """Replaces an object's status by `status(current status)`, unless that is the same."""
 
         def change(live: custom.CustomObject) -> bool:
             content = content_of(live)
@@ -176,11 +209,17 @@ class StatusReconciler:
             live.content = encoded_content(content)
             return bool(content["status"] != before)
 
-        if status(cached := _status(obj)) != cached:
-            its = obj.metadata
+        cached = _status(obj)
+        if status(cached) != cached:
+            metadata = obj.metadata
             await unless_gone(
                 self._objects.mutate(
-                    kind_of(obj), its.namespace, its.name, change, subresource="status", uid=its.uid
+                    kind_of(obj),
+                    metadata.namespace,
+                    metadata.name,
+                    change,
+                    subresource="status",
+                    uid=metadata.uid,
                 )
             )
 

@@ -1,4 +1,6 @@
-"""Translates the Gateway API's objects into routes and statuses, without I/O.
+"""Translates the Gateway API's objects into routes for the nodes' proxies and into statuses, without I/O.
 
-`planner` records what each plan has read through `inputs`, and repeats only the plans that a change affects.
+The result for one object is called its plan. Start reading at `planner`, which records what each plan has
+read through `inputs`, and computes again only the plans that a change affects. `gateways` and `routes` make
+the plans, and `programmed` and `statuses` turn them into the objects' statuses.
 """

@@ -1,4 +1,12 @@
-"""The plan of a GatewayClass and of a Gateway: its fronts, its certificates, and its place on the nodes."""
+"""Computes the plans of GatewayClasses and Gateways: their conditions, listening ports and certificates.
+
+`planner.py` calls these functions, which do no I/O. A front is a port on which the nodes' proxies listen. For
+each of its ports, a Gateway gets a front of its own, which clients reach through the Gateway's Service. If
+the cluster has no pool of load-balancer addresses, the Gateway is also served on a node front: the same port
+number on the nodes' own addresses, which it shares with Ingresses and other Gateways.
+
+A fact is a tuple that one plan provides and other plans depend on (see `inputs.py`).
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
@@ -7,10 +15,16 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.control.edge.gateways.plans.hostnames import most_specific, wider
-from orchestra.control.edge.gateways.plans.inputs import Fact, Facts, Given, Ref, Verdict
-from orchestra.control.edge.gateways.plans.listeners import Listener, judge_listeners
-from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT, TargetPorts
+from orchestra.control.edge.gateways.plans.hostnames import most_specific, wider_names
+from orchestra.control.edge.gateways.plans.inputs import (
+    ConditionValue,
+    Fact,
+    ParsedResource,
+    PlanInputs,
+    ResourceRef,
+)
+from orchestra.control.edge.gateways.plans.listeners import Listener, evaluate_listeners
+from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT_FACT, TargetPorts
 from orchestra.control.edge.route_table import HostKey, HostPart, SourceRoutes, node_front_name
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network.gateways import CONTROLLER, NODE_PORTS_ANNOTATION
@@ -19,204 +33,238 @@ from orchestra.pb import routes_v1_pb2 as routes
 
 # Ingresses share these ports of the nodes, so each has one protocol.
 _WEB_PORTS: Final = {80: "HTTP", 443: "HTTPS"}
-# How many names of a listener's further certificates are served.
-_NAMES_MAX: Final = 100
-# The age of a Gateway's claim to a front of the nodes: the Ingresses' default certificate comes first.
+# For how many DNS names a listener's additional certificates are served.
+_ADDITIONAL_NAMES_MAX: Final = 100
+# The creation time under which a Gateway defines a node front. The route table uses the oldest definition, so
+# that of the Ingresses, which has a default certificate, always wins.
 _YOUNGEST: Final = 1 << 62
 
 
 class ClassPlan(NamedTuple):
-    """A GatewayClass of Orchestra."""
+    """The plan of a GatewayClass whose controller is Orchestra."""
 
     generation: int
-    accepted: Verdict
-    # The ports of the nodes that its Gateways may have.
+    accepted: ConditionValue
+    # The ports on the nodes' own addresses that its Gateways may use.
     node_ports: frozenset[int]
 
 
-def plan_class(given: Given) -> ClassPlan | None:
-    """Returns None for the class of another controller."""
-    if given.spec["controllerName"] != CONTROLLER:
+def plan_class(resource: ParsedResource) -> ClassPlan | None:
+    """Plans a GatewayClass. Returns None for the class of another controller."""
+    if resource.spec["controllerName"] != CONTROLLER:
         return None
-    accepted = Verdict(True, "Accepted", "Orchestra serves the Gateways of this class")
-    words = given.metadata.annotations.get(NODE_PORTS_ANNOTATION, "80,443").replace(",", " ").split()
+    accepted = ConditionValue(True, "Accepted", "Orchestra serves the Gateways of this class")
+    words = resource.metadata.annotations.get(NODE_PORTS_ANNOTATION, "80,443").replace(",", " ").split()
     ports = [int(word) for word in words if word.isdecimal() and len(word) < 6]
-    if "parametersRef" in given.spec:
-        accepted = Verdict(False, "InvalidParameters", "Orchestra takes no parameters: remove parametersRef")
+    if "parametersRef" in resource.spec:
+        accepted = ConditionValue(
+            False, "InvalidParameters", "Orchestra takes no parameters: remove parametersRef"
+        )
     elif len(ports) < len(words):
         message = f'The annotation {NODE_PORTS_ANNOTATION} is no list of ports such as "80,443,8080"'
-        accepted = Verdict(False, "InvalidParameters", message)
-    return ClassPlan(given.metadata.generation, accepted, frozenset(ports))
+        accepted = ConditionValue(False, "InvalidParameters", message)
+    return ClassPlan(resource.metadata.generation, accepted, frozenset(ports))
 
 
 @dataclass(slots=True)
 class GatewayPlan:
-    """A Gateway of one of Orchestra's classes."""
+    """The plan of a Gateway of one of Orchestra's classes."""
 
-    given: Given
+    resource: ParsedResource
     listeners: Sequence[Listener]
-    accepted: Verdict
+    accepted: ConditionValue
     # The values of spec.addresses.
-    wished: Sequence[str] = ()
-    # Its own fronts, and the fronts of the nodes that serve it too, by port.
+    requested_addresses: Sequence[str] = ()
+    # Its own fronts, by port.
     fronts: dict[int, routes.Front] = field(default_factory=dict)
-    shared: dict[int, routes.Front] = field(default_factory=dict)
-    # Without a pool: why the nodes' ports do not serve all of it, as a sentence without a full stop.
-    why_unshared: str = ""
-    # The listeners' host names, by port. One that is not served still keeps its name from the others.
-    names: dict[int, set[str]] = field(default_factory=dict)
+    # The node fronts that also serve it, by port. It is empty if the cluster has a load-balancer pool.
+    node_fronts: dict[int, routes.Front] = field(default_factory=dict)
+    # Without a pool: why node fronts do not serve all its ports, as a sentence without a full stop, or "".
+    why_not_on_node_fronts: str = ""
+    # The listeners' host names, by port. A listener that is not served is included, so that its requests do
+    # not go to a less specific listener.
+    hostnames_by_port: dict[int, set[str]] = field(default_factory=dict)
 
     @property
-    def age(self) -> tuple[int, Ref]:
-        """Sorts Gateways from the oldest."""
-        return self.given.created, self.given.ref
+    def age(self) -> tuple[int, ResourceRef]:
+        """A key that sorts Gateways from the oldest."""
+        return self.resource.created, self.resource.ref
 
-    def is_for(self, listener: Listener, name: str) -> bool:
-        """Whether the requests for a name belong to this listener, and not to a more specific one."""
-        return most_specific(self.names[listener.port], name) == listener.hostname
+    def is_most_specific(self, listener: Listener, name: str) -> bool:
+        """Whether the requests for a host name belong to this listener, and not to a more specific one."""
+        return most_specific(self.hostnames_by_port[listener.port], name) == listener.hostname
 
 
 def plan_gateway(
-    given: Given, its_class: ClassPlan, facts: Facts, ports: TargetPorts, others: Mapping[Ref, GatewayPlan]
+    resource: ParsedResource,
+    gateway_class: ClassPlan,
+    inputs: PlanInputs,
+    ports: TargetPorts,
+    others: Mapping[ResourceRef, GatewayPlan],
 ) -> GatewayPlan:
-    """Plans a Gateway, and takes target ports for it."""
-    listeners = judge_listeners(given, facts)
-    plan = GatewayPlan(given, listeners, _refusal(given, its_class) or _by_listeners(listeners))
+    """Plans a Gateway, and allocates the target ports of its fronts. `others` has all Gateways' plans."""
+    listeners = evaluate_listeners(resource, inputs)
+    plan = GatewayPlan(
+        resource, listeners, _unsupported_condition(resource, gateway_class) or _accepted_condition(listeners)
+    )
     for listener in listeners:
         if listener.accepted.reason != "UnsupportedProtocol":
-            plan.names.setdefault(listener.port, set()).add(listener.hostname)
-    if not plan.accepted.holds:
+            plan.hostnames_by_port.setdefault(listener.port, set()).add(listener.hostname)
+    if not plan.accepted.is_true:
         return plan
-    values = (each.get("value") for each in given.spec.get("addresses", ()))
-    plan.wished = list(dict.fromkeys(str(ip_address(value)) for value in values if value))
-    for listener in _accepted(plan):
-        if (target := ports.target(given.ref, listener.port)) is None:
-            facts.read[FREE_PORT] = None
-            listener.accepted = Verdict(
+    values = (each.get("value") for each in resource.spec.get("addresses", ()))
+    plan.requested_addresses = list(dict.fromkeys(str(ip_address(value)) for value in values if value))
+    for listener in _accepted_listeners(plan):
+        if (target := ports.target(resource.ref, listener.port)) is None:
+            inputs.dependencies[FREE_PORT_FACT] = None
+            listener.accepted = ConditionValue(
                 False, "PortUnavailable", "Other Gateways have all ports of the proxy"
             )
             continue
-        name = f"{given.ref.namespace}/{given.ref.name}/{listener.port}"
+        name = f"{resource.ref.namespace}/{resource.ref.name}/{listener.port}"
         front = routes.Front(name=name, port=listener.port, target_port=target, tls=listener.has_tls)
         plan.fronts[listener.port] = front
-    plan.accepted = _by_listeners(listeners)
-    if not facts.has_pool():
-        _share(plan, its_class, facts, lambda other: other in others and others[other].age < plan.age)
-    for listener in _accepted(plan):
-        its = _fronts_at(plan, listener.port)
-        listener.fronts = () if listener.uncertified else tuple(front.name for front in its)
-        for front in its if listener.certificates and not listener.hostname else ():
-            front.default_certificate = listener.certificates[0].certificate.name
+    plan.accepted = _accepted_condition(listeners)
+    if not inputs.has_pool():
+        _assign_node_fronts(
+            plan, gateway_class, inputs, lambda other: other in others and others[other].age < plan.age
+        )
+    for listener in _accepted_listeners(plan):
+        fronts = _fronts_at(plan, listener.port)
+        listener.fronts = () if listener.certificate_error else tuple(front.name for front in fronts)
+        if listener.certificates and not listener.hostname:
+            for front in fronts:
+                front.default_certificate = listener.certificates[0].certificate.name
     return plan
 
 
-def _accepted(plan: GatewayPlan) -> list[Listener]:
-    return [each for each in plan.listeners if each.accepted.holds]
+def _accepted_listeners(plan: GatewayPlan) -> list[Listener]:
+    return [each for each in plan.listeners if each.accepted.is_true]
 
 
 def _fronts_at(plan: GatewayPlan, port: int) -> list[routes.Front]:
-    return [fronts[port] for fronts in (plan.fronts, plan.shared) if port in fronts]
+    return [fronts[port] for fronts in (plan.fronts, plan.node_fronts) if port in fronts]
 
 
-def _refusal(given: Given, its_class: ClassPlan) -> Verdict | None:
-    if not its_class.accepted.holds:
-        return Verdict(False, "InvalidParameters", f"The class is not accepted. {its_class.accepted.message}")
-    if "parametersRef" in given.spec.get("infrastructure", {}):
+def _unsupported_condition(resource: ParsedResource, gateway_class: ClassPlan) -> ConditionValue | None:
+    """Returns the false condition Accepted if the class or the spec is not supported, and otherwise None."""
+    if not gateway_class.accepted.is_true:
+        return ConditionValue(
+            False, "InvalidParameters", f"The class is not accepted. {gateway_class.accepted.message}"
+        )
+    if "parametersRef" in resource.spec.get("infrastructure", {}):
         message = "Orchestra takes no parameters: remove infrastructure.parametersRef"
-        return Verdict(False, "InvalidParameters", message)
-    for address in given.spec.get("addresses", ()):
+        return ConditionValue(False, "InvalidParameters", message)
+    for address in resource.spec.get("addresses", ()):
         if (kind := address.get("type", "IPAddress")) != "IPAddress":
             message = f"An address of the type {kind} is not supported: only IPAddress is"
-            return Verdict(False, "UnsupportedAddress", message)
+            return ConditionValue(False, "UnsupportedAddress", message)
         if address.get("value") and ip_problem(address["value"]):
-            return Verdict(False, "UnsupportedAddress", f'"{address["value"]}" is no IP address')
+            return ConditionValue(False, "UnsupportedAddress", f'"{address["value"]}" is no IP address')
     return None
 
 
-def _by_listeners(listeners: Sequence[Listener]) -> Verdict:
-    refused = [each for each in listeners if not each.accepted.holds]
+def _accepted_condition(listeners: Sequence[Listener]) -> ConditionValue:
+    """Returns the Gateway's condition Accepted, which is true if at least one listener is accepted."""
+    refused = [each for each in listeners if not each.accepted.is_true]
     if not refused:
-        return Verdict(True, "Accepted", "The Gateway is valid")
+        return ConditionValue(True, "Accepted", "The Gateway is valid")
     names = ", ".join(each.name for each in refused)
     message = f"These listeners are not accepted: {names}. {refused[0].accepted.message}"
-    return Verdict(len(refused) < len(listeners), "ListenersNotValid", message)
+    return ConditionValue(len(refused) < len(listeners), "ListenersNotValid", message)
 
 
-def _share(plan: GatewayPlan, its_class: ClassPlan, facts: Facts, is_older: Callable[[Ref], bool]) -> None:
-    """Serves a Gateway on the nodes' ports too, unless an older one has some of its hosts there."""
-    shared = {}
-    for listener in _accepted(plan):
+def _assign_node_fronts(
+    plan: GatewayPlan, gateway_class: ClassPlan, inputs: PlanInputs, is_older: Callable[[ResourceRef], bool]
+) -> None:
+    """Gives a Gateway its node fronts, unless it conflicts with an older Gateway on any of them."""
+    node_fronts = {}
+    for listener in _accepted_listeners(plan):
         port = listener.port
         name = listener.hostname
-        if port not in its_class.node_ports:
-            plan.why_unshared = (
+        if port not in gateway_class.node_ports:
+            plan.why_not_on_node_fronts = (
                 f"Port {port} is not open on the nodes: the class's annotation {NODE_PORTS_ANNOTATION} "
                 "does not name it"
             )
             continue
         if _WEB_PORTS.get(port, listener.protocol) != listener.protocol:
-            plan.why_unshared = f"Port {port} of the nodes is only for {_WEB_PORTS[port]}"
+            plan.why_not_on_node_fronts = f"Port {port} of the nodes is only for {_WEB_PORTS[port]}"
             continue
-        rivals: list[Fact] = [("node host", port, each) for each in (name, *wider(name))]
-        rivals += ("node hosts below", port, name), ("node port", port, not listener.has_tls)
-        if older := next(
-            (other for fact in rivals for other in facts.stating(fact) if is_older(other)), None
-        ):
-            plan.why_unshared = (
+        # A conflict is the same or a wider host name, a narrower one, or the other protocol.
+        conflicts: list[Fact] = [("node host", port, each) for each in (name, *wider_names(name))]
+        conflicts.append(("node hosts below", port, name))
+        conflicts.append(("node port", port, not listener.has_tls))
+        older = next(
+            (other for fact in conflicts for other in inputs.providers_of(fact) if is_older(other)), None
+        )
+        if older is not None:
+            plan.why_not_on_node_fronts = (
                 f"The nodes do not serve it, because the older Gateway {older.namespace}/{older.name} has "
                 f"port {port} there: give both different hostnames, or the masters a --load-balancer-pool"
             )
             return
-        shared[port] = routes.Front(name=node_front_name(port), port=port, tls=listener.has_tls)
-    plan.shared = shared
+        node_fronts[port] = routes.Front(name=node_front_name(port), port=port, tls=listener.has_tls)
+    plan.node_fronts = node_fronts
 
 
-def stated_by_gateway(plan: GatewayPlan) -> Iterator[Fact]:
-    """The hosts that a Gateway has on the nodes' ports, for the plans of younger ones."""
-    for listener in _accepted(plan):
-        if listener.port in plan.shared:
+def facts_of_gateway(plan: GatewayPlan) -> Iterator[Fact]:
+    """Yields the facts about a Gateway's node fronts, by which younger Gateways detect conflicts.
+
+    ("node port", PORT, TLS): it uses the port, with or without TLS.
+    ("node host", PORT, NAME): it has a listener with this host name.
+    ("node hosts below", PORT, NAME): it has a listener with a host name that NAME covers.
+    """
+    for listener in _accepted_listeners(plan):
+        if listener.port in plan.node_fronts:
             yield "node port", listener.port, listener.has_tls
             yield "node host", listener.port, listener.hostname
-            yield from (("node hosts below", listener.port, each) for each in wider(listener.hostname))
+            yield from (("node hosts below", listener.port, each) for each in wider_names(listener.hostname))
 
 
-def sources_of(gateway: Ref) -> tuple[str, str]:
-    """The names under which `asked_by_gateway` puts a Gateway into the table."""
+def table_source_names(gateway: ResourceRef) -> tuple[str, str]:
+    """Returns the route table's names for the two results of `routes_of_gateway`."""
     return str(gateway), f"{gateway}/nodes"
 
 
-def asked_by_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
-    """A Gateway's own fronts with its listeners' hosts, and its claim to fronts of the nodes."""
+def routes_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
+    """Returns two entries for the route table: the Gateway's own fronts and hosts, and its node fronts."""
     hosts: dict[HostKey, HostPart] = {}
     certificates = {}
     for listener in plan.listeners:
-        if listener.hostname not in plan.names.get(listener.port, ()):
+        if listener.hostname not in plan.hostnames_by_port.get(listener.port, ()):
             continue
         served = listener.certificates if listener.fronts else ()
         certificates.update({each.certificate.name: each.certificate for each in served})
-        is_inside = any(name in plan.names[listener.port] for name in wider(listener.hostname))
+        # If a less specific listener covers this one, requests must not fall through to its routes.
+        has_wider = any(
+            name in plan.hostnames_by_port[listener.port] for name in wider_names(listener.hostname)
+        )
         for front in _fronts_at(plan, listener.port):
-            if front.tls != listener.has_tls or not (served or is_inside):
+            if front.tls != listener.has_tls or not (served or has_wider):
                 continue
-            for name, certificate in _further_names(plan, listener) if served else ():
-                hosts.setdefault(HostKey(front.name, name, name.startswith("*")), HostPart((), certificate))
+            if served:
+                for name, certificate in _additional_certificate_names(plan, listener):
+                    key = HostKey(front.name, name, one_label=name.startswith("*"))
+                    hosts.setdefault(key, HostPart((), certificate))
             first = served[0].certificate.name if served else ""
-            hosts[HostKey(front.name, listener.hostname)] = HostPart((), first, ends_search=is_inside)
-    own, shared = sources_of(plan.given.ref)
+            hosts[HostKey(front.name, listener.hostname)] = HostPart((), first, ends_search=has_wider)
+    own, node_fronts = table_source_names(plan.resource.ref)
     return (
-        SourceRoutes(own, plan.given.created, hosts, [*plan.fronts.values()], [*certificates.values()]),
-        SourceRoutes(shared, _YOUNGEST, fronts=[*plan.shared.values()]),
+        SourceRoutes(own, plan.resource.created, hosts, [*plan.fronts.values()], [*certificates.values()]),
+        SourceRoutes(node_fronts, _YOUNGEST, fronts=[*plan.node_fronts.values()]),
     )
 
 
-def _further_names(plan: GatewayPlan, listener: Listener) -> Iterable[tuple[str, str]]:
-    """The names for which only a later certificate of a listener is valid, each with that certificate."""
-    first, *further = listener.certificates
-    named = ((name, each.certificate.name) for each in further for name in sorted(each.names))
+def _additional_certificate_names(plan: GatewayPlan, listener: Listener) -> Iterable[tuple[str, str]]:
+    """Returns (DNS name, certificate name) for each name that only an additional certificate covers."""
+    first, *additional = listener.certificates
+    named = ((name, each.certificate.name) for each in additional for name in sorted(each.names))
     return [
         (name, certificate)
-        for name, certificate in islice(named, _NAMES_MAX)
+        for name, certificate in islice(named, _ADDITIONAL_NAMES_MAX)
+        # `dns_subdomain` returns the errors of a name.
         if not dns_subdomain(name.removeprefix("*."))
         and not first.covers(name)
-        and plan.is_for(listener, name)
+        and plan.is_most_specific(listener, name)
     ]

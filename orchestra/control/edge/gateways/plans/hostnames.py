@@ -1,4 +1,8 @@
-"""The Gateway API's host names: an exact one, "*.SUFFIX" for any number of labels, or "" for all."""
+"""Compares the host names of the Gateway API's listeners and routes.
+
+A host name is an exact name, a wildcard "*.SUFFIX" that matches any number of labels, or "" for all names.
+The Gateway controller and the diagnosis in `control/insight` use these functions.
+"""
 
 from collections.abc import Container, Iterator
 
@@ -9,12 +13,14 @@ def covers(wide: str, narrow: str) -> bool:
 
 
 def intersection(one: str, other: str) -> str | None:
-    """The name for all that both match, None if there is nothing."""
-    return other if covers(one, other) else one if covers(other, one) else None
+    """Returns the host name that matches exactly what both match, or None if they match nothing in common."""
+    if covers(one, other):
+        return other
+    return one if covers(other, one) else None
 
 
-def wider(name: str) -> Iterator[str]:
-    """The other names that cover a name, from the most specific one."""
+def wider_names(name: str) -> Iterator[str]:
+    """Yields the wider host names, from the most specific: "*.b.c", "*.c", "" for "a.b.c"."""
     rest = name.removeprefix("*.")
     while rest := rest.partition(".")[2]:
         yield f"*.{rest}"
@@ -23,5 +29,5 @@ def wider(name: str) -> Iterator[str]:
 
 
 def most_specific(names: Container[str], name: str) -> str | None:
-    """The one of `names` that covers a name most closely."""
-    return name if name in names else next((each for each in wider(name) if each in names), None)
+    """Returns the element of `names` that covers `name` most closely, or None if none covers it."""
+    return name if name in names else next((each for each in wider_names(name) if each in names), None)

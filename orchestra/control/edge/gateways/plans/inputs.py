@@ -1,4 +1,10 @@
-"""What the plan of one object may know of the others, and the terms that all plans share."""
+"""The shared types of the Gateway API planner, and the dependency tracking between its plans.
+
+A plan is the result for one object: its routes and conditions. A plan reads other objects only through
+`PlanInputs`, which records each lookup as a fact. A fact is a tuple that names either an object, such as
+("Service", NAMESPACE, NAME), or a statement that another plan provides, such as "this ReferenceGrant permits
+that reference". When a fact changes, `planner.py` computes again the plans that depend on it.
+"""
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
@@ -6,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 from orchestra.base.records import dataclass
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.network.gateways import GROUP
-from orchestra.pb import core, meta
+from orchestra.pb import core, custom, meta
 
 if TYPE_CHECKING:
     from orchestra.control.edge.tls_secrets import CheckedCertificate
@@ -14,21 +20,22 @@ if TYPE_CHECKING:
 A = TypeVar("A", bound=Hashable)
 B = TypeVar("B", bound=Hashable)
 Json = dict[str, Any]
-# Something that a plan has read or has stated. The Ref of an object is one.
+# A ResourceRef is a fact too.
 Fact = tuple[Hashable, ...]
 
 GATEWAY_CLASS = "GatewayClass"
 GATEWAY = "Gateway"
 HTTP_ROUTE = "HTTPRoute"
 GRPC_ROUTE = "GRPCRoute"
-GRANT = "ReferenceGrant"
+REFERENCE_GRANT = "ReferenceGrant"
 TLS_POLICY = "BackendTLSPolicy"
 ROUTE_KINDS: Final = (HTTP_ROUTE, GRPC_ROUTE)
-POOL: Final[Fact] = ("pool",)
+# The fact on which a plan depends if it has asked whether the cluster has a pool of load-balancer addresses.
+POOL_FACT: Final[Fact] = ("pool",)
 
 
-class Ref(NamedTuple):
-    """Names an object. As a text it is the object's source in the table."""
+class ResourceRef(NamedTuple):
+    """Identifies an object. Its string form, KIND/NAMESPACE/NAME, is the object's name in the route table."""
 
     kind: str
     namespace: str
@@ -38,15 +45,15 @@ class Ref(NamedTuple):
         return "/".join(self)
 
 
-class Given(NamedTuple):
-    """One state of an object of the Gateway API."""
+class ParsedResource(NamedTuple):
+    """One version of an object of the Gateway API, with its spec parsed from JSON."""
 
-    ref: Ref
+    ref: ResourceRef
     metadata: meta.ObjectMeta
     spec: Json
 
     @classmethod
-    def of(cls, ref: Ref, obj: Any) -> "Given":
+    def parse(cls, ref: ResourceRef, obj: "custom.CustomObject") -> "ParsedResource":
         """Parses a custom object."""
         return cls(ref, obj.metadata, content_of(obj).get("spec") or {})
 
@@ -56,29 +63,30 @@ class Given(NamedTuple):
         return int(self.metadata.creationTimestamp.seconds)
 
 
-class Verdict(NamedTuple):
-    """A condition without its type and its time."""
+class ConditionValue(NamedTuple):
+    """The status, reason and message of a condition."""
 
-    holds: bool
+    is_true: bool
     reason: str
     message: str
 
 
-RESOLVED: Final = Verdict(True, "ResolvedRefs", "All references are resolved")
+RESOLVED: Final = ConditionValue(True, "ResolvedRefs", "All references are resolved")
 
 
-class Unresolved(Exception):
-    """A reference leads to nothing usable."""
+class UnresolvedReference(Exception):
+    """A reference to another object cannot be used. `condition` is the resulting ResolvedRefs."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
-        self.verdict = Verdict(False, reason, message)
+        self.condition = ConditionValue(False, reason, message)
 
 
 class Relation(Generic[A, B]):
-    """Gives each owner a set of keys, and finds the owners of a key."""
+    """A many-to-many index: each owner has a set of keys, and the owners of a key can be looked up."""
 
     def __init__(self) -> None:
+        # The inner dictionaries serve as ordered sets.
         self._keys: dict[A, dict[B, None]] = {}
         self._owners: dict[B, dict[A, None]] = {}
 
@@ -104,69 +112,74 @@ class Relation(Generic[A, B]):
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
-    """Looks up the built-in objects that plans need."""
+class ClusterLookups:
+    """The functions that look up built-in objects for plans."""
 
+    # Returns a Service by its namespace and name.
     service: Callable[[str, str], core.Service | None]
     namespace_labels: Callable[[str], Mapping[str, str]]
     # Returns the certificate of a Secret, why it has none, or None if there is no such Secret.
     certificate: Callable[[str, str], "CheckedCertificate | str | None"]
     has_pool: Callable[[], bool]
-    # Whether a Service leads to the proxy itself.
-    is_front: Callable[[core.Service], bool]
+    # Whether a Service leads to the HTTP proxy itself.
+    is_proxy_service: Callable[[core.Service], bool]
 
 
-class Facts:
-    """One plan's view of the cluster. `read` collects all on which the plan depends."""
+class PlanInputs:
+    """One plan's view of the cluster. `dependencies` collects the facts that the plan has looked up.
 
-    def __init__(self, cluster: Cluster, stated: Relation[Ref, Fact]) -> None:
+    provided: the facts that each object's plan provides.
+    """
+
+    def __init__(self, cluster: ClusterLookups, provided: Relation[ResourceRef, Fact]) -> None:
         self._cluster = cluster
-        self._stated = stated
-        self.read: dict[Fact, None] = {}
+        self._provided = provided
+        self.dependencies: dict[Fact, None] = {}
 
     def backend(self, namespace: str, name: str) -> core.Service:
-        """A Service that a route may lead to. Raises: Unresolved."""
-        self.read["Service", namespace, name] = None
+        """Returns a Service that a route may use as its backend. Raises: UnresolvedReference."""
+        self.dependencies["Service", namespace, name] = None
         if (service := self._cluster.service(namespace, name)) is None:
             message = f'The Service "{name}" does not exist in the namespace "{namespace}"'
-            raise Unresolved("BackendNotFound", message)
+            raise UnresolvedReference("BackendNotFound", message)
         if service.spec.type == "ExternalName":
             # The specification advises against them, because they lead into any namespace: CVE-2021-25740.
-            raise Unresolved(
+            raise UnresolvedReference(
                 "InvalidKind", f'The Service "{name}" is an ExternalName, which is not supported'
             )
-        if self._cluster.is_front(service):
-            # A request that goes round in a circle would use up the proxy's connections.
-            raise Unresolved("InvalidKind", f'The Service "{name}" leads back to the proxy')
+        if self._cluster.is_proxy_service(service):
+            # A request that loops would use up the proxy's connections.
+            raise UnresolvedReference("InvalidKind", f'The Service "{name}" leads back to the proxy')
         return service
 
     def namespace_labels(self, name: str) -> Mapping[str, str]:
         """The labels of a namespace."""
-        self.read["Namespace", "", name] = None
+        self.dependencies["Namespace", "", name] = None
         return self._cluster.namespace_labels(name)
 
     def certificate(self, namespace: str, name: str) -> "CheckedCertificate | str | None":
-        """Returns what `Cluster.certificate` does, and notes that the plan has read this Secret."""
-        self.read["Secret", namespace, name] = None
+        """Returns the certificate of a Secret, why it has none, or None if there is no such Secret."""
+        self.dependencies["Secret", namespace, name] = None
         return self._cluster.certificate(namespace, name)
 
     def has_pool(self) -> bool:
         """Whether the cluster has addresses for load balancers."""
-        self.read[POOL] = None
+        self.dependencies[POOL_FACT] = None
         return self._cluster.has_pool()
 
-    def stating(self, fact: Fact) -> Collection[Ref]:
-        """The objects whose plans state a fact."""
-        self.read[fact] = None
-        return self._stated.owners(fact)
+    def providers_of(self, fact: Fact) -> Collection[ResourceRef]:
+        """Returns the objects whose plans provide a fact."""
+        self.dependencies[fact] = None
+        return self._provided.owners(fact)
 
-    def check_grant(self, source: Ref, target: Ref) -> None:
-        """Raises Unresolved unless an object may refer to one of the core group."""
-        grant = (GRANT, source.kind, source.namespace, target.kind, target.namespace)
+    def check_grant(self, source: ResourceRef, target: ResourceRef) -> None:
+        """Raises UnresolvedReference unless `source` may refer to `target`, which is in the core group."""
+        grant = (REFERENCE_GRANT, source.kind, source.namespace, target.kind, target.namespace)
+        # A grant without a name is for all objects of the kind.
         if source.namespace != target.namespace and not (
-            self.stating((*grant, "")) or self.stating((*grant, target.name))
+            self.providers_of((*grant, "")) or self.providers_of((*grant, target.name))
         ):
-            raise Unresolved(
+            raise UnresolvedReference(
                 "RefNotPermitted",
                 f'No ReferenceGrant in the namespace "{target.namespace}" lets {source.kind}s of '
                 f'"{source.namespace}" refer to the {target.kind} "{target.name}"',
@@ -174,20 +187,24 @@ class Facts:
 
     def has_tls_policy(self, namespace: str, service: str, port_name: str) -> bool:
         """Whether a BackendTLSPolicy applies to a port of a Service."""
-        return any(self.stating((TLS_POLICY, namespace, service, section)) for section in ("", port_name))
+        return any(
+            self.providers_of((TLS_POLICY, namespace, service, section)) for section in ("", port_name)
+        )
 
 
-def stated_by_grant(grant: Given) -> Iterator[Fact]:
-    """The facts of a ReferenceGrant, for `Facts.check_grant`."""
+def facts_of_grant(grant: ParsedResource) -> Iterator[Fact]:
+    """Yields the facts that a ReferenceGrant provides, for `PlanInputs.check_grant`."""
     for source in grant.spec["from"]:
-        for target in grant.spec["to"] if source["group"] == GROUP else ():
+        if source["group"] != GROUP:
+            continue
+        for target in grant.spec["to"]:
             if not target["group"]:
-                where = (target["kind"], grant.ref.namespace, target.get("name", ""))
-                yield GRANT, source["kind"], source["namespace"], *where
+                permitted = (target["kind"], grant.ref.namespace, target.get("name", ""))
+                yield REFERENCE_GRANT, source["kind"], source["namespace"], *permitted
 
 
-def stated_by_tls_policy(policy: Given) -> Iterator[Fact]:
-    """The facts of a BackendTLSPolicy, for `Facts.has_tls_policy`."""
+def facts_of_tls_policy(policy: ParsedResource) -> Iterator[Fact]:
+    """Yields the facts that a BackendTLSPolicy provides, for `PlanInputs.has_tls_policy`."""
     for target in policy.spec["targetRefs"]:
         if (target["group"], target["kind"]) == ("", "Service"):
             yield TLS_POLICY, policy.ref.namespace, target["name"], target.get("sectionName", "")

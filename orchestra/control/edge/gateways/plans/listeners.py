@@ -1,4 +1,8 @@
-"""Judges the listeners of a Gateway."""
+"""Validates the listeners of a Gateway, and resolves their certificates and their allowedRoutes.
+
+`gateways.py` calls `evaluate_listeners` when it plans a Gateway. It does no I/O: other objects are looked up
+through `PlanInputs`.
+"""
 
 from collections.abc import Sequence
 from dataclasses import field
@@ -9,12 +13,12 @@ from orchestra.base.records import dataclass
 from orchestra.control.edge.gateways.plans.inputs import (
     RESOLVED,
     ROUTE_KINDS,
-    Facts,
-    Given,
+    ConditionValue,
     Json,
-    Ref,
-    Unresolved,
-    Verdict,
+    ParsedResource,
+    PlanInputs,
+    ResourceRef,
+    UnresolvedReference,
 )
 from orchestra.objects.codec import decode
 from orchestra.objects.network.gateways import GROUP
@@ -26,15 +30,18 @@ if TYPE_CHECKING:
     from orchestra.control.edge.tls_secrets import CheckedCertificate
 
 _PROTOCOLS: Final = ("HTTP", "HTTPS")
-# Each route's plan evaluates the selector.
+# The limit of a namespace selector, which is evaluated again for each route.
 _SELECTOR_LENGTH_MAX: Final = 16 * 1024
-_ACCEPTED: Final = Verdict(True, "Accepted", "The listener is valid")
-_NO_CONFLICT: Final = Verdict(False, "NoConflicts", "The listener is distinct from the others")
+_ACCEPTED: Final = ConditionValue(True, "Accepted", "The listener is valid")
+_NO_CONFLICT: Final = ConditionValue(False, "NoConflicts", "The listener is distinct from the others")
 
 
 @dataclass(slots=True)
 class Listener:
-    """A judged listener. Two are equal if routes attach to them alike."""
+    """A validated listener.
+
+    Equality covers only the fields on which routes depend, so that other changes do not re-plan the routes.
+    """
 
     name: str
     port: int
@@ -44,14 +51,15 @@ class Listener:
     kinds: tuple[str, ...] = ()
     # The namespaces whose routes may attach: "Same", "All", or a selector of their labels.
     namespaces: str | Selector = NOTHING
-    # The fronts at which its routes are served.
+    # The names of the fronts (the ports on which the proxies listen) that serve its routes.
     fronts: tuple[str, ...] = ()
-    accepted: Verdict = field(default=_ACCEPTED, compare=False)
-    conflicted: Verdict = field(default=_NO_CONFLICT, compare=False)
-    resolved: Verdict = field(default=RESOLVED, compare=False)
+    # Its conditions Accepted, Conflicted and ResolvedRefs.
+    accepted: ConditionValue = field(default=_ACCEPTED, compare=False)
+    conflicted: ConditionValue = field(default=_NO_CONFLICT, compare=False)
+    resolved: ConditionValue = field(default=RESOLVED, compare=False)
     certificates: Sequence["CheckedCertificate"] = field(default=(), compare=False)
-    # The condition Programmed of an accepted listener that lacks a certificate.
-    uncertified: Verdict | None = field(default=None, compare=False)
+    # If an HTTPS listener lacks a usable certificate: its false condition Programmed.
+    certificate_error: ConditionValue | None = field(default=None, compare=False)
 
     @property
     def has_tls(self) -> bool:
@@ -59,12 +67,14 @@ class Listener:
         return self.protocol == "HTTPS"
 
 
-def judge_listeners(gateway: Given, facts: Facts) -> list[Listener]:
-    """The Gateway's listeners in their order, still without fronts."""
-    listeners = [_judge(gateway, given, facts) for given in gateway.spec["listeners"]]
-    known = [each for each in listeners if each.protocol in _PROTOCOLS]
-    for listener in known:
-        for other in (each for each in known if each.port == listener.port and each is not listener):
+def evaluate_listeners(gateway: ParsedResource, inputs: PlanInputs) -> list[Listener]:
+    """Returns the Gateway's listeners in their order. The caller fills in their `fronts`."""
+    listeners = [
+        _evaluate_listener(gateway, listener_spec, inputs) for listener_spec in gateway.spec["listeners"]
+    ]
+    supported = [each for each in listeners if each.protocol in _PROTOCOLS]
+    for listener in supported:
+        for other in (each for each in supported if each.port == listener.port and each is not listener):
             if other.protocol != listener.protocol:
                 reason = "ProtocolConflict"
                 what = f"with the protocol {other.protocol}"
@@ -74,15 +84,15 @@ def judge_listeners(gateway: Given, facts: Facts) -> list[Listener]:
             else:
                 continue
             message = f'The listener "{other.name}" has port {other.port} too, {what}'
-            listener.conflicted = Verdict(True, reason, message)
-            listener.accepted = Verdict(False, reason, message)
+            listener.conflicted = ConditionValue(True, reason, message)
+            listener.accepted = ConditionValue(False, reason, message)
     return listeners
 
 
-def secrets_of(gateway: Given, listener: Json) -> list[Ref]:
-    """A listener's certificateRefs. The kind of one outside the core group has that group as its suffix."""
+def secrets_of(gateway: ParsedResource, listener: Json) -> list[ResourceRef]:
+    """Returns a listener's certificateRefs. A kind outside the core API group is given as KIND.GROUP."""
     return [
-        Ref(
+        ResourceRef(
             ".".join(filter(None, (each.get("kind", "Secret"), each.get("group")))),
             each.get("namespace") or gateway.ref.namespace,
             each["name"],
@@ -91,33 +101,43 @@ def secrets_of(gateway: Given, listener: Json) -> list[Ref]:
     ]
 
 
-def _judge(gateway: Given, given: Json, facts: Facts) -> Listener:
-    listener = Listener(given["name"], given["port"], given["protocol"], given.get("hostname", ""))
+def _evaluate_listener(gateway: ParsedResource, listener_spec: Json, inputs: PlanInputs) -> Listener:
+    listener = Listener(
+        listener_spec["name"],
+        listener_spec["port"],
+        listener_spec["protocol"],
+        listener_spec.get("hostname", ""),
+    )
     if listener.protocol not in _PROTOCOLS:
         message = f"The protocol {listener.protocol} is not supported: only HTTP and HTTPS are"
-        listener.accepted = Verdict(False, "UnsupportedProtocol", message)
+        listener.accepted = ConditionValue(False, "UnsupportedProtocol", message)
         return listener
-    _allow_routes(listener, given.get("allowedRoutes", {}))
+    _allow_routes(listener, listener_spec.get("allowedRoutes", {}))
     if not listener.has_tls:
         return listener
-    if given.get("tls", {}).get("mode", "Terminate") != "Terminate":
-        listener.accepted = Verdict(False, "UnsupportedValue", "An HTTPS listener has to terminate TLS")
-    elif _checks_clients(gateway.spec, given):
+    if listener_spec.get("tls", {}).get("mode", "Terminate") != "Terminate":
+        listener.accepted = ConditionValue(
+            False, "UnsupportedValue", "An HTTPS listener has to terminate TLS"
+        )
+    elif _validates_clients(gateway.spec, listener_spec):
         message = "The proxy cannot check clients' certificates, so it does not serve this listener"
-        listener.accepted = Verdict(False, "UnsupportedValue", message)
-    _certify(listener, gateway, secrets_of(gateway, given), facts)
+        listener.accepted = ConditionValue(False, "UnsupportedValue", message)
+    _resolve_certificates(listener, gateway, secrets_of(gateway, listener_spec), inputs)
     return listener
 
 
 def _allow_routes(listener: Listener, allowed: Json) -> None:
-    asked = [(each.get("group", GROUP), each["kind"]) for each in allowed.get("kinds", ())]
-    listener.kinds = tuple(kind for kind in ROUTE_KINDS if not asked or (GROUP, kind) in asked)
-    for group, kind in asked:
+    """Sets a listener's `kinds` and `namespaces` from its allowedRoutes."""
+    requested_kinds = [(each.get("group", GROUP), each["kind"]) for each in allowed.get("kinds", ())]
+    listener.kinds = tuple(
+        kind for kind in ROUTE_KINDS if not requested_kinds or (GROUP, kind) in requested_kinds
+    )
+    for group, kind in requested_kinds:
         if group != GROUP or kind not in ROUTE_KINDS:
             message = (
                 f'The kind {kind} of the group "{group}" cannot attach: only HTTPRoute and GRPCRoute can'
             )
-            listener.resolved = Verdict(False, "InvalidRouteKinds", message)
+            listener.resolved = ConditionValue(False, "InvalidRouteKinds", message)
     namespaces = allowed.get("namespaces", {})
     if (origin := namespaces.get("from", "Same")) != "Selector":
         listener.namespaces = origin
@@ -130,39 +150,47 @@ def _allow_routes(listener: Listener, allowed: Json) -> None:
         listener.namespaces = selector_from(decode(meta.LabelSelector, selector).message)
     except BadRequest as error:
         message = f"The selector of allowedRoutes is not valid: {error.message}"
-        listener.accepted = Verdict(False, "UnsupportedValue", message)
+        listener.accepted = ConditionValue(False, "UnsupportedValue", message)
 
 
-def _checks_clients(spec: Json, listener: Json) -> bool:
-    """The experimental channel had `frontendValidation` until release 1.3."""
+def _validates_clients(spec: Json, listener: Json) -> bool:
+    """Whether a listener asks for the validation of client certificates.
+
+    Up to Gateway API 1.3, the experimental channel had the listener's `frontendValidation` for that.
+    """
     frontend = spec.get("tls", {}).get("frontend", {})
-    of_port = (each["tls"] for each in frontend.get("perPort", ()) if each["port"] == listener["port"])
-    settings = next(of_port, frontend.get("default", {}))
+    port_settings = (each["tls"] for each in frontend.get("perPort", ()) if each["port"] == listener["port"])
+    settings = next(port_settings, frontend.get("default", {}))
     return "validation" in settings or "frontendValidation" in listener.get("tls", {})
 
 
-def _certify(listener: Listener, gateway: Given, secrets: Sequence[Ref], facts: Facts) -> None:
-    """Gives a listener its certificates if all of them are usable."""
+def _resolve_certificates(
+    listener: Listener, gateway: ParsedResource, secrets: Sequence[ResourceRef], inputs: PlanInputs
+) -> None:
+    """Sets a listener's certificates if all of them are usable, and otherwise its false conditions."""
     certificates = []
     reason = "Invalid"
     try:
         if not secrets:
-            raise Unresolved("InvalidCertificateRef", "An HTTPS listener needs tls.certificateRefs")
+            raise UnresolvedReference("InvalidCertificateRef", "An HTTPS listener needs tls.certificateRefs")
         for secret in secrets:
-            facts.check_grant(gateway.ref, secret)
+            inputs.check_grant(gateway.ref, secret)
             if secret.kind != "Secret":
-                raise Unresolved("InvalidCertificateRef", f"A certificate is a Secret, not a {secret.kind}")
-            found = facts.certificate(secret.namespace, secret.name)
-            is_ordered = bool(asked_issuer(gateway.metadata.annotations))
-            if found is None and is_ordered and secret.namespace == gateway.ref.namespace:
+                raise UnresolvedReference(
+                    "InvalidCertificateRef", f"A certificate is a Secret, not a {secret.kind}"
+                )
+            found = inputs.certificate(secret.namespace, secret.name)
+            is_issued_by_orchestra = bool(asked_issuer(gateway.metadata.annotations))
+            if found is None and is_issued_by_orchestra and secret.namespace == gateway.ref.namespace:
                 reason = "Pending"
                 found = f'The certificate for the Secret "{secret.name}" is not issued yet: see the events'
             elif found is None:
                 found = f'The Secret "{secret.name}" does not exist in the namespace "{secret.namespace}"'
             if isinstance(found, str):
-                raise Unresolved("InvalidCertificateRef", found)
+                raise UnresolvedReference("InvalidCertificateRef", found)
             certificates.append(found)
-    except Unresolved as error:
-        listener.resolved, listener.uncertified = error.verdict, error.verdict._replace(reason=reason)
+    except UnresolvedReference as error:
+        listener.resolved = error.condition
+        listener.certificate_error = error.condition._replace(reason=reason)
     else:
         listener.certificates = certificates

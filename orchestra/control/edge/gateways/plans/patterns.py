@@ -1,7 +1,7 @@
-"""Compiles the regular expressions of a Gateway API route before it is planned.
+"""Compiles the regular expressions (patterns) of an HTTPRoute or a GRPCRoute ahead of its translation.
 
-The planner runs on the event loop, and one pattern can take seconds. `controllers.py` calls this in a thread
-first.
+The translation into proxy rules runs on the event loop, and compiling one pattern can take seconds. So
+`gateways/controllers.py` first calls `compile_ahead` in a thread, which fills the cache of compiled patterns.
 """
 
 from collections.abc import Iterator
@@ -12,38 +12,38 @@ from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.codec.content import content_of
 from orchestra.pb import custom
 
-# The most that the patterns of one route may compile to.
+# The limit for all patterns of one route, in RE2's instructions. Compiling that many takes about 30 ms.
 INSTRUCTIONS_MAX: Final = 60_000
 _TYPE: Final = "RegularExpression"
 
 
-class _TooMany(Exception):
-    """The route is over INSTRUCTIONS_MAX, which its plan will report."""
+class _TooManyInstructions(Exception):
+    """The route exceeds INSTRUCTIONS_MAX. Its translation will report that."""
 
 
 def has_patterns(route: custom.CustomObject) -> bool:
-    """Whether a route may have a regular expression. It parses nothing."""
+    """Whether a route may have a regular expression. It searches the JSON text without parsing it."""
     return _TYPE.encode() in route.content
 
 
 def compile_ahead(route: custom.CustomObject) -> None:
-    """Puts a route's patterns into the cache of compiled ones, as far as its plan will need them."""
+    """Puts a route's patterns into the cache of compiled patterns, up to INSTRUCTIONS_MAX."""
     instructions = 0
 
-    def spend(more: int) -> None:
+    def count_instructions(more: int) -> None:
         nonlocal instructions
         instructions += more
         if instructions > INSTRUCTIONS_MAX:
-            raise _TooMany
+            raise _TooManyInstructions
 
-    with suppress(_TooMany):
+    with suppress(_TooManyInstructions):
         for pattern in _patterns(content_of(route).get("spec")):
             with suppress(PatternError):
-                compile_pattern(pattern, spend)
+                compile_pattern(pattern, count_instructions)
 
 
 def _patterns(value: object) -> Iterator[str]:
-    """Finds the matches of paths, headers, query parameters and gRPC methods that are patterns."""
+    """Yields the patterns in a route's spec: those for paths, headers, query parameters and gRPC methods."""
     if isinstance(value, dict):
         if value.get("type") == _TYPE:
             yield from (

@@ -1,4 +1,13 @@
-"""Keeps the plans of all objects current, one object at a time."""
+"""Keeps the plans of all Gateway API objects up to date, incrementally and without I/O.
+
+A plan is the result for one object: its conditions, and its routes, which the planner puts into the route
+table for the nodes' proxies. `gateways/controllers.py` reports changes and calls `plan` for each outdated
+object.
+
+Plans are connected by facts (see `inputs.py`): tuples that name an object, or a statement that one plan
+provides for others. The planner records which facts each plan depends on and which it provides. When a fact
+changes, only the plans that depend on it become outdated.
+"""
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
@@ -7,143 +16,159 @@ from typing import Final
 from orchestra.control.edge.gateways.plans.gateways import (
     ClassPlan,
     GatewayPlan,
-    asked_by_gateway,
+    facts_of_gateway,
     plan_class,
     plan_gateway,
-    sources_of,
-    stated_by_gateway,
+    routes_of_gateway,
+    table_source_names,
 )
 from orchestra.control.edge.gateways.plans.inputs import (
     GATEWAY,
     GATEWAY_CLASS,
-    GRANT,
     GRPC_ROUTE,
     HTTP_ROUTE,
+    REFERENCE_GRANT,
     TLS_POLICY,
-    Cluster,
+    ClusterLookups,
     Fact,
-    Facts,
-    Given,
-    Ref,
+    ParsedResource,
+    PlanInputs,
     Relation,
-    stated_by_grant,
-    stated_by_tls_policy,
+    ResourceRef,
+    facts_of_grant,
+    facts_of_tls_policy,
 )
-from orchestra.control.edge.gateways.plans.routes import RoutePlan, attachment, plan_route
-from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT, TargetPorts
+from orchestra.control.edge.gateways.plans.routes import RoutePlan, attachment_fact, plan_route
+from orchestra.control.edge.gateways.plans.target_ports import FREE_PORT_FACT, TargetPorts
 from orchestra.control.edge.route_table import RouteTable
 
-# The kinds that have plans. A plan reads those of earlier kinds, so these are made first.
-KINDS: Final = (GRANT, TLS_POLICY, GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, GRPC_ROUTE)
+# The kinds that have plans. A plan depends on the plans of earlier kinds, so those are computed first.
+KINDS: Final = (REFERENCE_GRANT, TLS_POLICY, GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, GRPC_ROUTE)
 
 
 class Planner:
-    """Puts the plans' routes into a table. A step costs as much as its own object, however many there are.
+    """Holds all plans. The cost of planning one object does not depend on how many other objects there are.
 
-    planned: called with each object whose status may have to change.
+    enqueue_status: called with each object whose status may have to change.
     """
 
     def __init__(
-        self, table: RouteTable, cluster: Cluster, ports: TargetPorts, planned: Callable[[Ref], None]
+        self,
+        table: RouteTable,
+        cluster: ClusterLookups,
+        ports: TargetPorts,
+        enqueue_status: Callable[[ResourceRef], None],
     ) -> None:
         self._table = table
         self._cluster = cluster
         self._ports = ports
-        self._planned = planned
-        self.classes: dict[Ref, ClassPlan] = {}
-        self.gateways: dict[Ref, GatewayPlan] = {}
-        self.routes: dict[Ref, RoutePlan] = {}
-        self._read: Relation[Ref, Fact] = Relation()
-        self._stated: Relation[Ref, Fact] = Relation()
-        self._due: dict[str, OrderedDict[Ref, None]] = {kind: OrderedDict() for kind in KINDS}
+        self._enqueue_status = enqueue_status
+        self.classes: dict[ResourceRef, ClassPlan] = {}
+        self.gateways: dict[ResourceRef, GatewayPlan] = {}
+        self.routes: dict[ResourceRef, RoutePlan] = {}
+        # The facts on which each object's plan depends, and the facts that it provides.
+        self._dependencies: Relation[ResourceRef, Fact] = Relation()
+        self._provided: Relation[ResourceRef, Fact] = Relation()
+        # The objects to plan, by kind, in the order in which they became outdated.
+        self._outdated: dict[str, OrderedDict[ResourceRef, None]] = {kind: OrderedDict() for kind in KINDS}
 
-    def outdate(self, ref: Ref) -> None:
-        """An object of the Gateway API is new, changed or gone."""
-        self._due[ref.kind][ref] = None
+    def invalidate(self, ref: ResourceRef) -> None:
+        """Marks the plan of an object as outdated, because the object is new, changed or deleted."""
+        self._outdated[ref.kind][ref] = None
 
-    def changed(self, fact: Fact) -> bool:
-        """Outdates the plans that have read a fact, and returns whether there are any."""
-        for ref in (readers := self._read.owners(fact)):
-            self.outdate(ref)
-        return bool(readers)
+    def invalidate_dependents(self, fact: Fact) -> bool:
+        """Marks the plans that depend on a fact as outdated, and returns whether there are any."""
+        dependents = self._dependencies.owners(fact)
+        for ref in dependents:
+            self.invalidate(ref)
+        return bool(dependents)
 
-    def is_due(self, ref: Ref) -> bool:
+    def is_outdated(self, ref: ResourceRef) -> bool:
         """Whether an object's plan is outdated."""
-        return ref in self._due[ref.kind]
+        return ref in self._outdated[ref.kind]
 
-    def next_due(self) -> Ref | None:
-        """The object to plan next."""
-        return next((next(iter(due)) for due in self._due.values() if due), None)
+    def next_outdated(self) -> ResourceRef | None:
+        """Returns the object to plan next, or None if all plans are up to date."""
+        return next((next(iter(outdated)) for outdated in self._outdated.values() if outdated), None)
 
-    def attached(self, gateway: Ref, listener: str) -> int:
+    def attached_routes(self, gateway: ResourceRef, listener: str) -> int:
         """How many routes a listener has accepted."""
-        return len(self._stated.owners(attachment(gateway, listener)))
+        return len(self._provided.owners(attachment_fact(gateway, listener)))
 
-    def plan(self, ref: Ref, given: Given | None) -> None:
-        """Plans an object, or forgets one that is gone."""
-        self._due[ref.kind].pop(ref, None)
-        facts = Facts(self._cluster, self._stated)
-        stated: Iterable[Fact] = ()
+    def plan(self, ref: ResourceRef, resource: ParsedResource | None) -> None:
+        """Plans an object. If `resource` is None, the object is gone and its plan is removed."""
+        self._outdated[ref.kind].pop(ref, None)
+        inputs = PlanInputs(self._cluster, self._provided)
+        provided: Iterable[Fact] = ()
         if ref.kind == GATEWAY_CLASS:
-            self._plan_class(ref, given)
+            self._plan_class(ref, resource)
         elif ref.kind == GATEWAY:
-            stated = self._plan_gateway(ref, given, facts)
+            provided = self._plan_gateway(ref, resource, inputs)
         elif ref.kind in (HTTP_ROUTE, GRPC_ROUTE):
-            stated = self._plan_route(ref, given, facts)
-        elif given is not None:
-            stated = stated_by_grant(given) if ref.kind == GRANT else stated_by_tls_policy(given)
-        self._state(ref, stated)
-        # No plan depends on what it states itself.
-        self._due[ref.kind].pop(ref, None)
-        self._read.replace(ref, facts.read)
-        if ref.kind not in (GRANT, TLS_POLICY):
-            self._planned(ref)
+            provided = self._plan_route(ref, resource, inputs)
+        elif resource is not None:
+            provided = (
+                facts_of_grant(resource) if ref.kind == REFERENCE_GRANT else facts_of_tls_policy(resource)
+            )
+        self._set_provided(ref, provided)
+        # A change of the facts that a plan provides must not make that same plan outdated.
+        self._outdated[ref.kind].pop(ref, None)
+        self._dependencies.replace(ref, inputs.dependencies)
+        if ref.kind not in (REFERENCE_GRANT, TLS_POLICY):
+            self._enqueue_status(ref)
 
-    def _state(self, ref: Ref, facts: Iterable[Fact]) -> None:
-        for fact in self._stated.replace(ref, list(facts)):
-            self.changed(fact)
+    def _set_provided(self, ref: ResourceRef, facts: Iterable[Fact]) -> None:
+        """Replaces the facts that an object provides, and invalidates the plans that this affects."""
+        for fact in self._provided.replace(ref, list(facts)):
+            self.invalidate_dependents(fact)
             gateway = fact[1]
-            if isinstance(gateway, Ref):
-                # It is an attachment, which the Gateway's status counts.
-                self._planned(gateway)
+            if isinstance(gateway, ResourceRef):
+                # The fact is an `attachment_fact`, which the Gateway's status counts in attachedRoutes.
+                self._enqueue_status(gateway)
 
-    def _plan_class(self, ref: Ref, given: Given | None) -> None:
+    def _plan_class(self, ref: ResourceRef, resource: ParsedResource | None) -> None:
         self.classes.pop(ref, None)
-        if given is not None and (plan := plan_class(given)) is not None:
+        plan = None if resource is None else plan_class(resource)
+        if plan is not None:
             self.classes[ref] = plan
-        self.changed(ref)
+        self.invalidate_dependents(ref)
 
-    def _plan_gateway(self, ref: Ref, given: Given | None, facts: Facts) -> Iterable[Fact]:
+    def _plan_gateway(
+        self, ref: ResourceRef, resource: ParsedResource | None, inputs: PlanInputs
+    ) -> Iterable[Fact]:
         before = self.gateways.get(ref)
         plan = None
-        if given is not None:
-            class_ref = Ref(GATEWAY_CLASS, "", given.spec["gatewayClassName"])
-            facts.read[class_ref] = None
+        if resource is not None:
+            class_ref = ResourceRef(GATEWAY_CLASS, "", resource.spec["gatewayClassName"])
+            inputs.dependencies[class_ref] = None
             if class_ref in self.classes:
-                plan = plan_gateway(given, self.classes[class_ref], facts, self._ports, self.gateways)
+                plan = plan_gateway(resource, self.classes[class_ref], inputs, self._ports, self.gateways)
         if before and plan and before.age != plan.age:
-            # It was deleted and created again, so that its rivals for the nodes' ports are older now.
-            self._state(ref, ())
+            # It was deleted and created again, so other Gateways may now win the ports of the nodes.
+            self._set_provided(ref, ())
         if (before and before.listeners) != (plan and plan.listeners):
-            self.changed(ref)
+            # The routes that refer to this Gateway depend on its listeners.
+            self.invalidate_dependents(ref)
         if self._ports.keep_only(ref, plan.fronts if plan else ()):
-            self.changed(FREE_PORT)
+            self.invalidate_dependents(FREE_PORT_FACT)
         if plan is None:
             self.gateways.pop(ref, None)
-            for source in sources_of(ref):
+            for source in table_source_names(ref):
                 self._table.remove(source)
             return ()
         self.gateways[ref] = plan
-        for asked in asked_by_gateway(plan):
-            self._table.put(asked)
-        return stated_by_gateway(plan)
+        for table_entry in routes_of_gateway(plan):
+            self._table.put(table_entry)
+        return facts_of_gateway(plan)
 
-    def _plan_route(self, ref: Ref, given: Given | None, facts: Facts) -> Iterable[Fact]:
-        plan = None if given is None else plan_route(given, facts, self.gateways)
-        if plan is None or plan.asked is None:
+    def _plan_route(
+        self, ref: ResourceRef, resource: ParsedResource | None, inputs: PlanInputs
+    ) -> Iterable[Fact]:
+        plan = None if resource is None else plan_route(resource, inputs, self.gateways)
+        if plan is None or plan.table_entry is None:
             self._table.remove(str(ref))
         else:
-            self._table.put(plan.asked)
+            self._table.put(plan.table_entry)
         if plan is None:
             self.routes.pop(ref, None)
             return ()

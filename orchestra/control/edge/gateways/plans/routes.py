@@ -1,4 +1,8 @@
-"""The plan of a route: the listeners to which it attaches, and the hosts that get its rules."""
+"""Computes the plan of an HTTPRoute or a GRPCRoute: its listeners, its conditions and its rules.
+
+`planner.py` calls `plan_route`, which does no I/O. The compiled rules are copied to each pair of a host name
+and a front (a port on which the nodes' proxies listen) at which the route is served.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
@@ -10,15 +14,15 @@ from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.inputs import (
     GATEWAY,
     RESOLVED,
+    ConditionValue,
     Fact,
-    Facts,
-    Given,
     Json,
-    Ref,
-    Verdict,
+    ParsedResource,
+    PlanInputs,
+    ResourceRef,
 )
 from orchestra.control.edge.gateways.plans.listeners import Listener
-from orchestra.control.edge.gateways.plans.rules import RouteRules, TooLarge
+from orchestra.control.edge.gateways.plans.rules import RouteRules, RouteTooLarge
 from orchestra.control.edge.route_table import HostKey, HostPart, SourceRoutes
 from orchestra.objects.network.gateways import GROUP
 
@@ -29,89 +33,104 @@ _BYTES_MAX: Final = 16 * 1024 * 1024
 
 @dataclass(slots=True)
 class RoutePlan:
-    """A route that names at least one of Orchestra's Gateways."""
+    """The plan of a route that refers to at least one of Orchestra's Gateways."""
 
     generation: int
-    # Each such parentRef, with its condition Accepted.
-    parents: list[tuple[Json, Verdict]] = field(default_factory=list)
-    resolved: Verdict = RESOLVED
-    # The place of each rule that is not served, and why.
+    # Each parentRef to such a Gateway, with its condition Accepted.
+    parents: list[tuple[Json, ConditionValue]] = field(default_factory=list)
+    # The condition ResolvedRefs.
+    resolved: ConditionValue = RESOLVED
+    # For each rule that is not served, its field path and the reason.
     dropped: Sequence[str] = ()
-    # An `attachment` for each listener that has accepted it.
+    # An `attachment_fact` for each listener that has accepted the route.
     attachments: list[Fact] = field(default_factory=list)
-    asked: SourceRoutes | None = None
+    # Its entry for the route table, or None if the route is refused as a whole.
+    table_entry: SourceRoutes | None = None
 
 
-def attachment(gateway: Ref, listener: str) -> Fact:
-    """The fact that a route is attached to a listener."""
+def attachment_fact(gateway: ResourceRef, listener: str) -> Fact:
+    """Returns the fact (see `inputs.py`) by which the planner counts the routes attached to a listener."""
     return "attached", gateway, listener
 
 
-def plan_route(route: Given, facts: Facts, gateways: Mapping[Ref, GatewayPlan]) -> RoutePlan | None:
-    """Returns None for a route of other controllers' Gateways."""
+def plan_route(
+    route: ParsedResource, inputs: PlanInputs, gateways: Mapping[ResourceRef, GatewayPlan]
+) -> RoutePlan | None:
+    """Plans a route. Returns None if it refers to none of Orchestra's Gateways."""
     parents = []
     for parent in route.spec.get("parentRefs", ()):
         if (parent.get("group", GROUP), parent.get("kind", GATEWAY)) == (GROUP, GATEWAY):
-            ref = Ref(GATEWAY, parent.get("namespace") or route.ref.namespace, parent["name"])
-            facts.read[ref] = None
+            ref = ResourceRef(GATEWAY, parent.get("namespace") or route.ref.namespace, parent["name"])
+            inputs.dependencies[ref] = None
             if ref in gateways:
                 parents.append((parent, gateways[ref]))
     if not parents:
         return None
     plan = RoutePlan(route.metadata.generation)
     try:
-        rules = RouteRules(route, facts)
+        rules = RouteRules(route, inputs)
         plan.resolved = rules.resolved
         plan.dropped = rules.dropped
         if not rules.are_all_dropped:
-            _attach(plan, route, parents, rules, facts)
+            _attach(plan, route, parents, rules, inputs)
             return plan
         why = f"No rule can be served. {'; '.join(rules.dropped)}"
-    except TooLarge as error:
+    except RouteTooLarge as error:
         why = f"The route is too large. {error}"
-    refusal = Verdict(False, "UnsupportedValue", why)
+    refusal = ConditionValue(False, "UnsupportedValue", why)
     return RoutePlan(plan.generation, [(parent, refusal) for parent, _ in parents], plan.resolved)
 
 
 def _attach(
     plan: RoutePlan,
-    route: Given,
+    route: ParsedResource,
     parents: Sequence[tuple[Json, GatewayPlan]],
     rules: RouteRules,
-    facts: Facts,
+    inputs: PlanInputs,
 ) -> None:
+    """Fills in a plan's `parents`, `attachments` and `table_entry`. Raises: RouteTooLarge."""
     hosts: dict[HostKey, HostPart] = {}
     part = HostPart(rules.rules)
     pairs = 0
     for parent, gateway in parents:
-        verdict, matching = _match(route, parent, gateway, facts)
-        plan.parents.append((parent, verdict))
-        if (pairs := pairs + sum(len(names) for _, names in matching)) > _PAIRS_MAX:
-            raise TooLarge(f"It has more than {_PAIRS_MAX} pairs of a listener and a hostname")
+        condition, matching = _match_parent(route, parent, gateway, inputs)
+        plan.parents.append((parent, condition))
+        pairs += sum(len(names) for _, names in matching)
+        if pairs > _PAIRS_MAX:
+            raise RouteTooLarge(f"It has more than {_PAIRS_MAX} pairs of a listener and a hostname")
         for listener, names in matching:
-            plan.attachments.append(attachment(gateway.given.ref, listener.name))
-            for name in names if listener.fronts else ():
-                if gateway.is_for(listener, name):
+            plan.attachments.append(attachment_fact(gateway.resource.ref, listener.name))
+            if not listener.fronts:
+                continue
+            for name in names:
+                if gateway.is_most_specific(listener, name):
                     hosts.update((HostKey(front, name), part) for front in listener.fronts)
     if len(hosts) * rules.size > _BYTES_MAX:
-        raise TooLarge(f"With a copy for each port and hostname, its rules have more than {_BYTES_MAX} bytes")
-    plan.asked = SourceRoutes(str(route.ref), route.created, hosts)
+        raise RouteTooLarge(
+            f"With a copy for each port and hostname, its rules have more than {_BYTES_MAX} bytes"
+        )
+    plan.table_entry = SourceRoutes(str(route.ref), route.created, hosts)
 
 
-def _match(
-    route: Given, parent: Json, gateway: GatewayPlan, facts: Facts
-) -> tuple[Verdict, list[tuple[Listener, list[str]]]]:
-    """The condition Accepted for one parentRef, and its listeners with the route's hostnames at each."""
+def _match_parent(
+    route: ParsedResource, parent: Json, gateway: GatewayPlan, inputs: PlanInputs
+) -> tuple[ConditionValue, list[tuple[Listener, list[str]]]]:
+    """Returns the condition Accepted for one parentRef, and each matching listener with its host names."""
     section = parent.get("sectionName")
     port = parent.get("port")
     named = [each for each in gateway.listeners if section in (None, each.name) and port in (None, each.port)]
     if not named:
-        wanted = " and ".join([f'the name "{section}"'] * bool(section) + [f"port {port}"] * bool(port))
-        return Verdict(False, "NoMatchingParent", f"The Gateway has no listener with {wanted}"), []
-    allowing = [each for each in named if _allows(each, gateway.given.ref, route.ref, facts)]
+        criteria = []
+        if section:
+            criteria.append(f'the name "{section}"')
+        if port:
+            criteria.append(f"port {port}")
+        wanted = " and ".join(criteria)
+        return ConditionValue(False, "NoMatchingParent", f"The Gateway has no listener with {wanted}"), []
+    allowing = [each for each in named if _allows(each, gateway.resource.ref, route.ref, inputs)]
     if not allowing:
         message = f'No listener allows {route.ref.kind}s of the namespace "{route.ref.namespace}"'
-        return Verdict(False, "NotAllowedByListeners", message), []
+        return ConditionValue(False, "NotAllowedByListeners", message), []
     matching = []
     for listener in allowing:
         shared = (intersection(listener.hostname, name) for name in route.spec.get("hostnames") or ("",))
@@ -119,16 +138,16 @@ def _match(
             matching.append((listener, names))
     if not matching:
         message = f"No hostname of the route matches {' or '.join(each.hostname for each in allowing)}"
-        return Verdict(False, "NoMatchingListenerHostname", message), []
+        return ConditionValue(False, "NoMatchingListenerHostname", message), []
     message = "The route is attached"
     if not any(listener.fronts for listener, _ in matching):
         message += ", but its listeners are not served: see the Gateway's status"
-    return Verdict(True, "Accepted", message), matching
+    return ConditionValue(True, "Accepted", message), matching
 
 
-def _allows(listener: Listener, gateway: Ref, route: Ref, facts: Facts) -> bool:
+def _allows(listener: Listener, gateway: ResourceRef, route: ResourceRef, inputs: PlanInputs) -> bool:
     if route.kind not in listener.kinds:
         return False
     if isinstance(listener.namespaces, str):
         return listener.namespaces == "All" or route.namespace == gateway.namespace
-    return listener.namespaces.matches(facts.namespace_labels(route.namespace))
+    return listener.namespaces.matches(inputs.namespace_labels(route.namespace))

@@ -1,4 +1,8 @@
-"""Compiles the rules of an HTTPRoute or a GRPCRoute into those of the model."""
+"""Compiles the rules of an HTTPRoute or a GRPCRoute into rules for the nodes' proxies (`routes_v1.proto`).
+
+`routes.py` uses `RouteRules` when it plans a route. Each match of a rule becomes one proxy rule. A proxy rule
+without a redirect or backends answers 500. A pattern is a regular expression.
+"""
 
 import re
 from collections.abc import Iterable
@@ -7,11 +11,11 @@ from typing import Final
 from orchestra.control.edge.gateways.plans.inputs import (
     GRPC_ROUTE,
     RESOLVED,
-    Facts,
-    Given,
     Json,
-    Ref,
-    Unresolved,
+    ParsedResource,
+    PlanInputs,
+    ResourceRef,
+    UnresolvedReference,
 )
 from orchestra.control.edge.gateways.plans.patterns import INSTRUCTIONS_MAX
 from orchestra.control.edge.route_table import BACKEND_PROTOCOLS, HOST_BYTES_MAX, RankedRule, rank_rule
@@ -20,7 +24,6 @@ from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_
 from orchestra.objects.times import parse_duration_ns
 from orchestra.pb import routes_v1_pb2 as routes
 
-# What the patterns of one route may cost, in RE2's instructions. Compiling these takes about 30 ms.
 _PATH_TYPES: Final = {
     "PathPrefix": routes.Match.PREFIX,
     "Exact": routes.Match.EXACT,
@@ -32,60 +35,69 @@ _ANY_SEGMENT: Final = "[^/]+"
 
 
 class _Unsupported(Exception):
-    """A rule cannot be served as it is written. The text says why."""
+    """A rule cannot be served as it is written. The message says why."""
 
 
-class TooLarge(Exception):
-    """A route is beyond a limit. The text says which."""
+class RouteTooLarge(Exception):
+    """A route exceeds a limit. The message says which."""
 
 
 class RouteRules:
-    """The compiled rules of a route. Raises: TooLarge.
+    """The compiled rules of a route. The constructor raises RouteTooLarge.
 
     A rule that cannot be served answers 500, so that its requests do not reach the backend of another rule.
     """
 
-    def __init__(self, route: Given, facts: Facts) -> None:
+    def __init__(self, route: ParsedResource, inputs: PlanInputs) -> None:
         self._ref = route.ref
-        self._facts = facts
+        self._inputs = inputs
         self._is_grpc = route.ref.kind == GRPC_ROUTE
+        # The RE2 instructions of the patterns compiled so far.
         self._instructions = 0
         # Why a pattern of the rule that is being read is invalid, or "".
         self._pattern_error = ""
         self.rules: list[RankedRule] = []
-        # How many bytes the rules have.
+        # The size of the encoded rules, in bytes.
         self.size = 0
+        # The condition ResolvedRefs, which reports the first reference that cannot be used.
         self.resolved = RESOLVED
-        # For each rule that is not served, its place and why.
+        # For each rule that is not served, its field path and the reason.
         self.dropped: list[str] = []
-        given = route.spec.get("rules", ())
-        for index, rule in enumerate(given):
+        rule_specs = route.spec.get("rules", ())
+        for index, rule in enumerate(rule_specs):
             try:
-                self._add(rule)
+                self._compile_rule(rule)
             except _Unsupported as error:
                 self.dropped.append(f"spec.rules[{index}]: {error}")
-        self.are_all_dropped = bool(given) and len(self.dropped) == len(given)
+        self.are_all_dropped = bool(rule_specs) and len(self.dropped) == len(rule_specs)
 
-    def _add(self, given: Json) -> None:
-        read = self._grpc_match if self._is_grpc else self._http_match
+    def _compile_rule(self, spec: Json) -> None:
+        """Compiles one element of spec.rules. Raises _Unsupported after adding rules that answer 500."""
+        compile_match = self._grpc_match if self._is_grpc else self._http_match
         self._pattern_error = ""
-        asked = given.get("matches") or [{}]
-        matches = [read(each) for each in asked]
+        match_specs = spec.get("matches") or [{}]
+        matches = [compile_match(each) for each in match_specs]
         if self._pattern_error:
-            for match, original in zip(matches, asked, strict=True):
-                self._keep([match], routes.Rule(), widens=original.get("path", {}).get("value", ""))
+            for match, original in zip(matches, match_specs, strict=True):
+                self._add_rules([match], routes.Rule(), widens=original.get("path", {}).get("value", ""))
             raise _Unsupported(self._pattern_error)
         try:
-            action = self._action(given, all(each.path.type == routes.Match.PREFIX for each in matches))
-        except Unresolved as error:
-            self._note(error)
+            action = self._action(spec, all(each.path.type == routes.Match.PREFIX for each in matches))
+        except UnresolvedReference as error:
+            self._record_unresolved(error)
             action = routes.Rule()
         except _Unsupported:
-            self._keep(matches, routes.Rule())
+            self._add_rules(matches, routes.Rule())
             raise
-        self._keep(matches, action)
+        self._add_rules(matches, action)
 
-    def _keep(self, matches: Iterable[routes.Rule], action: routes.Rule, widens: str | None = None) -> None:
+    def _add_rules(
+        self, matches: Iterable[routes.Rule], action: routes.Rule, widens: str | None = None
+    ) -> None:
+        """Adds a rule with the same action for each match.
+
+        widens: if the matches replace an invalid pattern, the original path, which is needed for ranking.
+        """
         action.source = str(self._ref)
         action.grpc = self._is_grpc
         for rule in matches:
@@ -93,47 +105,52 @@ class RouteRules:
             self.rules.append(rank_rule(rule, widens=widens))
             self.size += len(self.rules[-1].encoded)
             if self.size > HOST_BYTES_MAX:
-                raise TooLarge(f"With a copy for each match, its rules have more than {HOST_BYTES_MAX} bytes")
+                raise RouteTooLarge(
+                    f"With a copy for each match, its rules have more than {HOST_BYTES_MAX} bytes"
+                )
 
-    def _note(self, error: Unresolved) -> None:
-        if self.resolved.holds:
-            self.resolved = error.verdict
+    def _record_unresolved(self, error: UnresolvedReference) -> None:
+        if self.resolved.is_true:
+            self.resolved = error.condition
 
-    def _http_match(self, given: Json) -> routes.Rule:
-        path = given.get("path", {})
+    def _http_match(self, spec: Json) -> routes.Rule:
+        path = spec.get("path", {})
         kind = _PATH_TYPES[path.get("type", "PathPrefix")]
         value = path.get("value", "/")
         return routes.Rule(
             path=self._match(kind, value.rstrip("/") if kind == routes.Match.PREFIX else value),
-            method=given.get("method", ""),
-            headers=self._named(given.get("headers", ()), ignores_case=True),
-            query_parameters=self._named(given.get("queryParams", ()), ignores_case=False),
+            method=spec.get("method", ""),
+            headers=self._named_matches(spec.get("headers", ()), ignores_case=True),
+            query_parameters=self._named_matches(spec.get("queryParams", ()), ignores_case=False),
         )
 
-    def _grpc_match(self, given: Json) -> routes.Rule:
-        asked = given.get("method", {})
-        service = asked.get("service", "")
-        method = asked.get("method", "")
-        if asked.get("type") == "RegularExpression":
+    def _grpc_match(self, spec: Json) -> routes.Rule:
+        method_match = spec.get("method", {})
+        service = method_match.get("service", "")
+        method = method_match.get("method", "")
+        if method_match.get("type") == "RegularExpression":
             path = self._match(routes.Match.PATTERN, f"/{self._segment(service)}/{self._segment(method)}")
         elif not method:
-            path = self._match(routes.Match.PREFIX, service and f"/{service.removeprefix('.')}")
+            path = self._match(routes.Match.PREFIX, f"/{service.removeprefix('.')}" if service else "")
         elif service:
             path = self._match(routes.Match.EXACT, f"/{service.removeprefix('.')}/{method}")
         else:
             path = self._match(routes.Match.PATTERN, f"/{_ANY_SEGMENT}/{re.escape(method)}")
-        return routes.Rule(path=path, headers=self._named(given.get("headers", ()), ignores_case=True))
+        return routes.Rule(path=path, headers=self._named_matches(spec.get("headers", ()), ignores_case=True))
 
     def _segment(self, pattern: str) -> str:
-        """The pattern of a gRPC service or method as a part of the path's, where anchors would not match."""
+        """Converts the pattern of a gRPC service or method into a path segment's, without anchors."""
         if not pattern or not self._is_valid(pattern):
             return _ANY_SEGMENT
         return f"(?:{pattern.removeprefix('^').removesuffix('$')})"
 
-    def _named(self, given: Iterable[Json], *, ignores_case: bool) -> list[routes.Match]:
-        """Only the first match of a name counts. They are sorted, so that equal sets of them are equal."""
+    def _named_matches(self, spec: Iterable[Json], *, ignores_case: bool) -> list[routes.Match]:
+        """Compiles the matches of headers or of query parameters.
+
+        Only the first match for each name counts. The result is sorted, so that equal sets compare equal.
+        """
         first: dict[str, Json] = {}
-        for each in given:
+        for each in spec:
             first.setdefault(each["name"].lower() if ignores_case else each["name"], each)
         return [
             self._match(_PATH_TYPES[each.get("type", "Exact")], each["value"], name)
@@ -141,79 +158,91 @@ class RouteRules:
         ]
 
     def _match(self, kind: "routes.Match.Type.ValueType", value: str, name: str = "") -> routes.Match:
-        """An invalid pattern becomes one for all that it may have matched, so that those requests fail."""
+        """Returns a Match. An invalid pattern is widened to all values that it might have matched."""
         if kind == routes.Match.PATTERN and not self._is_valid(value):
             value = pattern_for_prefix(literal_prefix(value))
         return routes.Match(type=kind, name=name, value=value)
 
     def _is_valid(self, pattern: str) -> bool:
-        """Whether a pattern compiles. Notes the rule's first error."""
+        """Whether a pattern compiles. The rule's first error is stored in `_pattern_error`."""
         try:
-            compile_pattern(pattern, self._spend, is_searched=False)
+            compile_pattern(pattern, self._count_instructions, is_searched=False)
         except PatternError as error:
             self._pattern_error = self._pattern_error or str(error)
             return False
         return True
 
-    def _spend(self, instructions: int) -> None:
+    def _count_instructions(self, instructions: int) -> None:
         self._instructions += instructions
         if self._instructions > INSTRUCTIONS_MAX:
-            raise TooLarge(f"Its patterns compile to more than {INSTRUCTIONS_MAX} instructions")
+            raise RouteTooLarge(f"Its patterns compile to more than {INSTRUCTIONS_MAX} instructions")
 
-    def _action(self, given: Json, has_prefix: bool) -> routes.Rule:
-        """A rule without its matches. Raises: _Unsupported, Unresolved."""
-        rule = routes.Rule(timeout_ms=_timeout_ms(given.get("timeouts", {})))
-        _apply_filters(given, rule, has_prefix)
+    def _action(self, spec: Json, has_prefix: bool) -> routes.Rule:
+        """Returns a rule without its matches. Raises: _Unsupported, UnresolvedReference.
+
+        has_prefix: whether all matches of the rule are path prefixes.
+        """
+        rule = routes.Rule(timeout_ms=_timeout_ms(spec.get("timeouts", {})))
+        _apply_filters(spec, rule, has_prefix)
         for name in _UNSUPPORTED_FIELDS:
-            if name in given:
+            if name in spec:
                 raise _Unsupported(f"{name} is not supported")
-        for each in () if rule.HasField("redirect") else given.get("backendRefs", ()):
+        if rule.HasField("redirect"):
+            return rule
+        for each in spec.get("backendRefs", ()):
             try:
                 backend = self._backend(each)
                 _apply_filters(each, backend, has_prefix)
-            except Unresolved as error:
-                self._note(error)
+            except UnresolvedReference as error:
+                self._record_unresolved(error)
+                # A backend without a Service answers 500 for its share of the requests.
                 backend = routes.Backend()
             backend.weight = each.get("weight", 1)
             if backend.weight:
                 rule.backends.append(backend)
         return rule
 
-    def _backend(self, given: Json) -> routes.Backend:
-        namespace = given.get("namespace") or self._ref.namespace
-        name = given["name"]
-        group = given.get("group", "")
-        kind = given.get("kind", "Service")
-        number = given.get("port", 0)
+    def _backend(self, spec: Json) -> routes.Backend:
+        namespace = spec.get("namespace") or self._ref.namespace
+        name = spec["name"]
+        group = spec.get("group", "")
+        kind = spec.get("kind", "Service")
+        number = spec.get("port", 0)
         if (group, kind) != ("", "Service"):
-            raise Unresolved("InvalidKind", f'The backend "{name}" is a {kind}: only Services are supported')
-        self._facts.check_grant(self._ref, Ref(kind, namespace, name))
-        service = self._facts.backend(namespace, name)
+            raise UnresolvedReference(
+                "InvalidKind", f'The backend "{name}" is a {kind}: only Services are supported'
+            )
+        self._inputs.check_grant(self._ref, ResourceRef(kind, namespace, name))
+        service = self._inputs.backend(namespace, name)
         ports = {each.protocol: each for each in service.spec.ports if each.port == number}
         if (port := ports.get("TCP")) is None:
             reason = "UnsupportedProtocol" if ports else "BackendNotFound"
-            raise Unresolved(reason, f'The Service "{name}" has no TCP port {number}')
-        if self._facts.has_tls_policy(namespace, name, port.name):
+            raise UnresolvedReference(reason, f'The Service "{name}" has no TCP port {number}')
+        if self._inputs.has_tls_policy(namespace, name, port.name):
             message = f'The Service "{name}" has a BackendTLSPolicy, but the proxy cannot verify a backend'
-            raise Unresolved("UnsupportedProtocol", message)
-        usual = routes.Backend.H2C if self._is_grpc else routes.Backend.HTTP
-        protocol = BACKEND_PROTOCOLS.get(port.appProtocol.lower(), usual)
+            raise UnresolvedReference("UnsupportedProtocol", message)
+        default_protocol = routes.Backend.H2C if self._is_grpc else routes.Backend.HTTP
+        protocol = BACKEND_PROTOCOLS.get(port.appProtocol.lower(), default_protocol)
         return routes.Backend(namespace=namespace, service=name, port=number, protocol=protocol)
 
 
 def _timeout_ms(timeouts: Json) -> int:
-    """The proxy sends a request to a backend once, so the shorter of the two time-outs decides."""
-    given = [parse_duration_ns(text) // 1_000_000 for text in timeouts.values()]
-    return min(filter(None, given), default=-1) if given else 0
+    """Returns Rule.timeout_ms, in which 0 is the proxy's default and -1 is no limit.
+
+    The proxy never retries, so the shorter of `request` and `backendRequest` decides. "0s" disables either.
+    """
+    durations_ms = [parse_duration_ns(text) // 1_000_000 for text in timeouts.values()]
+    return min(filter(None, durations_ms), default=-1) if durations_ms else 0
 
 
-def _apply_filters(given: Json, target: routes.Rule | routes.Backend, has_prefix: bool) -> None:
+def _apply_filters(spec: Json, target: routes.Rule | routes.Backend, has_prefix: bool) -> None:
     """Puts the filters of a rule or of a backend into its message.
 
-    Raises: Unresolved for a filter that may guard the backend, and else _Unsupported.
+    Raises: UnresolvedReference for an unknown filter, which may be meant to protect the backend, and
+        _Unsupported for a known filter that the proxy lacks.
     """
     unsupported = []
-    for each in given.get("filters", ()):
+    for each in spec.get("filters", ()):
         kind = each["type"]
         if kind == "RequestHeaderModifier":
             _change_headers(each["requestHeaderModifier"], target.filters.request_headers)
@@ -223,32 +252,36 @@ def _apply_filters(given: Json, target: routes.Rule | routes.Backend, has_prefix
             target.filters.host = each["urlRewrite"].get("hostname", "")
             _change_path(each["urlRewrite"], target.filters.path, has_prefix)
         elif kind == "RequestRedirect" and isinstance(target, routes.Rule):
-            asked = each["requestRedirect"]
+            settings = each["requestRedirect"]
             redirect = target.redirect
-            redirect.status, redirect.port = asked.get("statusCode", 302), asked.get("port", 0)
-            redirect.scheme, redirect.host = asked.get("scheme", ""), asked.get("hostname", "")
-            _change_path(asked, redirect.path, has_prefix)
+            redirect.status = settings.get("statusCode", 302)
+            redirect.port = settings.get("port", 0)
+            redirect.scheme = settings.get("scheme", "")
+            redirect.host = settings.get("hostname", "")
+            _change_path(settings, redirect.path, has_prefix)
         elif kind in ("RequestMirror", "CORS", "RequestRedirect"):
             unsupported.append(kind)
         else:
             named = each.get("extensionRef", {}).get("kind", kind)
-            raise Unresolved("InvalidKind", f"The filter {named} is not supported, so its requests get 500")
+            raise UnresolvedReference(
+                "InvalidKind", f"The filter {named} is not supported, so its requests get 500"
+            )
     if unsupported:
-        where = " on a backend" * (unsupported[0] == "RequestRedirect")
+        where = " on a backend" if unsupported[0] == "RequestRedirect" else ""
         raise _Unsupported(f"the filter {unsupported[0]} is not supported{where}")
 
 
-def _change_headers(given: Json, changes: routes.HeaderChanges) -> None:
+def _change_headers(spec: Json, changes: routes.HeaderChanges) -> None:
     for name, headers in (("set", changes.set), ("add", changes.add)):
         first: dict[str, Json] = {}
-        for each in given.get(name, ()):
+        for each in spec.get(name, ()):
             first.setdefault(each["name"].lower(), each)
         headers.extend(routes.Header(name=each["name"], value=each["value"]) for each in first.values())
-    changes.remove.extend(given.get("remove", ()))
+    changes.remove.extend(spec.get("remove", ()))
 
 
-def _change_path(given: Json, change: routes.PathChange, has_prefix: bool) -> None:
-    path = given.get("path", {})
+def _change_path(spec: Json, change: routes.PathChange, has_prefix: bool) -> None:
+    path = spec.get("path", {})
     if path.get("type") == "ReplaceFullPath":
         change.whole = path["replaceFullPath"] or "/"
     elif path and has_prefix:

@@ -1,6 +1,8 @@
-"""The statuses of classes, Gateways and routes.
+"""Builds the JSON statuses of GatewayClasses, Gateways and routes, for `gateways/status_writer.py`.
 
-Each is made from the stored one. It keeps other controllers' entries, and the times of unchanged conditions.
+Each function takes the stored status (`before`) and the object's plan, which holds the conditions that the
+planner has computed. The result keeps the entries of other controllers, and the lastTransitionTime of
+unchanged conditions. `now` is an RFC 3339 time.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -8,14 +10,14 @@ from typing import Final
 
 from orchestra.control.edge.gateways.plans.gateways import ClassPlan, GatewayPlan
 from orchestra.control.edge.gateways.plans.hostnames import intersection
-from orchestra.control.edge.gateways.plans.inputs import Json, Verdict
+from orchestra.control.edge.gateways.plans.inputs import ConditionValue, Json
 from orchestra.control.edge.gateways.plans.listeners import Listener
-from orchestra.control.edge.gateways.plans.programmed import Reach
+from orchestra.control.edge.gateways.plans.programmed import ProgrammedStatus
 from orchestra.control.edge.gateways.plans.routes import RoutePlan
 from orchestra.control.edge.route_table import RouteConflict
 from orchestra.objects.network.gateways import CONTROLLER, GROUP
 
-# The conformance suite tests each of these.
+# A class's status.supportedFeatures. The Gateway API's conformance suite tests each of these.
 FEATURES: Final = (
     "GRPCRoute",
     "GRPCRouteNamedRouteRule",
@@ -48,28 +50,30 @@ FEATURES: Final = (
     "ReferenceGrant",
 )
 _MESSAGE_LENGTH_MAX: Final = 1024
-# The limits of the definitions.
+# The limits of these lists in the Gateway API's CustomResourceDefinitions.
 _CONDITIONS_MAX = 8
 _PARENTS_MAX = 32
 
 
-def _conditions(before: Json, wanted: Mapping[str, Verdict | None], generation: int, now: str) -> list[Json]:
-    """The conditions of a status or of one of its entries. A type whose verdict is None is removed."""
+def _conditions(
+    before: Json, wanted: Mapping[str, ConditionValue | None], generation: int, now: str
+) -> list[Json]:
+    """Returns the conditions of a status or of one of its entries. A type that maps to None is removed."""
     old = {each["type"]: each for each in before.get("conditions", ())}
-    made = []
-    for kind, verdict in wanted.items():
+    updated = []
+    for kind, condition in wanted.items():
         previous = old.pop(kind, {})
-        if verdict is not None:
-            status = str(verdict.holds)
+        if condition is not None:
+            status = str(condition.is_true)
             since = previous["lastTransitionTime"] if previous.get("status") == status else now
-            said = {"reason": verdict.reason, "message": verdict.message[:_MESSAGE_LENGTH_MAX]}
+            explanation = {"reason": condition.reason, "message": condition.message[:_MESSAGE_LENGTH_MAX]}
             times = {"observedGeneration": generation, "lastTransitionTime": since}
-            made.append({"type": kind, "status": status, **said, **times})
-    return _in_place(before.get("conditions", ()), [*made, *old.values()][:_CONDITIONS_MAX])
+            updated.append({"type": kind, "status": status, **explanation, **times})
+    return _keep_order(before.get("conditions", ()), [*updated, *old.values()][:_CONDITIONS_MAX])
 
 
-def _in_place(before: Sequence[Json], after: list[Json]) -> list[Json]:
-    """Keeps the stored order of the same entries, so that two controllers do not reorder them in turn."""
+def _keep_order(before: Sequence[Json], after: list[Json]) -> list[Json]:
+    """Returns `after`, or `before` if only the order differs, so that controllers do not fight over it."""
     return list(before) if len(before) == len(after) and all(each in before for each in after) else after
 
 
@@ -80,17 +84,17 @@ def class_status(before: Json, plan: ClassPlan, now: str) -> Json:
 
 
 def gateway_status(
-    before: Json, plan: GatewayPlan, reach: Reach, attached: Callable[[str], int], now: str
+    before: Json, plan: GatewayPlan, programmed: ProgrammedStatus, attached: Callable[[str], int], now: str
 ) -> Json:
     """The status of a Gateway. `attached` counts the routes of a listener, by its name."""
-    generation = plan.given.metadata.generation
+    generation = plan.resource.metadata.generation
     old = {each["name"]: each for each in before.get("listeners", ())}
     listeners = []
     for listener in plan.listeners:
         wanted = {
             "Accepted": listener.accepted,
-            "Programmed": reach.listeners[listener.name],
-            "ResolvedRefs": reach.resolved[listener.name],
+            "Programmed": programmed.listeners[listener.name],
+            "ResolvedRefs": programmed.resolved[listener.name],
             "Conflicted": listener.conflicted,
             "OverlappingTLSConfig": _overlap(listener, plan.listeners),
         }
@@ -103,21 +107,26 @@ def gateway_status(
             }
         )
     conditions = _conditions(
-        before, {"Accepted": plan.accepted, "Programmed": reach.programmed}, generation, now
+        before, {"Accepted": plan.accepted, "Programmed": programmed.programmed}, generation, now
     )
-    status = {**before, "conditions": conditions, "listeners": listeners, "addresses": reach.addresses}
-    if not reach.addresses:
+    status = {**before, "conditions": conditions, "listeners": listeners, "addresses": programmed.addresses}
+    if not programmed.addresses:
         del status["addresses"]
     return status
 
 
-def _overlap(listener: Listener, listeners: Iterable[Listener]) -> Verdict | None:
-    """Browsers may send the requests for such listeners over one connection."""
-    for other in listeners if listener.has_tls else ():
-        is_beside = other is not listener and other.has_tls and other.port == listener.port
-        if is_beside and intersection(listener.hostname, other.hostname) is not None:
+def _overlap(listener: Listener, listeners: Iterable[Listener]) -> ConditionValue | None:
+    """Returns the condition OverlappingTLSConfig, or None if no other HTTPS listener's hostname overlaps.
+
+    Browsers may send the requests for such listeners over one connection.
+    """
+    if not listener.has_tls:
+        return None
+    for other in listeners:
+        has_same_port = other is not listener and other.has_tls and other.port == listener.port
+        if has_same_port and intersection(listener.hostname, other.hostname) is not None:
             message = f'The hostname overlaps with that of the listener "{other.name}"'
-            return Verdict(True, "OverlappingHostnames", message)
+            return ConditionValue(True, "OverlappingHostnames", message)
     return None
 
 
@@ -130,36 +139,44 @@ def is_programmed(status: Json, generation: int) -> bool:
 
 
 def route_status(
-    before: Json, plan: RoutePlan | None, refusal: str, losses: Sequence[RouteConflict], now: str
+    before: Json, plan: RoutePlan | None, refusal: str, conflicts: Sequence[RouteConflict], now: str
 ) -> Json:
-    """The status of a route. refusal: why a proxy fails a rule. losses: what the table does not serve."""
+    """Returns the status of a route. If `plan` is None, Orchestra's entries are removed.
+
+    refusal: why a proxy has refused one of its rules, or "".
+    conflicts: its rules that are not served because older routes take precedence.
+    """
     stored = before.get("parents", [])
     parents = [each for each in stored if each["controllerName"] != CONTROLLER]
-    for parent, accepted in plan.parents if plan else ():
-        assert plan is not None
-        verdict = _as_served(accepted, refusal, losses) if accepted.holds else accepted
-        dropped = Verdict(True, "UnsupportedValue", f"Dropped Rule {'; '.join(plan.dropped)}")
-        wanted = {
-            "Accepted": verdict,
-            "ResolvedRefs": plan.resolved,
-            "PartiallyInvalid": dropped if plan.dropped and verdict.holds else None,
-        }
-        entry = {"controllerName": CONTROLLER, "parentRef": parent}
-        old: Json = next((each for each in stored if entry.items() <= each.items()), {})
-        parents.append({**entry, "conditions": _conditions(old, wanted, plan.generation, now)})
-    return {**before, "parents": _in_place(stored, parents[:_PARENTS_MAX])} if stored or parents else before
+    if plan is not None:
+        for parent, accepted in plan.parents:
+            condition = _amend_accepted(accepted, refusal, conflicts) if accepted.is_true else accepted
+            dropped = ConditionValue(True, "UnsupportedValue", f"Dropped Rule {'; '.join(plan.dropped)}")
+            wanted = {
+                "Accepted": condition,
+                "ResolvedRefs": plan.resolved,
+                "PartiallyInvalid": dropped if plan.dropped and condition.is_true else None,
+            }
+            entry = {"controllerName": CONTROLLER, "parentRef": parent}
+            old: Json = next((each for each in stored if entry.items() <= each.items()), {})
+            parents.append({**entry, "conditions": _conditions(old, wanted, plan.generation, now)})
+    return {**before, "parents": _keep_order(stored, parents[:_PARENTS_MAX])} if stored or parents else before
 
 
-def _as_served(accepted: Verdict, refusal: str, losses: Sequence[RouteConflict]) -> Verdict:
+def _amend_accepted(
+    accepted: ConditionValue, refusal: str, conflicts: Sequence[RouteConflict]
+) -> ConditionValue:
+    """Amends a true condition Accepted with a proxy's refusal, or with the route's conflicts."""
     if refusal:
-        return Verdict(
+        return ConditionValue(
             False, "UnsupportedValue", f"The proxy answers 500 for a rule that it cannot serve: {refusal}"
         )
-    if names := sorted({loss.host.name or "*" for loss in losses if not loss.winner}):
+    if names := sorted({conflict.host.name or "*" for conflict in conflicts if not conflict.winner}):
+        # A conflict without a winner means that the host has reached its limit of rules.
         message = f"Older routes have all the rules that one host may have: {', '.join(names)}"
-        return Verdict(False, "UnsupportedValue", message)
-    if losses:
-        winner = min(loss.winner for loss in losses)
+        return ConditionValue(False, "UnsupportedValue", message)
+    if conflicts:
+        winner = min(conflict.winner for conflict in conflicts)
         return accepted._replace(
             message=f"{accepted.message}, but the older {winner} has some of its matches"
         )

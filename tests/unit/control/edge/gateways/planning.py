@@ -3,9 +3,9 @@
 import yaml
 
 from orchestra.control.edge.gateways.plans import statuses
-from orchestra.control.edge.gateways.plans.inputs import Cluster, Given, Ref
+from orchestra.control.edge.gateways.plans.inputs import ClusterLookups, ParsedResource, ResourceRef
 from orchestra.control.edge.gateways.plans.planner import Planner
-from orchestra.control.edge.gateways.plans.programmed import Observed, reach_of
+from orchestra.control.edge.gateways.plans.programmed import ObservedGateway, programmed_status
 from orchestra.control.edge.gateways.plans.target_ports import TARGET_PORTS, TargetPorts
 from orchestra.control.edge.proxies import FrontStatus, ProxyNode
 from orchestra.control.edge.route_table import HostKey, RouteTable
@@ -34,7 +34,7 @@ class Plans:
         self.table, self.objects, self.pieces = RouteTable(), {}, {}
         # The objects that the last change has planned.
         self.planned = []
-        cluster = Cluster(
+        cluster = ClusterLookups(
             lambda *key: self.services.get(key),
             lambda name: self.labels.get(name, {}),
             lambda *key: self.secrets.get(key),
@@ -47,13 +47,13 @@ class Plans:
         self.put("GatewayClass", "/orchestra", "{controllerName: orchestra.dev/gateway}")
 
     def put(self, kind, name, spec, **annotations):
-        ref = Ref(kind, *_key(name))
+        ref = ResourceRef(kind, *_key(name))
         created = self.objects[ref].created if ref in self.objects else len(self.objects)
         metadata = meta.ObjectMeta(
             generation=1, creationTimestamp=meta.Time(seconds=created), annotations=annotations
         )
-        self.objects[ref] = spec and Given(ref, metadata, yaml.safe_load(spec))
-        self.planner.outdate(ref)
+        self.objects[ref] = spec and ParsedResource(ref, metadata, yaml.safe_load(spec))
+        self.planner.invalidate(ref)
         self.settle()
 
     def gateway(self, *listeners, name="g", more="", **annotations):
@@ -74,12 +74,12 @@ class Plans:
         self.changed("Secret", *_key(name))
 
     def changed(self, *fact):
-        self.planner.changed(fact)
+        self.planner.invalidate_dependents(fact)
         self.settle()
 
     def settle(self):
         self.planned = []
-        while (ref := self.planner.next_due()) is not None:
+        while (ref := self.planner.next_outdated()) is not None:
             self.planned.append(ref.name)
             self.planner.plan(ref, self.objects.get(ref))
         while self.table.has_changes:
@@ -99,7 +99,7 @@ class Plans:
         return list(self.hosts()[""].rules)
 
     def route_status(self, name="r", kind="HTTPRoute", before=None, now="then"):
-        plan = self.planner.routes.get(Ref(kind, *_key(name)))
+        plan = self.planner.routes.get(ResourceRef(kind, *_key(name)))
         return statuses.route_status(before or {}, plan, "", (), now)
 
     def verdicts(self, name="r", kind="HTTPRoute"):
@@ -107,15 +107,17 @@ class Plans:
 
     def gateway_status(self, name="g", service=None, moved=None, why_none="", now=1):
         """The status if one node serves every front, at the ports of `moved`, or if none does."""
-        ref = Ref("Gateway", *_key(name))
+        ref = ResourceRef("Gateway", *_key(name))
         plan, serving = self.planner.gateways[ref], {}
-        for front in (*plan.fronts.values(), *plan.shared.values()):
+        for front in (*plan.fronts.values(), *plan.node_fronts.values()):
             port = front.target_port or (moved or {}).get(front.port, front.port)
             node = ProxyNode("n1", ("192.0.2.1",), ("192.0.2.1",), port)
             serving[front.name] = FrontStatus(() if why_none else (node,), why_none, True)
         service = service or core.Service(spec=core.ServiceSpec(clusterIPs=["10.0.0.9"]))
-        reach = reach_of(plan, Observed(serving, service, lambda name: "", now))
-        return statuses.gateway_status({}, plan, reach, lambda name: self.planner.attached(ref, name), "then")
+        reach = programmed_status(plan, ObservedGateway(serving, service, lambda name: "", now))
+        return statuses.gateway_status(
+            {}, plan, reach, lambda name: self.planner.attached_routes(ref, name), "then"
+        )
 
 
 def _key(name):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.edge.gateways.plans.inputs import POOL, Ref
+from orchestra.control.edge.gateways.plans.inputs import POOL_FACT, ResourceRef
 from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
 from orchestra.control.edge.gateways.status_writer import service_name
 from orchestra.objects.names import dns_1035_label
@@ -171,7 +171,7 @@ def test_older_gateway_has_its_hosts_on_the_nodes(older, younger, is_shared):
     plans.put("Gateway", "b/old", None)
     assert list(plans.hosts("nodes/80")) == [younger]
     plans.has_pool = True
-    plans.changed(*POOL)
+    plans.changed(*POOL_FACT)
     assert (list(plans.fronts()), plans.hosts("nodes/80")) == (["a/g/80"], {})
 
 
@@ -203,7 +203,7 @@ def test_gateway_gets_a_target_port_once_one_is_free():
 
 
 def test_edited_service_gives_no_port_of_the_machine_or_of_another_gateway():
-    ports, ours, theirs = TargetPorts(), Ref("Gateway", "a", "g"), Ref("Gateway", "b", "g")
+    ports, ours, theirs = TargetPorts(), ResourceRef("Gateway", "a", "g"), ResourceRef("Gateway", "b", "g")
     ports.adopt(ours, 80, 61_001)
     ports.adopt(theirs, 80, 61_001)
     ports.adopt(theirs, 81, 22)
