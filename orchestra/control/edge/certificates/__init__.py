@@ -1,7 +1,8 @@
-"""Issues certificates for the Ingresses and Gateways that ask for them, as ordinary TLS Secrets.
+"""Issues TLS certificates for the Ingresses and Gateways that request them, as ordinary TLS Secrets.
 
-`requesters` indexes those objects, and `desired_certificates` reads what each one asks for. `issuer` keeps a
-certificate in each Secret. It signs one with the cluster's own CA (`ca_secrets`), or orders one from an ACME
-server (`acme_orders`) when `plan` finds it due and the `rate_limits` allow it. `acme_state` stores the
-progress for the next leader, and `status` reports it to users.
+It runs on the leader; see docs/https.md. `desired_certificates` reads what each object requests, and
+`requesters` indexes those objects. `issuer` is the reconciler that keeps a certificate in each Secret. It
+signs one with the cluster's own CA (`ca_secrets`), or orders one from an ACME server (`acme_orders`) when
+`plan` finds that it is due and the `rate_limits` allow it. `acme_state` stores the progress for the next
+leader, and `status` reports it to users. Start reading at `issuer`.
 """

@@ -1,4 +1,9 @@
-"""Calls an ACME authority through a process of `acme_process`."""
+"""The leader's side of the ACME client: starts `acme_process` as a child process, and calls its methods.
+
+`acme_orders.py` uses it to order TLS certificates from an ACME server such as Let's Encrypt. Each call is one
+line of JSON on the child's standard input, and its answer is one line on the child's standard output. In
+error messages, "it" is the ACME server: the caller puts the server's name in front.
+"""
 
 import asyncio
 import contextlib
@@ -13,10 +18,12 @@ _LINE_BYTES_MAX: Final = 2 * 1024 * 1024
 
 
 class AcmeError(Exception):
-    """A step has failed.
+    """A call has failed.
 
-    status: of the authority's last answer, or 0. retry_after: the seconds that it demands, or 0.
-    is_over: the order has ended without a certificate. hosts: why, for each host that is to blame.
+    status: the HTTP status of the server's last response, or 0.
+    retry_after: the seconds from that response's Retry-After, or 0.
+    is_over: the order has ended without a certificate, and cannot be resumed.
+    hosts: the error of each host that has caused the failure.
     """
 
     def __init__(
@@ -34,18 +41,19 @@ class AcmeError(Exception):
         self.hosts = hosts or {}
 
 
-class Call(Protocol):
-    """Calls a method of `acme_process.Session`. Raises: AcmeError."""
+class AcmeCall(Protocol):
+    """Calls a method of `acme_process.AcmeSession` with arguments and a result in JSON. Raises: AcmeError."""
 
     async def __call__(self, method: str, /, **arguments: Any) -> Any: ...
 
 
-Connect = Callable[[], AbstractAsyncContextManager[Call]]
+# The type of `connect`, which tests replace.
+AcmeConnector = Callable[[], AbstractAsyncContextManager[AcmeCall]]
 
 
 @contextlib.asynccontextmanager
-async def connect() -> AsyncIterator[Call]:
-    """Runs a process for one session."""
+async def connect() -> AsyncIterator[AcmeCall]:
+    """Starts the child process, yields the function that calls it, and kills the process at the end."""
     try:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", f"{__package__}.acme_process"),

@@ -1,4 +1,12 @@
-"""Carries out the plans for an ACME authority: orders, times of renewal, and looks at hosts' addresses."""
+"""Orders TLS certificates from an ACME server (the "authority"), such as Let's Encrypt.
+
+`issuer.py` calls `AcmeOrders.attempt` when `plan.py` has decided that a Secret needs an order. Every step is
+first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the rate limits. A "wait"
+is a record of a back-off after a failure.
+
+Two background tasks also run here. One asks the authority when to renew (ARI, RFC 9773). The other ends the
+back-off of a failed host when its DNS records change.
+"""
 
 import asyncio
 import base64
@@ -14,12 +22,12 @@ from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.base.log import get_logger
 from orchestra.control.edge.certificates import certificate_secrets, plan, rate_limits
-from orchestra.control.edge.certificates.acme_client import AcmeError, Call, Connect
-from orchestra.control.edge.certificates.acme_state import Ledger
+from orchestra.control.edge.certificates.acme_client import AcmeCall, AcmeConnector, AcmeError
+from orchestra.control.edge.certificates.acme_state import RecordStore
 from orchestra.control.edge.certificates.ca_secrets import account_key
-from orchestra.control.edge.certificates.challenges import Unanswered, answering
-from orchestra.control.edge.certificates.plan import AUTHORITY_WAIT, Held, Wanted
-from orchestra.control.edge.certificates.rate_limits import DAY, HOUR, NOTHING, WEEK
+from orchestra.control.edge.certificates.challenges import ChallengeNotServed, serving_challenges
+from orchestra.control.edge.certificates.plan import AUTHORITY_WAIT_KEY, CurrentCertificate, WantedCertificate
+from orchestra.control.edge.certificates.rate_limits import DAY, EMPTY_RECORD, HOUR, WEEK
 from orchestra.control.edge.certificates.requesters import SecretKey
 from orchestra.control.edge.context import Edge
 from orchestra.objects.network.https import AcmeSettings
@@ -27,20 +35,27 @@ from orchestra.security.pki.keys import new_key, public_key_of, unwrap, wrap
 
 log = get_logger("certificates")
 
-# Each order has a process of about 45 MB. Those that have failed before share one of these places.
+# Each order has a child process of about 45 MB. Retries of failed orders use at most one of these slots.
 _ORDERS_AT_ONCE: Final = 3
-# How often the times of renewal are asked for, unless the authority says otherwise.
+# How often a certificate's renewal window is fetched, unless the authority sends Retry-After.
 _WINDOW_SECONDS: Final = 6 * HOUR
+# How many renewal windows one child process fetches.
 _WINDOWS_AT_ONCE: Final = 200
-_LOOK_SECONDS: Final = 10
-# A host whose addresses keep changing, as behind a CDN, gets no more early attempts after so many failures.
-_HURRIED_FAILURES_MAX: Final = 12
+# The interval of the two background tasks.
+_POLL_SECONDS: Final = 10
+# A smaller difference between the leader's clock and the authority's is taken for the delay of the response.
+_CLOCK_TOLERANCE_SECONDS: Final = 30
+# A host whose addresses keep changing, as behind a CDN, gets no more early retries after this many failures.
+_EARLY_RETRY_FAILURES_MAX: Final = 12
 
-Resolve = Callable[[str], Awaitable[Sequence[str]]]
+HostResolver = Callable[[str], Awaitable[Sequence[str]]]
 
 
 async def resolve(host: str) -> Sequence[str]:
-    """Some addresses of a host as this master sees them. A slow resolver must not take the loop's threads."""
+    """Returns up to 8 addresses of a host, as this master resolves it.
+
+    It uses a thread of its own, so that a slow resolver does not occupy the event loop's thread pool.
+    """
     try:
         found = await in_daemon_thread(partial(socket.getaddrinfo, f"{host}.", 80, type=socket.SOCK_STREAM))
     except OSError:
@@ -48,26 +63,34 @@ async def resolve(host: str) -> Sequence[str]:
     return sorted({str(each[4][0]) for each in found})[:8]
 
 
-class Secrets(Protocol):
-    """The Secrets that the orders are for."""
+class SecretReconciler(Protocol):
+    """What `AcmeOrders` needs from the reconciler of the Secrets, `issuer.CertificateIssuer`."""
 
-    # Those that are to have a certificate from the authority, as of their last reconcile.
-    wanted: dict[SecretKey, Wanted]
+    # The Secrets that need a certificate from the authority, as of their last reconcile.
+    wanted: dict[SecretKey, WantedCertificate]
 
-    def changed(self, key: SecretKey) -> None:
-        """Has a Secret reconciled."""
+    def enqueue(self, key: SecretKey) -> None:
+        """Queues a Secret for a reconcile."""
         ...
 
-    async def store(self, key: SecretKey, issuer: str, chain: bytes, site_key: bytes) -> bool:
-        """Writes a certificate, unless the Secret is not ours to write any more. Raises: ApiError."""
+    async def store(self, key: SecretKey, issuer: str, chain: bytes, private_key: bytes) -> bool:
+        """Writes a certificate. Returns False if Orchestra no longer manages the Secret. Raises: ApiError."""
         ...
 
 
-class Orders:
-    """The leader's dealings with one ACME authority."""
+class AcmeOrders:
+    """Runs the orders at one ACME server.
+
+    edge: the leader's route table, through which the nodes' proxies answer the HTTP-01 challenges.
+    """
 
     def __init__(
-        self, edge: Edge, settings: AcmeSettings, secrets: Secrets, connect: Connect, resolve: Resolve
+        self,
+        edge: Edge,
+        settings: AcmeSettings,
+        secrets: SecretReconciler,
+        connect: AcmeConnector,
+        resolve: HostResolver,
     ) -> None:
         self._edge = edge
         self._objects = edge.context.objects
@@ -76,116 +99,142 @@ class Orders:
         self._connect = connect
         self._resolve = resolve
         self._authority = urlsplit(settings.directory).netloc
-        self.ledger = Ledger(self._objects, f"acme/{rate_limits.set_name([settings.directory])}")
-        self._places = asyncio.Semaphore(_ORDERS_AT_ONCE)
-        self._retry_place = asyncio.Lock()
-        # For each certificate, when its time of renewal is to be asked for again, by the loop's clock.
-        self._ask_at: dict[str, float] = {}
+        self.records = RecordStore(self._objects, f"acme/{rate_limits.host_set_hash([settings.directory])}")
+        self._slots = asyncio.Semaphore(_ORDERS_AT_ONCE)
+        self._retry_slot = asyncio.Lock()
+        # By certificate ID: when to fetch its renewal window again, by the event loop's clock.
+        self._window_fetch_times: dict[str, float] = {}
 
     async def load(self) -> None:
-        """Reads the ledger. A new leader may reach the authority better, or have other settings."""
-        await self.ledger.load()
-        await self.ledger.write(plan.hurried([AUTHORITY_WAIT], self.ledger, self.ledger.now()))
+        """Loads the records, and ends the back-off that applies to all orders.
 
-    async def hurry(self, wanted: Wanted) -> None:
-        """Ends a Secret's waits, because a user asks for it."""
-        keys = [AUTHORITY_WAIT, plan.order_wait(wanted), *map(plan.host_wait, wanted.hosts)]
-        await self.ledger.write(plan.hurried(keys, self.ledger, self.ledger.now()))
+        A new leader may have a better connection to the authority, or other settings.
+        """
+        await self.records.load()
+        await self.records.write(plan.end_waits([AUTHORITY_WAIT_KEY], self.records, self.records.now()))
 
-    def _due(self, key: SecretKey) -> tuple[Wanted, tuple[str, ...]] | None:
+    async def end_waits(self, wanted: WantedCertificate) -> None:
+        """Ends the back-offs of a Secret and of its hosts, because a user has asked for a retry."""
+        keys = [AUTHORITY_WAIT_KEY, plan.order_wait_key(wanted), *map(plan.host_wait_key, wanted.hosts)]
+        await self.records.write(plan.end_waits(keys, self.records, self.records.now()))
+
+    def _due_order(self, key: SecretKey) -> tuple[WantedCertificate, tuple[str, ...]] | None:
+        """Returns the Secret's desired certificate and the hosts to order now, or None if no order is due."""
         wanted = self._secrets.wanted.get(key)
-        hosts = wanted and plan.plan(wanted, self.ledger, self.ledger.now()).order
-        return (wanted, hosts) if wanted and hosts else None
+        if wanted is None:
+            return None
+        hosts = plan.plan_order(wanted, self.records, self.records.now()).order
+        return (wanted, hosts) if hosts else None
 
     async def attempt(self, key: SecretKey) -> None:
-        """Waits for its turn, and makes one attempt if one is still due. Raises: ApiError."""
+        """Waits for a free slot, and then runs an order if one is still due. Raises: ApiError."""
         wanted = self._secrets.wanted.get(key)
-        is_retry = wanted is not None and plan.has_failed(wanted, self.ledger)
-        async with self._retry_place if is_retry else contextlib.nullcontext(), self._places:
-            if self._due(key) is None:
+        is_retry = wanted is not None and plan.has_failed(wanted, self.records)
+        async with self._retry_slot if is_retry else contextlib.nullcontext(), self._slots:
+            if self._due_order(key) is None:
                 return
             try:
                 account = await account_key(self._objects)
                 async with self._connect() as call:
-                    ahead = await self._open(call)
+                    clock_skew = await self._open(call)
                     await self._sign_in(call, account)
-                    if due := self._due(key):
-                        await self._order(call, *due, account, ahead)
+                    if due := self._due_order(key):
+                        await self._order(call, *due, account, clock_skew)
             except AcmeError as error:
-                await self._delay(
-                    AUTHORITY_WAIT, f"cannot use the authority {self._authority}: {error}", error
+                await self._back_off(
+                    AUTHORITY_WAIT_KEY, f"cannot use the authority {self._authority}: {error}", error
                 )
             except BadRequest as error:
-                await self._delay(AUTHORITY_WAIT, error.message)
+                await self._back_off(AUTHORITY_WAIT_KEY, error.message)
 
-    async def _open(self, call: Call) -> int:
-        """Returns how far our clock is ahead of the authority's, unless that is too little to measure."""
+    async def _open(self, call: AcmeCall) -> int:
+        """Reads the ACME directory. Returns how many seconds the local clock is ahead of the authority's."""
         date: int = await call("open", directory=self.settings.directory, ca_file=self.settings.ca_file)
-        ahead = self.ledger.now() - date
-        return ahead if abs(ahead) > 30 else 0
+        clock_skew = self.records.now() - date
+        return clock_skew if abs(clock_skew) > _CLOCK_TOLERANCE_SECONDS else 0
 
-    async def _sign_in(self, call: Call, account: bytes) -> None:
-        its = self.settings
+    async def _sign_in(self, call: AcmeCall, account: bytes) -> None:
+        settings = self.settings
         await call(
-            "sign_in", key=account.decode(), email=its.email, binding_id=its.eab_id, binding_key=its.eab_key
+            "sign_in",
+            key=account.decode(),
+            email=settings.email,
+            binding_id=settings.eab_id,
+            binding_key=settings.eab_key,
         )
-        wait = self.ledger.get(AUTHORITY_WAIT)
-        if wait is not None and wait.until <= self.ledger.now():
-            await self.ledger.write({AUTHORITY_WAIT: None})
+        wait = self.records.get(AUTHORITY_WAIT_KEY)
+        if wait is not None and wait.until <= self.records.now():
+            await self.records.write({AUTHORITY_WAIT_KEY: None})
 
-    async def _delay(self, key: str, why: str, error: AcmeError | None = None) -> None:
+    async def _back_off(self, key: str, why: str, error: AcmeError | None = None) -> None:
+        """Starts or extends the back-off whose record has this key."""
         retry_after = error.retry_after if error else 0
-        now = self.ledger.now()
+        now = self.records.now()
         # Attempts that ran at the same time count as one failure.
-        if self.ledger.get(key, NOTHING).until <= now + retry_after:
+        if self.records.get(key, EMPTY_RECORD).until <= now + retry_after:
             log.warning("no certificate", why=why)
-            await self.ledger.write(plan.delayed(key, why, retry_after, self.ledger, now))
+            await self.records.write(plan.record_delay(key, why, retry_after, self.records, now))
 
     async def _order(
-        self, call: Call, wanted: Wanted, hosts: tuple[str, ...], account: bytes, ahead: int
+        self,
+        call: AcmeCall,
+        wanted: WantedCertificate,
+        hosts: tuple[str, ...],
+        account: bytes,
+        clock_skew: int,
     ) -> None:
-        ledger = self.ledger
+        """Starts or resumes an order, and stores its certificate.
+
+        The order's record has its hosts in `names`, its URL in `text`, and the new private key in `key`.
+        """
+        records = self.records
         key = (wanted.namespace, wanted.secret)
         name = wanted.order_key
-        if ledger.get(name, NOTHING).names != hosts:
-            sealed = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
-            await ledger.write(plan.begun(wanted, hosts, sealed, ledger, ledger.now()))
+        if records.get(name, EMPTY_RECORD).names != hosts:
+            encrypted_key = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
+            await records.write(plan.record_order_start(wanted, hosts, encrypted_key, records, records.now()))
         else:
-            # Also this write fails at a deposed leader, before the authority hears of it.
-            await ledger.write({name: replace(ledger[name], keep=ledger.now() + WEEK)})
+            # Like the write above, this one fails on a deposed leader, before it contacts the authority.
+            await records.write({name: replace(records[name], keep=records.now() + WEEK)})
         try:
-            site_key = _opened(ledger[name].key, account)
-            if not ledger[name].text:
-                replaced = plan.replaced(wanted, hosts)
+            private_key = _decrypt_key(records[name].key, account)
+            if not records[name].text:
+                replaced = plan.replaced_certificate(wanted, hosts)
                 url = await call("order", hosts=hosts, replaces=replaced.id if replaced else "")
-                await ledger.write({name: replace(ledger[name], text=url)})
-            async with answering(
-                self._edge, key, await call("challenges", url=ledger[name].text, hosts=hosts)
+                await records.write({name: replace(records[name], text=url)})
+            async with serving_challenges(
+                self._edge, key, await call("challenges", url=records[name].text, hosts=hosts)
             ):
                 await call("validate")
+            # Only the current leader may have the certificate issued.
             await self._objects.check_guards()
-            chain = (await call("finish", key=site_key.decode(), hosts=hosts)).encode()
+            chain = (await call("finish", key=private_key.decode(), hosts=hosts)).encode()
         except AcmeError as error:
-            await self._failed(wanted, hosts, error)
+            await self._record_failure(wanted, hosts, error)
             return
         try:
-            held = certificate_secrets.received(chain, site_key, hosts, wanted.issuer)
+            certificate = certificate_secrets.validate_issued(chain, private_key, hosts, wanted.issuer)
         except BadRequest as error:
-            await ledger.write({name: None})
-            await self._delay(
-                plan.order_wait(wanted), f"the authority's certificate is unusable: {error.message}"
+            await records.write({name: None})
+            await self._back_off(
+                plan.order_wait_key(wanted), f"the authority's certificate is unusable: {error.message}"
             )
             return
-        await self._note_renewal(call, held, ahead)
+        await self._update_renewal_time(call, certificate, clock_skew)
         try:
-            if await self._secrets.store(key, wanted.issuer, chain, site_key):
-                await ledger.write(plan.issued(wanted, held, ledger, ledger.now()))
+            if await self._secrets.store(key, wanted.issuer, chain, private_key):
+                await records.write(plan.record_issued(wanted, certificate, records, records.now()))
         except ApiError as error:
-            # The order stays, so the next attempt fetches the same certificate.
-            await self._delay(plan.order_wait(wanted), f"the Secret cannot be written: {error.message}")
+            # The order's record stays, so the next attempt fetches the same certificate.
+            await self._back_off(
+                plan.order_wait_key(wanted), f"the Secret cannot be written: {error.message}"
+            )
 
-    async def _failed(self, wanted: Wanted, hosts: Sequence[str], error: AcmeError) -> None:
-        ledger = self.ledger
+    async def _record_failure(
+        self, wanted: WantedCertificate, hosts: Sequence[str], error: AcmeError
+    ) -> None:
+        """Records a failed attempt: a back-off for each host that has failed, or else one for the order."""
+        records = self.records
         failed = {}
         blamed = [host for host in hosts if host in error.hosts]
         for host, addresses in zip(blamed, await asyncio.gather(*map(self._resolve, blamed)), strict=True):
@@ -194,87 +243,101 @@ class Orders:
             failed[host] = why, addresses
             log.warning("no certificate", why=why)
         if error.is_over:
-            await ledger.write(plan.given_up(wanted, failed, ledger, ledger.now()))
-        elif ledger.now() > ledger[wanted.order_key].since + DAY:
-            # It may have been issued, so its limits stay used.
-            await ledger.write({wanted.order_key: None})
+            await records.write(plan.record_order_failure(wanted, failed, records, records.now()))
+        elif records.now() > records[wanted.order_key].since + DAY:
+            # A certificate may have been issued, so the order still counts against the rate limits.
+            await records.write({wanted.order_key: None})
         if not failed:
             why = (
                 str(error)
-                if isinstance(error, Unanswered)
+                if isinstance(error, ChallengeNotServed)
                 else f"the order at {self._authority} has failed: {error}"
             )
             is_for_all = error.status == 503 and error.retry_after
-            await self._delay(AUTHORITY_WAIT if is_for_all else plan.order_wait(wanted), why, error)
+            await self._back_off(
+                AUTHORITY_WAIT_KEY if is_for_all else plan.order_wait_key(wanted), why, error
+            )
 
-    async def _note_renewal(self, call: Call, held: Held, ahead: int) -> bool:
-        """Asks the authority when to renew a certificate. Returns whether the noted time has changed.
+    async def _update_renewal_time(
+        self, call: AcmeCall, certificate: CurrentCertificate, clock_skew: int
+    ) -> bool:
+        """Asks the authority when to renew a certificate. Returns whether the recorded time has changed.
 
-        If the authority does not answer, a time that is noted already stays.
+        If the authority does not answer, an already recorded time is kept.
         """
         try:
-            suggested, again = await call("window", id=held.id)
+            suggested, retry_after_seconds = await call("window", id=certificate.id)
         except AcmeError as error:
             log.info("the authority suggests no time of renewal", why=error)
-            self._ask_again([held], error.retry_after)
-            if plan.renewal_key(held) in self.ledger:
+            self._schedule_window_fetch([certificate], error.retry_after)
+            if plan.renewal_key(certificate) in self.records:
                 return False
             suggested = None
         else:
-            self._ask_again([held], again)
+            self._schedule_window_fetch([certificate], retry_after_seconds)
         window = (suggested[0], suggested[1]) if suggested else None
-        changes = plan.timed(self.ledger, held, window, ahead, self.ledger.now())
-        await self.ledger.write(changes)
+        changes = plan.record_renewal_time(self.records, certificate, window, clock_skew, self.records.now())
+        await self.records.write(changes)
         return bool(changes)
 
-    def _ask_again(self, certificates: Iterable[Held], seconds: int) -> None:
+    def _schedule_window_fetch(self, certificates: Iterable[CurrentCertificate], seconds: int) -> None:
+        """Schedules the next fetch of renewal windows, in a minute to a day. 0 seconds is the default."""
         at = asyncio.get_running_loop().time() + min(max(seconds or _WINDOW_SECONDS, 60), DAY)
-        self._ask_at |= dict.fromkeys((each.id for each in certificates), at)
+        self._window_fetch_times |= dict.fromkeys((each.id for each in certificates), at)
 
-    async def follow_windows(self) -> None:
-        """Keeps the times of renewal current, also against our own clock. It writes only what has changed."""
+    async def poll_renewal_windows(self) -> None:
+        """Keeps the recorded renewal times up to date, also when the local clock drifts. Never returns."""
         while True:
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
             now = asyncio.get_running_loop().time()
-            ledger = self.ledger
+            records = self.records
             wanted = self._secrets.wanted
-            ours = {key: it.held for key, it in wanted.items() if it.held and it.held.issuer == it.issuer}
-            self._ask_at = {held.id: self._ask_at.get(held.id, now) for held in ours.values()}
-            if min(self._ask_at.values(), default=now + 1) > now:
+            issued_here = {
+                key: it.current for key, it in wanted.items() if it.current and it.current.issuer == it.issuer
+            }
+            self._window_fetch_times = {
+                certificate.id: self._window_fetch_times.get(certificate.id, now)
+                for certificate in issued_here.values()
+            }
+            if min(self._window_fetch_times.values(), default=now + 1) > now:
                 continue
-            if ledger.get(AUTHORITY_WAIT, NOTHING).until > ledger.now():
+            if records.get(AUTHORITY_WAIT_KEY, EMPTY_RECORD).until > records.now():
                 continue
-            due = [(key, held) for key, held in ours.items() if self._ask_at[held.id] <= now][
-                :_WINDOWS_AT_ONCE
+            due = [
+                (key, certificate)
+                for key, certificate in issued_here.items()
+                if self._window_fetch_times[certificate.id] <= now
             ]
+            del due[_WINDOWS_AT_ONCE:]
             try:
-                async with self._places, self._connect() as call:
-                    ahead = await self._open(call)
-                    for key, held in due:
-                        if await self._note_renewal(call, held, ahead):
-                            self._secrets.changed(key)
+                async with self._slots, self._connect() as call:
+                    clock_skew = await self._open(call)
+                    for key, certificate in due:
+                        if await self._update_renewal_time(call, certificate, clock_skew):
+                            self._secrets.enqueue(key)
             except AcmeError as error:
                 log.info("cannot ask the authority for the times of renewal", why=error)
-                self._ask_again(ours.values(), max(error.retry_after, HOUR))
+                self._schedule_window_fetch(issued_here.values(), max(error.retry_after, HOUR))
 
-    async def follow_addresses(self) -> None:
-        """Ends a host's wait when it gets a new address, since that often mends what has failed."""
+    async def poll_addresses(self) -> None:
+        """Ends a host's back-off when it gets a new address, which often fixes the failure. Never returns."""
         while True:
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
             for key, wanted in list(self._secrets.wanted.items()):
                 for host in wanted.hosts:
-                    name = plan.host_wait(host)
-                    ledger = self.ledger
-                    wait = ledger.get(name, NOTHING)
-                    if wait.until <= ledger.now() or wait.failures >= _HURRIED_FAILURES_MAX:
+                    name = plan.host_wait_key(host)
+                    records = self.records
+                    wait = records.get(name, EMPTY_RECORD)
+                    if wait.until <= records.now() or wait.failures >= _EARLY_RETRY_FAILURES_MAX:
                         continue
                     if not set(await self._resolve(host)).issubset(wait.names):
-                        await ledger.write(plan.hurried([name], ledger, ledger.now()))
-                        self._secrets.changed(key)
+                        await records.write(plan.end_waits([name], records, records.now()))
+                        self._secrets.enqueue(key)
 
 
-def _opened(sealed: str, account: bytes) -> bytes:
+def _decrypt_key(encrypted_key: str, account: bytes) -> bytes:
+    """Decrypts the private key of an order, which is encrypted for the account's key."""
     try:
-        return unwrap(base64.b64decode(sealed), account)
+        return unwrap(base64.b64decode(encrypted_key), account)
     except BadRequest:
         raise AcmeError("it belongs to an earlier account", is_over=True) from None

@@ -1,7 +1,10 @@
-"""A short-lived process that talks to an ACME authority (RFC 8555) with certbot's library.
+"""A short-lived child process of the leader that talks to an ACME server (RFC 8555) with certbot's library.
 
-The library blocks, and a master would keep its memory. Each line of input names a method of `Session` and its
-arguments, as JSON. Each line of output has its `result`, or the fields of an `AcmeError`.
+It is a separate process because the library blocks, and its memory would otherwise stay in the master.
+`acme_client.py` starts it. Each line of input is JSON: the name of a method of `AcmeSession`, and its
+arguments. Each line of output has the method's `result`, or the fields of an `acme_client.AcmeError`. The
+ACME server is also called the authority. In error messages it is "it": the leader puts the server's name in
+front.
 """
 
 import contextlib
@@ -22,8 +25,10 @@ from josepy.json_util import field
 from josepy.jwa import ES256
 from josepy.jwk import JWK
 
+# The process ends after this time, whatever it is doing.
 _LIFE_SECONDS: Final = 600
 _REQUEST_SECONDS: Final = 20
+# How long one step polls for the authority to finish its work.
 _POLL_SECONDS: Final = 90
 _ANSWER_BYTES_MAX: Final = 256 * 1024
 _MESSAGE_MAX: Final = 400
@@ -37,10 +42,10 @@ _CHALLENGE_ANSWERED: Final = ("processing", "valid", "invalid")
 _NEW_ACCOUNT_ADVICE: Final = "delete the Secret kube-system/orchestra-acme-account to get a new account"
 
 
-class Failure(Exception):
+class OrderFailed(Exception):
     """The order has ended without a certificate, or the account is closed.
 
-    hosts: why, for each host that is to blame.
+    hosts: the error of each host that has caused the failure.
     """
 
     def __init__(self, message: str, hosts: dict[str, str] | None = None) -> None:
@@ -54,14 +59,14 @@ class _NewOrder(messages.NewOrder):
 
 
 class _Network(client.ClientNetwork):
-    """Bounds the answers, and keeps the last one for its headers."""
+    """The library's HTTP client, with a size limit for responses. It keeps the last one for its headers."""
 
-    last = requests.Response()
+    last_response = requests.Response()
 
     def _send_request(self, method: str, url: str, *args: Any, **kwargs: Any) -> requests.Response:
         if not url.startswith("https://"):
             raise errors.ClientError(f"it names a URL without TLS: {url}")
-        self.last = requests.Response()
+        self.last_response = requests.Response()
         hooks = {"response": self._read}
         return super()._send_request(method, url, *args, **kwargs, allow_redirects=False, hooks=hooks)
 
@@ -72,7 +77,7 @@ class _Network(client.ClientNetwork):
             if len(body) > _ANSWER_BYTES_MAX:
                 raise errors.ClientError(f"its answer has more than {_ANSWER_BYTES_MAX // 1024} KiB")
         response._content = bytes(body)
-        self.last = response
+        self.last_response = response
 
     def post(self, *args: Any, **kwargs: Any) -> requests.Response:
         for _ in range(_NONCE_TRIES):
@@ -84,12 +89,12 @@ class _Network(client.ClientNetwork):
         raise errors.ClientError("it refuses its own nonces")
 
     def date(self) -> int:
-        """The authority's Unix time at its last answer."""
-        return _unix_time(self.last.headers.get("Date", "")) or int(time.time())
+        """Returns the authority's Unix time at its last response."""
+        return _unix_time(self.last_response.headers.get("Date", "")) or int(time.time())
 
     def retry_after(self) -> int:
-        """The seconds that the last answer asks us to wait, or 0."""
-        text = self.last.headers.get("Retry-After", "").strip()
+        """Returns the seconds that the last response's Retry-After asks for, or 0."""
+        text = self.last_response.headers.get("Retry-After", "").strip()
         return int(text) if re.fullmatch("[0-9]{1,18}", text) else max(_unix_time(text) - self.date(), 0)
 
 
@@ -100,12 +105,15 @@ def _unix_time(text: str) -> int:
         return 0
 
 
-def _text(error: BaseException | None) -> str:
-    """An error on one line: the authority's own words, or else the innermost cause."""
+def _error_text(error: BaseException | None) -> str:
+    """Returns an error as one line: the authority's own message, or else the innermost cause."""
     if isinstance(error, messages.Error):
         text = str(error.detail or error.description or error.typ)
     else:
-        while error is not None and (cause := error.__cause__ or error.__context__) is not None:
+        while error is not None:
+            cause = error.__cause__ or error.__context__
+            if cause is None:
+                break
             error = cause
         text = str(getattr(error, "strerror", None) or error or "it gives no reason")
     return "".join(each if each.isprintable() else " " for each in text[:_MESSAGE_MAX])
@@ -114,7 +122,8 @@ def _text(error: BaseException | None) -> str:
 def _with_any_status(resource: dict[str, Any]) -> dict[str, Any]:
     """Prepares an order or an authorization for the library's parser.
 
-    The parser refuses a status for which no `Status` was ever created, even RFC 8555's "expired".
+    The parser refuses a status for which no `Status` was ever created, even RFC 8555's "expired". Creating
+    one registers it.
     """
     resource.setdefault("status", "unknown")
     for each in (resource, *resource.get("challenges", ())):
@@ -123,22 +132,22 @@ def _with_any_status(resource: dict[str, Any]) -> dict[str, Any]:
     return resource
 
 
-def _order_failure(order: messages.Order) -> Failure:
+def _order_failure(order: messages.Order) -> OrderFailed:
     """The failure of an order that is invalid, or has a status that RFC 8555 does not know."""
-    return Failure(_text(order.error) if order.error else f"its status is {order.status.name!r}")
+    return OrderFailed(_error_text(order.error) if order.error else f"its status is {order.status.name!r}")
 
 
-def _authorization_failure(authorization: messages.Authorization) -> Failure:
+def _authorization_failure(authorization: messages.Authorization) -> OrderFailed:
     """The failure of an order whose authorization has ended without a failed validation, as by expiring.
 
     The host is not to blame, so a new order may follow soon.
     """
     host = authorization.identifier.value
-    return Failure(f"the authorization of {host:.253} has the status {authorization.status.name!r}")
+    return OrderFailed(f"the authorization of {host:.253} has the status {authorization.status.name!r}")
 
 
-class Session:
-    """The steps of one order. A leader that takes over repeats them with the order's URL."""
+class AcmeSession:
+    """The steps of one order, in the order of the calls. A new leader repeats them with the order's URL."""
 
     def __init__(self) -> None:
         self.net = _Network(alg=ES256, user_agent="orchestra", timeout=_REQUEST_SECONDS)
@@ -148,43 +157,47 @@ class Session:
         self._unanswered: list[messages.ChallengeBody] = []
 
     def open(self, directory: str, ca_file: str) -> int:
-        """Reads the directory, and returns the authority's time."""
+        """Reads the ACME directory, and returns the authority's Unix time."""
         self.net.verify_ssl = ca_file or True  # type: ignore[assignment]
         self._client = client.ClientV2(client.ClientV2.get_directory(directory, self.net), self.net)
         return self.net.date()
 
     def sign_in(self, key: str, email: str, binding_id: str, binding_key: str) -> None:
-        """Finds the account of a key, or makes it and thereby accepts the authority's terms."""
+        """Finds the account of a key, or creates it and thereby accepts the authority's terms of service.
+
+        binding_id, binding_key: the external account binding (RFC 8555, §7.3.4), or "".
+        """
         self.net.key = account_key = JWK.load(key.encode())
         binding = None
         if binding_id:
             public = account_key.public_key()
             directory = self._client.directory
             binding = messages.ExternalAccountBinding.from_data(public, binding_id, binding_key, directory)
-        asked = messages.NewRegistration.from_data(
+        registration = messages.NewRegistration.from_data(
             email=email or None, terms_of_service_agreed=True, external_account_binding=binding
         )
         try:
-            answer = self._post(self._client.directory["newAccount"], asked)
+            answer = self._post(self._client.directory["newAccount"], registration)
         except messages.Error as error:
-            if error.code == "unauthorized" and any(each in _text(error) for each in _ACCOUNT_CLOSED):
-                raise Failure(f"{_text(error)}: {_NEW_ACCOUNT_ADVICE}") from None
+            if error.code == "unauthorized" and any(each in _error_text(error) for each in _ACCOUNT_CLOSED):
+                raise OrderFailed(f"{_error_text(error)}: {_NEW_ACCOUNT_ADVICE}") from None
             raise
         found = messages.Registration.from_json(answer.json())
         url = answer.headers["Location"]
         status = answer.json().get("status")
         if status in _ACCOUNT_CLOSED:
-            raise Failure(f"the account is {status}: {_NEW_ACCOUNT_ADVICE}")
+            raise OrderFailed(f"the account is {status}: {_NEW_ACCOUNT_ADVICE}")
         self.net.account = messages.RegistrationResource(body=found, uri=url)
-        # Let's Encrypt keeps no addresses, so this is sent again with each order there.
+        # Status 200 means that the account existed. Let's Encrypt does not store email addresses, so there
+        # this update is sent with each order.
         if answer.status_code == HTTPStatus.OK and email and found.emails != (email,):
-            self._post(url, messages.UpdateRegistration(contact=asked.contact))
+            self._post(url, messages.UpdateRegistration(contact=registration.contact))
 
     def _post(self, url: str, body: JSONDeSerializable | None = None) -> requests.Response:
         return self.net.post(url, body, new_nonce_url=self._client.directory["newNonce"])
 
     def order(self, hosts: list[str], replaces: str) -> str:
-        """Makes an order, and returns its URL."""
+        """Creates an order, and returns its URL. `replaces` is the ID of the certificate to renew, or ""."""
         names = [messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=host) for host in hosts]
         url = self._client.directory["newOrder"]
         try:
@@ -195,17 +208,18 @@ class Session:
                     ]
                 except (messages.Error, errors.ConflictError):
                     # The certificate is replaced already, or is not this account's.
-                    if self._is_busy():
+                    if self._is_temporary_failure():
                         raise
             return self._post(url, _NewOrder(identifiers=names)).headers["Location"]
         except messages.Error as error:
-            blamed = {it.identifier.value: _text(it) for it in error.subproblems or () if it.identifier}
+            blamed = {it.identifier.value: _error_text(it) for it in error.subproblems or () if it.identifier}
             if error.code == "rejectedIdentifier" and not blamed:
-                blamed = {host: _text(error) for host in hosts if f'"{host}"' in str(error.detail)}
-            raise Failure(_text(error), {} if self._is_busy() else blamed) from None
+                blamed = {host: _error_text(error) for host in hosts if f'"{host}"' in str(error.detail)}
+            raise OrderFailed(_error_text(error), {} if self._is_temporary_failure() else blamed) from None
 
-    def _is_busy(self) -> bool:
-        status = self.net.last.status_code or 500
+    def _is_temporary_failure(self) -> bool:
+        """Whether the last request failed for a temporary reason: no response, 429, or a server error."""
+        status = self.net.last_response.status_code or 500
         return status == 429 or status >= 500
 
     def _fetch(self, url: str) -> dict[str, Any]:
@@ -213,9 +227,9 @@ class Session:
         try:
             return _with_any_status(self._post(url).json())
         except messages.Error as error:
-            if self._is_busy():
+            if self._is_temporary_failure():
                 raise
-            raise Failure(f"the order is gone: {_text(error)}") from None
+            raise OrderFailed(f"the order is gone: {_error_text(error)}") from None
 
     def _order(self) -> messages.Order:
         return cast(messages.Order, messages.Order.from_json(self._fetch(self._url)))
@@ -224,7 +238,7 @@ class Session:
         return cast(messages.Authorization, messages.Authorization.from_json(self._fetch(url)))
 
     def challenges(self, url: str, hosts: list[str]) -> list[tuple[str, str, str]]:
-        """The host, the token and the answer of each challenge that the order still needs."""
+        """Returns (host, token, key authorization) for each HTTP-01 challenge that the order still needs."""
         self._url = url
         self._authorizations = []
         self._unanswered = []
@@ -262,16 +276,17 @@ class Session:
                     offered.chall.encode("token")
                 ):
                     return offered
-        raise Failure("the authority offers no usable challenge of the type http-01")
+        raise OrderFailed("the authority offers no usable challenge of the type http-01")
 
-    def _pause(self, deadline: float, number: int) -> None:
-        seconds = self.net.retry_after() or min(0.1 * 2**number, 3)
+    def _pause(self, deadline: float, poll_count: int) -> None:
+        """Sleeps before the next poll, with exponential back-off. Raises: TimeoutError at the deadline."""
+        seconds = self.net.retry_after() or min(0.1 * 2**poll_count, 3)
         if time.monotonic() + seconds > deadline:
             raise TimeoutError("it is still working on the order")
         time.sleep(seconds)
 
     def validate(self) -> None:
-        """Has the authority try the challenges, and waits for all of its verdicts."""
+        """Tells the authority to validate the challenges, and waits for all results."""
         assert self.net.key is not None
         for offered in self._unanswered:
             self._post(offered.uri, offered.chall.response(self.net.key))
@@ -279,33 +294,41 @@ class Session:
         failed: dict[str, str] = {}
         ended = None
         for url in self._authorizations:
-            number = 0
-            while (found := self._authorization(url)).status.name in _AUTHORIZATION_OPEN:
-                self._pause(deadline, number := number + 1)
+            poll_count = 0
+            found = self._authorization(url)
+            while found.status.name in _AUTHORIZATION_OPEN:
+                poll_count += 1
+                self._pause(deadline, poll_count)
+                found = self._authorization(url)
             if found.status.name == "invalid":
                 error = next((each.error for each in found.challenges or () if each.error), None)
-                failed[found.identifier.value] = _text(error) if error else "its authorization is invalid"
+                failed[found.identifier.value] = (
+                    _error_text(error) if error else "its authorization is invalid"
+                )
             elif found.status.name != "valid":
                 ended = found
         if failed:
-            raise Failure("the validation has failed", failed)
+            raise OrderFailed("the validation has failed", failed)
         if ended is not None:
             raise _authorization_failure(ended)
 
     def finish(self, key: str, hosts: list[str]) -> str:
-        """Has the certificate issued, unless it is already, and returns its chain."""
+        """Finalizes the order, unless that was already done, and returns the certificate chain as PEM."""
         request = x509.load_pem_x509_csr(crypto_util.make_csr(key.encode(), hosts))
         deadline = time.monotonic() + _POLL_SECONDS
-        number = 0
-        is_asked = False
-        while (order := self._order()).status.name != "valid":
+        poll_count = 0
+        is_finalized = False
+        order = self._order()
+        while order.status.name != "valid":
             if order.status.name not in ("pending", *_ORDER_AUTHORIZED):
                 raise _order_failure(order)
-            if order.status.name == "ready" and not is_asked:
-                is_asked = True
+            if order.status.name == "ready" and not is_finalized:
+                is_finalized = True
                 self._post(order.finalize, messages.CertificateRequest(csr=request))
             else:
-                self._pause(deadline, number := number + 1)
+                poll_count += 1
+                self._pause(deadline, poll_count)
+            order = self._order()
         return self._post(order.certificate or "").text
 
     def _renewal_url(self) -> str:
@@ -314,7 +337,10 @@ class Session:
         return ""
 
     def window(self, id: str) -> tuple[tuple[int, int] | None, int]:
-        """When the authority suggests to renew a certificate (RFC 9773), and after how long to ask again."""
+        """Returns a certificate's suggested renewal window (RFC 9773), and the seconds until the next query.
+
+        The window is (start, end) in Unix time, or None if the authority suggests none.
+        """
         if not self._renewal_url():
             return None, 0
         answer = self.net.get(f"{self._renewal_url()}/{id}").json()
@@ -324,31 +350,33 @@ class Session:
         return (start, end) if start < end else None, self.net.retry_after()
 
 
-def _answer(session: Session, method: str, arguments: dict[str, Any]) -> dict[str, Any]:
+def _run_call(session: AcmeSession, method: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    """Runs one call, and returns its line of output."""
     try:
         return {"result": getattr(session, method)(**arguments)}
     except Exception as error:  # noqa: BLE001 - a wrong answer makes the library raise almost anything
-        status, is_over = session.net.last.status_code or 0, isinstance(error, Failure)
-        message = str(error) if is_over else _text(error)
-        if status >= 300 and not isinstance(error, Failure | messages.Error):
+        status = session.net.last_response.status_code or 0
+        is_over = isinstance(error, OrderFailed)
+        message = str(error) if is_over else _error_text(error)
+        if status >= 300 and not isinstance(error, OrderFailed | messages.Error):
             message = f"it answers with the status {status}"
-        elif status and not isinstance(error, Failure | errors.Error | OSError):
+        elif status and not isinstance(error, OrderFailed | errors.Error | OSError):
             message = f"its answer cannot be understood: {message}"
         return {
             "message": message,
             "status": status,
             "retry_after": session.net.retry_after(),
             "is_over": is_over,
-            "hosts": error.hosts if isinstance(error, Failure) else {},
+            "hosts": error.hosts if isinstance(error, OrderFailed) else {},
         }
 
 
 def main() -> None:
-    """Serves until the input ends. The alarm ends it also if its master has died during a step."""
+    """Serves calls until the input ends. The alarm ends the process even if the master dies during a call."""
     signal.alarm(_LIFE_SECONDS)
-    session = Session()
+    session = AcmeSession()
     for line in sys.stdin:
-        print(json.dumps(_answer(session, *json.loads(line))), flush=True)
+        print(json.dumps(_run_call(session, *json.loads(line))), flush=True)
 
 
 if __name__ == "__main__":

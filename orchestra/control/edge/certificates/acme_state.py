@@ -1,6 +1,9 @@
-"""What the next leader has to know: the limits that are used, the waits, and the unfinished orders.
+"""Persists the certificate controller's state for the next leader.
 
-It is no object of the API, so deleting objects changes nothing in it.
+The state is a set of `StateRecord`s: the usage of the ACME rate limits, the back-offs after failures, the
+unfinished orders, and which namespace owns each host name. `acme_orders.py` and `issuer.py` each have a
+`RecordStore`. The records are plain keys in the cluster's key-value store and not API objects, so deleting
+objects does not reset a rate limit.
 """
 
 import asyncio
@@ -11,7 +14,7 @@ from typing import Any, Final
 
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.edge.certificates.rate_limits import Changes, Record
+from orchestra.control.edge.certificates.rate_limits import RecordChanges, StateRecord
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import DeleteRange, Op, Put, Range
 from orchestra.store.objects import ObjectStore
@@ -21,42 +24,44 @@ log = get_logger("certificates")
 _PREFIX: Final = "/orchestra/certificates/"
 # The keys of one read or write. etcd takes 128 operations in a transaction.
 _BATCH: Final = 100
-# The masters' clocks may differ by this much before one counts as set back.
+# The masters' clocks may differ by this much. A record from further in the future means that the clock was
+# set back.
 _SLACK_SECONDS: Final = 60
 
 
-def _encoded(record: Record) -> bytes:
+def _encode(record: StateRecord) -> bytes:
     fields = {name: value for name, value in dataclasses.asdict(record).items() if value}
     return json.dumps(fields, separators=(",", ":")).encode()
 
 
-def _decoded(value: bytes) -> Record:
+def _decode(value: bytes) -> StateRecord:
     fields: dict[str, Any] = json.loads(value)
     fields |= {name: tuple(each) for name, each in fields.items() if isinstance(each, list)}
-    return Record(**fields)
+    return StateRecord(**fields)
 
 
-class Ledger(Mapping[str, Record]):
-    """The records of one scope, such as an ACME directory. Only the leader can write them."""
+class RecordStore(Mapping[str, StateRecord]):
+    """The records of one scope, such as an ACME server, cached in memory. Only the leader can write them."""
 
     def __init__(self, objects: ObjectStore, scope: str) -> None:
         self._store = objects.guarded_store
         self._clock = objects.clock
         self._prefix = f"{_PREFIX}{scope}/".encode()
-        self._records: dict[str, Record] = {}
+        self._records: dict[str, StateRecord] = {}
+        # The keys that have changed in memory and are not stored yet, as an ordered set.
         self._unwritten: dict[str, None] = {}
         self._writing = asyncio.Lock()
 
     def now(self) -> int:
-        """The Unix time."""
+        """Returns the Unix time in seconds."""
         return self._clock.wall_ns() // NS_PER_SECOND
 
-    def __getitem__(self, key: str) -> Record:
+    def __getitem__(self, key: str) -> StateRecord:
         record = self._records[key]
         now = self.now()
         if record.since > now + _SLACK_SECONDS:
-            # Its waits begin again now. They would otherwise last until the clock has caught up.
-            record = self._records[key] = record.moved(now - record.since)
+            # Move the record to the present. Its back-off would otherwise last until the clock has caught up.
+            record = self._records[key] = record.shifted(now - record.since)
         return record
 
     def __iter__(self) -> Iterator[str]:
@@ -72,15 +77,15 @@ class Ledger(Mapping[str, Record]):
             page = await self._store.range(Range(start, prefix_end(self._prefix), limit=_BATCH))
             for kv in page.kvs:
                 try:
-                    self._records[kv.key.removeprefix(self._prefix).decode()] = _decoded(kv.value)
+                    self._records[kv.key.removeprefix(self._prefix).decode()] = _decode(kv.value)
                 except (ValueError, TypeError, AttributeError) as error:
-                    log.warning("passing over a record that cannot be read", key=kv.key, why=error)
+                    log.warning("skipping a record that cannot be read", key=kv.key, why=error)
             start = page.kvs[-1].key + b"\0" if page.more else None
 
-    async def write(self, changes: Changes) -> None:
-        """Applies the changes in memory before it first waits, and returns once they are stored.
+    async def write(self, changes: RecordChanges) -> None:
+        """Applies the changes in memory before its first `await`, and returns once they are stored.
 
-        Outdated records go with them. Raises: Unavailable, DeadlineExceeded.
+        It also deletes records that have expired. Raises: Unavailable, DeadlineExceeded.
         """
         if not changes:
             return
@@ -97,9 +102,10 @@ class Ledger(Mapping[str, Record]):
                 written = {key: self._records.get(key) for key in keys}
                 await self._store.commit((), [self._operation(*each) for each in written.items()])
                 for key, record in written.items():
+                    # A record that has changed again during the commit has to be written once more.
                     if self._records.get(key) is record:
                         del self._unwritten[key]
 
-    def _operation(self, key: str, record: Record | None) -> Op:
+    def _operation(self, key: str, record: StateRecord | None) -> Op:
         stored = self._prefix + key.encode()
-        return DeleteRange(stored) if record is None else Put(stored, _encoded(record))
+        return DeleteRange(stored) if record is None else Put(stored, _encode(record))

@@ -1,4 +1,10 @@
-"""The Secrets in kube-system that hold the cluster's authority and the key of its ACME account."""
+"""Reads, and creates at first use, two Secrets in kube-system that the certificate controller needs.
+
+One holds the cluster's own CA, called the home authority. It signs certificates for Ingresses and Gateways
+with private host names, such as those under .lan or .home.arpa. The other holds the key of the cluster's ACME
+account. `issuer.py` and `acme_orders.py` call this module, and so does the API call that returns the root
+certificate.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
@@ -17,55 +23,58 @@ ACCOUNT_SECRET: Final = "orchestra-acme-account"
 
 
 class HomeAuthority(NamedTuple):
-    """The cluster's authority for names at home."""
+    """The cluster's CA for private host names."""
 
+    # The root certificate and its private key, as PEM.
     root: bytes
     key: bytes
-    # The root's name constraints.
+    # The domains that the root's name constraints permit.
     domains: list[str]
 
 
-async def _kept(objects: ObjectStore, name: str, make: Callable[[], Mapping[str, bytes]]) -> core.Secret:
-    """Reads a Secret, which it creates first if it is missing. Of two masters that do, one wins."""
+async def _get_or_create(
+    objects: ObjectStore, name: str, make: Callable[[], Mapping[str, bytes]]
+) -> core.Secret:
+    """Returns a Secret, and creates it first if it is missing. If two masters race, both get the same one."""
     try:
         return await objects.get(SECRET, SYSTEM_NAMESPACE, name)
     except NotFound:
-        made = core.Secret(metadata=meta.ObjectMeta(name=name, namespace=SYSTEM_NAMESPACE), data=make())
+        secret = core.Secret(metadata=meta.ObjectMeta(name=name, namespace=SYSTEM_NAMESPACE), data=make())
         try:
             with writing_as(API_SERVER):
-                return await objects.create(made)
+                return await objects.create(secret)
         except AlreadyExists:
             return await objects.get(SECRET, SYSTEM_NAMESPACE, name)
 
 
-def _damaged(name: str, error: BadRequest) -> BadRequest:
+def _damaged_error(name: str, error: BadRequest) -> BadRequest:
     return BadRequest(
         f"the Secret {SYSTEM_NAMESPACE}/{name} is damaged ({error.message}): restore or delete it"
     )
 
 
 async def home_authority(objects: ObjectStore) -> HomeAuthority:
-    """The authority, which the first call makes. Raises: ApiError."""
+    """Returns the cluster's CA, which the first call creates. Raises: ApiError."""
 
     def make() -> dict[str, bytes]:
         key = new_key()
         return {"tls.crt": local_ca.root_certificate(key, HOME_DOMAINS), "tls.key": key}
 
-    data = (await _kept(objects, AUTHORITY_SECRET, make)).data
+    data = (await _get_or_create(objects, AUTHORITY_SECRET, make)).data
     root = data.get("tls.crt", b"")
     key = data.get("tls.key", b"")
     try:
         return HomeAuthority(root, key, local_ca.permitted_domains(root, key))
     except BadRequest as error:
-        raise _damaged(AUTHORITY_SECRET, error) from None
+        raise _damaged_error(AUTHORITY_SECRET, error) from None
 
 
 async def account_key(objects: ObjectStore) -> bytes:
-    """The key of the cluster's ACME account, which the first call makes. Raises: ApiError."""
-    secret = await _kept(objects, ACCOUNT_SECRET, lambda: {"tls.key": new_key()})
+    """Returns the key of the cluster's ACME account, which the first call creates. Raises: ApiError."""
+    secret = await _get_or_create(objects, ACCOUNT_SECRET, lambda: {"tls.key": new_key()})
     key = secret.data.get("tls.key", b"")
     try:
         load_private(key)
     except BadRequest as error:
-        raise _damaged(ACCOUNT_SECRET, error) from None
+        raise _damaged_error(ACCOUNT_SECRET, error) from None
     return key

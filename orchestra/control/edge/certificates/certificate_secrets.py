@@ -1,4 +1,8 @@
-"""Reads and writes the Secrets of certificates, and tells Orchestra's own from all others."""
+"""Builds and parses the TLS Secrets into which Orchestra issues certificates for Ingresses and Gateways.
+
+Two annotations distinguish these Secrets from those that a user or cert-manager has filled, which Orchestra
+never overwrites. `issuer.py` and `acme_orders.py` call these functions, which do no I/O.
+"""
 
 import base64
 import hashlib
@@ -7,60 +11,76 @@ from typing import Final
 from cryptography import x509
 
 from orchestra.base.errors import BadRequest
-from orchestra.control.edge.certificates.plan import Held
+from orchestra.control.edge.certificates.plan import CurrentCertificate
 from orchestra.control.edge.tls_secrets import CheckedCertificate, check_tls_secret
 from orchestra.objects.copying import copy_of
 from orchestra.objects.network.https import is_for_cert_manager
 from orchestra.pb import core, meta
 
-# Annotations of the Secret: CLUSTER or the ACME directory, and the hash of the `tls.crt` that we wrote.
-ISSUER: Final = "orchestra.dev/issuer"
-WRITTEN: Final = "orchestra.dev/certificate-sha256"
+# The annotation with the issuer: "cluster" for the cluster's own CA, or the URL of an ACME directory.
+ISSUER_ANNOTATION: Final = "orchestra.dev/issuer"
+# The annotation with the hash of the `tls.crt` that Orchestra has written.
+HASH_ANNOTATION: Final = "orchestra.dev/certificate-sha256"
 
 
 def _base64(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def held_of(checked: CheckedCertificate, issuer: str) -> Held:
-    """What plans need to know of a certificate."""
+def describe_certificate(checked: CheckedCertificate, issuer: str) -> CurrentCertificate:
+    """Returns the fields of a certificate that decide on its renewal."""
     leaf = x509.load_pem_x509_certificate(checked.certificate.pem)
     serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
     keys = (
         it.value.key_identifier for it in leaf.extensions if isinstance(it.value, x509.AuthorityKeyIdentifier)
     )
+    # The certificate's ID in RFC 9773, §4.1: the authority key identifier and the serial number.
     name = f"{_base64((next(keys, None) or b'')[:64])}.{_base64(serial[:64])}"
-    return Held(checked.names, issuer, int(leaf.not_valid_before_utc.timestamp()), checked.not_after, name)
+    return CurrentCertificate(
+        checked.names, issuer, int(leaf.not_valid_before_utc.timestamp()), checked.not_after, name
+    )
 
 
-def is_ours(secret: core.Secret) -> bool:
-    """Whether we made the Secret, and no user has put a certificate into it since, even without its key."""
+def is_managed(secret: core.Secret) -> bool:
+    """Whether Orchestra has created the Secret, and no user has replaced its `tls.crt` since."""
     annotations = secret.metadata.annotations
     chain = secret.data.get("tls.crt", b"")
-    is_replaced = b"-----BEGIN" in chain and annotations.get(WRITTEN) != hashlib.sha256(chain).hexdigest()
-    return WRITTEN in annotations and not is_replaced and not is_for_cert_manager(annotations)
+    is_replaced = (
+        b"-----BEGIN" in chain and annotations.get(HASH_ANNOTATION) != hashlib.sha256(chain).hexdigest()
+    )
+    return HASH_ANNOTATION in annotations and not is_replaced and not is_for_cert_manager(annotations)
 
 
-def filled(
+def secret_with_certificate(
     key: tuple[str, str],
     before: core.Secret | None,
     issuer: str,
     chain: bytes,
-    site_key: bytes,
+    private_key: bytes,
     root: bytes = b"",
 ) -> core.Secret:
-    """The Secret with a new certificate. It has no owner, so an object that is made again finds it."""
+    """Returns the Secret with a new certificate. `before` is the existing one. `root` becomes `ca.crt`.
+
+    The Secret has no owner reference, so an Ingress that is deleted and created again needs no new
+    certificate.
+    """
     new = core.Secret(metadata=meta.ObjectMeta(namespace=key[0], name=key[1]), type="kubernetes.io/tls")
     secret = new if before is None else copy_of(before)
-    secret.metadata.annotations.update({ISSUER: issuer, WRITTEN: hashlib.sha256(chain).hexdigest()})
+    secret.metadata.annotations.update(
+        {ISSUER_ANNOTATION: issuer, HASH_ANNOTATION: hashlib.sha256(chain).hexdigest()}
+    )
     secret.data.pop("ca.crt", None)
-    secret.data.update({"tls.crt": chain, "tls.key": site_key, **({"ca.crt": root} if root else {})})
+    secret.data.update({"tls.crt": chain, "tls.key": private_key, **({"ca.crt": root} if root else {})})
     return secret
 
 
-def received(chain: bytes, site_key: bytes, hosts: tuple[str, ...], issuer: str) -> Held:
-    """Checks what an authority has issued. Raises: BadRequest."""
-    held = held_of(check_tls_secret(core.Secret(data={"tls.crt": chain, "tls.key": site_key})), issuer)
-    if held.hosts != set(hosts):
+def validate_issued(
+    chain: bytes, private_key: bytes, hosts: tuple[str, ...], issuer: str
+) -> CurrentCertificate:
+    """Validates a certificate that an ACME server has issued, and returns its fields. Raises: BadRequest."""
+    certificate = describe_certificate(
+        check_tls_secret(core.Secret(data={"tls.crt": chain, "tls.key": private_key})), issuer
+    )
+    if certificate.hosts != set(hosts):
         raise BadRequest("it is for other hosts than the order")
-    return held
+    return certificate

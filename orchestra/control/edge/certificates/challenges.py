@@ -1,4 +1,10 @@
-"""Has the proxies answer HTTP-01 challenges (RFC 8555, §8.3)."""
+"""Makes the nodes' HTTP proxies answer an ACME server's HTTP-01 challenges (RFC 8555, §8.3).
+
+During an order, `acme_orders.py` temporarily puts rules into the leader's route table (`Edge.table`) that
+answer each challenge with a fixed text. A front is a port on which the proxies listen. Its name is
+"nodes/PORT", or
+"NAMESPACE/GATEWAY/PORT" for a Gateway's own address. A source is the owner of some rules in the table.
+"""
 
 import asyncio
 import contextlib
@@ -18,28 +24,36 @@ from orchestra.control.edge.route_table import (
 from orchestra.pb import routes_v1_pb2 as routes
 
 _PATH: Final = "/.well-known/acme-challenge/"
+# How long the nodes may take to apply the rules.
 _APPLY_SECONDS: Final = 60
-# As the age of a source, it lets every other one define the front.
+# The creation time of the rules' source. The table uses the oldest definition of a front, so any other wins.
 _YOUNGEST: Final = 2**62
 
 
-class Unanswered(AcmeError):
-    """The proxies do not answer the challenges, so the authority has not been told to try them."""
+class ChallengeNotServed(AcmeError):
+    """The proxies do not answer the challenges, so the ACME server was not asked to validate them."""
 
 
-def _fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
-    """The fronts on port 80 that may get the hosts' requests: the nodes', and those of the Gateways."""
+def _http_fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
+    """Returns the HTTP fronts on port 80 that may get the hosts' requests.
+
+    These are the nodes' front, those of the namespace's Gateways, and those of any Gateway that has a host.
+    """
     owners = {front.rpartition("/")[0] for host in hosts for front, _, _ in edge.table.sources_of(host)}
     return [
         front.name
         for front in edge.table.fronts()
         if front.port == 80
         and not front.tls
-        and (front.name.startswith((f"{namespace}/", node_front_name(80))) or front.name[:-3] in owners)
+        and (
+            front.name.startswith((f"{namespace}/", node_front_name(80)))
+            or front.name.removesuffix("/80") in owners
+        )
     ]
 
 
-async def _why_unanswered(edge: Edge, source: str, fronts: Sequence[str]) -> str:
+async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str:
+    """Waits for the nodes to apply a source's rules. Returns why no node serves them, or "" if one does."""
     changed = asyncio.Event()
     unsubscribe = edge.front_status_changed.subscribe(lambda fronts: changed.set())
     try:
@@ -53,37 +67,43 @@ async def _why_unanswered(edge: Edge, source: str, fronts: Sequence[str]) -> str
         return f"a node has not applied it within {_APPLY_SECONDS} s"
     finally:
         unsubscribe()
-    if any(not loss.winner for loss in edge.table.conflicts_of(source)):
+    # A conflict without a winner means that the host has reached its limit of rules.
+    if any(not conflict.winner for conflict in edge.table.conflicts_of(source)):
         return "the host has too many rules"
-    serving = [edge.proxies.front_status(front) for front in fronts]
-    return edge.proxies.refusal_reason(source) or (
-        "" if any(each.nodes for each in serving) else serving[0].why_unserved
-    )
+    statuses = [edge.proxies.front_status(front) for front in fronts]
+    if refusal := edge.proxies.refusal_reason(source):
+        return refusal
+    return "" if any(each.nodes for each in statuses) else statuses[0].why_unserved
 
 
 @contextlib.asynccontextmanager
-async def answering(
+async def serving_challenges(
     edge: Edge, key: tuple[str, str], answers: Sequence[tuple[str, str, str]]
 ) -> AsyncIterator[None]:
-    """Within this context, every serving node answers each host's token. Raises: Unanswered."""
+    """Serves the answers to the challenges while the context is open. Raises: ChallengeNotServed.
+
+    key: the namespace and name of the Secret that the order is for.
+    answers: the host, the token and the response body of each challenge.
+    """
     if not answers:
         yield
         return
     source = f"Secret/{key[0]}/{key[1]}"
-    fronts = _fronts(edge, key[0], [host for host, _, _ in answers])
-    own = []
+    fronts = _http_fronts(edge, key[0], [host for host, _, _ in answers])
+    own_fronts = []
     if not fronts:
+        # Nothing listens on port 80 yet, so the challenge opens it.
         fronts = [node_front_name(80)]
-        own = [routes.Front(name=node_front_name(80), port=80)]
+        own_fronts = [routes.Front(name=node_front_name(80), port=80)]
     hosts: dict[HostKey, HostPart] = {}
     for host, token, text in answers:
         path = routes.Match(type=routes.Match.EXACT, value=_PATH + token)
         rule = routes.Rule(source=source, path=path, answer=routes.Answer(status=200, text=text))
         hosts |= {HostKey(front, host): HostPart([rank_rule(rule, Tier.CHALLENGE)]) for front in fronts}
-    edge.table.put(SourceRoutes(source, _YOUNGEST, hosts, own))
+    edge.table.put(SourceRoutes(source, _YOUNGEST, hosts, own_fronts))
     try:
-        if why := await _why_unanswered(edge, source, fronts):
-            raise Unanswered(f"the authority's challenge cannot be answered on port 80: {why}")
+        if why := await _why_not_served(edge, source, fronts):
+            raise ChallengeNotServed(f"the authority's challenge cannot be answered on port 80: {why}")
         yield
     finally:
         edge.table.remove(source)

@@ -1,4 +1,9 @@
-"""Follows the Ingresses and Gateways, and runs the controllers of their certificates."""
+"""Runs the controllers that issue TLS certificates. `edge/loader.py` calls `run` on the leader.
+
+`_RequesterWatcher` keeps an index of the Ingresses and Gateways and of the certificates that they request.
+`CertificateIssuer` reconciles the requested Secrets, and `CertificateStatusReconciler` reports the status of
+each certificate on the objects that request it.
+"""
 
 import asyncio
 import json
@@ -11,9 +16,9 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.edge.certificates import acme_client, acme_orders, desired_certificates
-from orchestra.control.edge.certificates.issuer import Keeper
-from orchestra.control.edge.certificates.requesters import Asker, Askers, Ref
-from orchestra.control.edge.certificates.status import StandingsReconciler
+from orchestra.control.edge.certificates.issuer import CertificateIssuer
+from orchestra.control.edge.certificates.requesters import Requester, RequesterIndex, RequesterRef
+from orchestra.control.edge.certificates.status import CertificateStatusReconciler
 from orchestra.control.edge.context import Edge
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, ApiObject, Kind
 from orchestra.objects.network import gateways, ingress_classes
@@ -26,13 +31,18 @@ _GATEWAY_CLASS = "GatewayClass"
 
 
 def _spec(obj: ApiObject | None) -> dict[str, object]:
+    """Returns the spec of a custom object, or {} if the object is None or malformed."""
     spec = None if obj is None else json.loads(cast("custom.CustomObject", obj).content or b"{}").get("spec")
     return spec if isinstance(spec, dict) else {}
 
 
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
-    """Works until it is cancelled. It starts again when the Gateway API's definitions come or go."""
-    # No route waits for this part.
+    """Runs until cancelled, and restarts when the Gateway API's CustomResourceDefinitions change.
+
+    edge: the route table and the other state that the leader's controllers of HTTP routing share.
+    caught_up: tells the loader that this module's routes are in the table.
+    """
+    # The proxies need no route from this module in order to start serving.
     caught_up()
     kinds = edge.context.objects.kinds
     redefined = asyncio.Event()
@@ -46,58 +56,60 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
         while True:
             redefined.clear()
             async with Supervisor("certificates", rng=edge.context.objects.rng) as tasks:
-                tasks.start("keeping", partial(_keep, edge))
+                tasks.start("controllers", partial(_run_controllers, edge))
                 await redefined.wait()
     finally:
         unfollow()
 
 
-async def _keep(edge: Edge) -> None:
+async def _run_controllers(edge: Edge) -> None:
     context = edge.context
-    askers = Askers(edge.table)
+    requesters = RequesterIndex(edge.table)
     async with Supervisor("certificates", rng=context.objects.rng) as tasks:
-        keeper = Keeper(edge, askers, tasks, acme_client.connect, acme_orders.resolve)
-        standings = StandingsReconciler(context, askers, keeper.standings)
-        askers.secret_changed = keeper.changed
-        askers.retried = keeper.retry
-        askers.object_changed = standings.queue.add
-        keeper.standing_changed = standings.standing_changed
+        issuer = CertificateIssuer(edge, requesters, tasks, acme_client.connect, acme_orders.resolve)
+        status = CertificateStatusReconciler(context, requesters, issuer.standings)
+        requesters.secret_changed = issuer.enqueue
+        requesters.retry_requested = issuer.retry
+        requesters.object_changed = status.queue.add
+        issuer.standing_changed = status.standing_changed
         with ExitStack() as stack:
-            stack.callback(keeper.queue.close)
-            stack.callback(standings.queue.close)
-            await _Follower(edge, askers).follow(tasks, stack)
-            stack.callback(edge.secrets.informer.subscribe(keeper.secret_changed))
-            # Routes name hosts too.
+            stack.callback(issuer.queue.close)
+            stack.callback(status.queue.close)
+            await _RequesterWatcher(edge, requesters).follow(tasks, stack)
+            stack.callback(edge.secrets.informer.subscribe(issuer.secret_changed))
+            # HTTPRoutes and GRPCRoutes also decide which namespace owns a host, so the table must be
+            # complete.
             await edge.wait_initial_sync()
-            await keeper.start()
-            tasks.start("keeper", Controller("tls-certificate", keeper, _WORKERS).run)
-            tasks.start("standings", Controller("tls-certificate", standings, _WORKERS).run)
+            await issuer.start()
+            tasks.start("issuer", Controller("tls-certificate", issuer, _WORKERS).run)
+            tasks.start("status", Controller("tls-certificate", status, _WORKERS).run)
             await tasks.wait_for_failure()
 
 
-class _Follower:
-    """Reads the changed objects into the index, one in each step."""
+class _RequesterWatcher:
+    """Puts changed Ingresses and Gateways into the index, and yields to the event loop after each."""
 
-    def __init__(self, edge: Edge, askers: Askers) -> None:
+    def __init__(self, edge: Edge, requesters: RequesterIndex) -> None:
         self._context = edge.context
-        self._askers = askers
+        self._requesters = requesters
         objects = edge.context.objects
         informers = edge.context.informers
         found = (objects.kinds.in_group(gateways.GROUP, name) for name in (_GATEWAY, _GATEWAY_CLASS))
         # The shared informers have only the metadata of custom objects.
-        self._own = {kind.kind: Informer(objects, kind) for kind in found if kind is not None}
+        self._custom_informers = {kind.kind: Informer(objects, kind) for kind in found if kind is not None}
         self._ingress_classes = informers.of(INGRESS_CLASS)
         self._caches: dict[str, Informer] = {
             INGRESS.kind: informers.of(INGRESS),
             INGRESS_CLASS.kind: self._ingress_classes,
-            **self._own,
+            **self._custom_informers,
         }
-        self._changed: dict[Ref, None] = {}
+        # The objects to read again, as an ordered set.
+        self._changed: dict[RequesterRef, None] = {}
         self._has_changes = asyncio.Event()
 
     async def follow(self, tasks: Supervisor, stack: ExitStack) -> None:
-        """Returns once the index has all present objects."""
-        for name, cache in self._own.items():
+        """Starts watching, and returns once the index has all existing objects."""
+        for name, cache in self._custom_informers.items():
             tasks.start(f"informer/{name}", cache.run)
         for name, cache in self._caches.items():
             await cache.synced.wait()
@@ -106,12 +118,15 @@ class _Follower:
         tasks.start("follower", self._run)
 
     def _object_changed(self, kind: str, old: ApiObject, new: ApiObject | None) -> None:
-        members = kind.removesuffix("Class")
-        if kind == members:
+        """Queues a changed object. A changed IngressClass or GatewayClass queues all objects of its kind."""
+        member_kind = kind.removesuffix("Class")
+        if kind == member_kind:
             changed = [old if new is None else new]
         else:
-            changed = self._caches[members].list() if members in self._caches else []
-        self._changed |= {Ref(members, it.metadata.namespace, it.metadata.name): None for it in changed}
+            changed = self._caches[member_kind].list() if member_kind in self._caches else []
+        self._changed |= {
+            RequesterRef(member_kind, it.metadata.namespace, it.metadata.name): None for it in changed
+        }
         self._has_changes.set()
 
     async def _run(self) -> None:
@@ -121,19 +136,24 @@ class _Follower:
 
     async def _read_changed(self) -> None:
         while self._changed:
-            del self._changed[ref := next(iter(self._changed))]
-            obj = self._caches[ref.kind].get(*ref[1:])
+            ref = next(iter(self._changed))
+            del self._changed[ref]
+            obj = self._caches[ref.kind].get(ref.namespace, ref.name)
             now = self._context.clock.wall_ns() // NS_PER_SECOND
-            self._askers.put(ref, None if obj is None else Asker(obj, self._wishes(ref, obj)), now)
+            self._requesters.put(
+                ref, None if obj is None else Requester(obj, self._desired_certificates(ref, obj)), now
+            )
             await asyncio.sleep(0)
         self._has_changes.clear()
 
-    def _wishes(self, ref: Ref, obj: ApiObject) -> desired_certificates.Wishes:
+    def _desired_certificates(
+        self, ref: RequesterRef, obj: ApiObject
+    ) -> desired_certificates.DesiredCertificates:
         if isinstance(obj, INGRESS.message):
             served = ingress_classes.served_names(self._ingress_classes.list())
             return desired_certificates.of_ingress(obj, ingress_classes.class_of(obj) in served)
         spec = _spec(obj)
         classes = self._caches.get(_GATEWAY_CLASS)
-        its_class = None if classes is None else classes.get("", str(spec.get("gatewayClassName")))
-        is_ours = _spec(its_class).get("controllerName") == gateways.CONTROLLER
+        gateway_class = None if classes is None else classes.get("", str(spec.get("gatewayClassName")))
+        is_ours = _spec(gateway_class).get("controllerName") == gateways.CONTROLLER
         return desired_certificates.of_gateway(spec, ref.namespace, obj.metadata.annotations, is_ours)

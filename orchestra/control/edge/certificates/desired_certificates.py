@@ -1,4 +1,9 @@
-"""Reads which certificates an Ingress or a Gateway asks for, and which issuer each host can have."""
+"""Reads which TLS certificates an Ingress or a Gateway requests, and checks whether they can be issued.
+
+An object requests certificates with the annotation `orchestra.dev/certificate`. Its value is the issuer: ACME
+(such as Let's Encrypt), CLUSTER (the cluster's own CA, for private names such as those under .lan), or AUTO,
+which chooses by the host names. `controllers.py` and `issuer.py` call these functions, which do no I/O.
+"""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,117 +18,137 @@ from orchestra.pb import networking
 
 # Let's Encrypt's limit for one certificate.
 CERTIFICATE_HOSTS_MAX: Final = 100
-# The hosts for which one object may ask. Their standings have to fit into an annotation.
+# For how many hosts one object may request certificates. Their status has to fit into an annotation.
 OBJECT_HOSTS_MAX: Final = 200
-# No object that is served names more hosts.
+# How many host names of an object are read. Orchestra serves no object that has more.
 _NAMED_MAX: Final = 10_000
+# A rough match for an IPv4 or IPv6 address.
 _ADDRESS: Final = re.compile(r"[0-9.]+|.*:.*")
 _PROBLEMS_MAX: Final = 3
 
 
 @dataclass(slots=True)
-class Wishes:
-    """What one object asks for."""
+class DesiredCertificates:
+    """The certificates that one Ingress or Gateway requests."""
 
-    # All hosts that the object names, also if it asks for no certificate.
-    named: set[str] = field(default_factory=set)
-    # AUTO, ACME or CLUSTER. It is "" if the object asks for nothing.
+    # All hosts that the object names, even if it requests no certificate. They decide which namespace owns a
+    # host.
+    named_hosts: set[str] = field(default_factory=set)
+    # AUTO, ACME or CLUSTER. It is "" if the object requests nothing.
     issuer: str = ""
-    # The hosts of each Secret.
+    # The hosts for each Secret, by the Secret's name.
     secrets: dict[str, set[str]] = field(default_factory=dict)
-    # Its mistakes that belong to no Secret.
+    # The errors in the object that belong to no particular Secret.
     problems: list[str] = field(default_factory=list)
 
 
-def summary(problems: Sequence[str]) -> str:
-    """The first few of some problems, as one text."""
+def summarize(problems: Sequence[str]) -> str:
+    """Joins the first few distinct items into one text, and counts the rest."""
     distinct = list(dict.fromkeys(problems))
     more = [f"and {len(distinct) - _PROBLEMS_MAX} more"] if len(distinct) > _PROBLEMS_MAX else []
     return "; ".join(distinct[:_PROBLEMS_MAX] + more)
 
 
-def _begin(named: Iterable[str], annotations: Mapping[str, str], is_ours: bool) -> Wishes:
-    wishes = Wishes(set(islice(named, _NAMED_MAX)) - {""})
-    value = https.asked_issuer(annotations) if is_ours else ""
+def _initial_result(
+    named: Iterable[str], annotations: Mapping[str, str], is_served_by_orchestra: bool
+) -> DesiredCertificates:
+    """Returns a result with the named hosts and the issuer, and still without Secrets."""
+    desired = DesiredCertificates(set(islice(named, _NAMED_MAX)) - {""})
+    value = https.asked_issuer(annotations) if is_served_by_orchestra else ""
     if value in (https.AUTO, https.ACME, https.CLUSTER):
-        wishes.issuer = value
+        desired.issuer = value
     elif value:
-        wishes.problems.append(f'{https.CERTIFICATE} is "{value[:40]}": it takes auto, acme, cluster or none')
-    return wishes
+        desired.problems.append(
+            f'{https.CERTIFICATE} is "{value[:40]}": it takes auto, acme, cluster or none'
+        )
+    return desired
 
 
-def _add(wishes: Wishes, where: str, secret: str, hosts: Sequence[str]) -> None:
+def _add_secret(desired: DesiredCertificates, where: str, secret: str, hosts: Sequence[str]) -> None:
+    """Adds the hosts of a Secret, or a problem. `where` names the part of the object for a message."""
+    # `dns_subdomain` returns the errors of a name.
     if not secret or dns_subdomain(secret):
-        wishes.problems.append(f"{where} needs a valid name of a Secret for its certificate")
+        desired.problems.append(f"{where} needs a valid name of a Secret for its certificate")
     elif not hosts:
-        wishes.problems.append(f"{where} names no host for its certificate")
+        desired.problems.append(f"{where} names no host for its certificate")
     else:
-        wishes.secrets.setdefault(secret, set()).update(hosts)
+        desired.secrets.setdefault(secret, set()).update(hosts)
 
 
-def _end(wishes: Wishes, missing: str) -> Wishes:
-    is_named = all(hosts <= wishes.named for hosts in wishes.secrets.values())
-    if not is_named or sum(map(len, wishes.secrets.values())) > OBJECT_HOSTS_MAX:
-        wishes.secrets.clear()
-        wishes.problems = [f"one object may ask for certificates for at most {OBJECT_HOSTS_MAX} hosts"]
-    elif not wishes.secrets and not wishes.problems:
-        wishes.problems.append(f"a certificate is asked for, but {missing}")
-    return wishes
+def _finish(desired: DesiredCertificates, missing: str) -> DesiredCertificates:
+    """Enforces the limit of hosts. `missing` is the explanation for an object that names no Secret."""
+    # This is false if `named_hosts` was cut at its limit.
+    is_named = all(hosts <= desired.named_hosts for hosts in desired.secrets.values())
+    if not is_named or sum(map(len, desired.secrets.values())) > OBJECT_HOSTS_MAX:
+        desired.secrets.clear()
+        desired.problems = [f"one object may ask for certificates for at most {OBJECT_HOSTS_MAX} hosts"]
+    elif not desired.secrets and not desired.problems:
+        desired.problems.append(f"a certificate is asked for, but {missing}")
+    return desired
 
 
-def of_ingress(ingress: networking.Ingress, is_ours: bool) -> Wishes:
-    """The wishes of an Ingress. That of another controller only names its hosts."""
+def of_ingress(ingress: networking.Ingress, is_served_by_orchestra: bool) -> DesiredCertificates:
+    """Returns what an Ingress requests. If another controller serves it, only its hosts are returned."""
     spec = ingress.spec
     named = chain((host for entry in spec.tls for host in entry.hosts), (rule.host for rule in spec.rules))
-    wishes = _begin(named, ingress.metadata.annotations, is_ours)
-    if not wishes.issuer:
-        return wishes
+    desired = _initial_result(named, ingress.metadata.annotations, is_served_by_orchestra)
+    if not desired.issuer:
+        return desired
     for index, entry in enumerate(spec.tls):
-        _add(wishes, f"spec.tls[{index}]", entry.secretName, entry.hosts)
-    return _end(wishes, "spec.tls has no entry with hosts and a secretName")
+        _add_secret(desired, f"spec.tls[{index}]", entry.secretName, entry.hosts)
+    return _finish(desired, "spec.tls has no entry with hosts and a secretName")
 
 
-def _parts(parent: Any, name: str) -> list[dict[str, Any]]:
-    """The objects in a list of a custom object, whose definition may allow anything."""
+def _json_objects(parent: object, name: str) -> list[dict[str, Any]]:
+    """Returns the JSON objects in the list `parent[name]`. A definition without a schema admits any value."""
     found = parent.get(name) if isinstance(parent, dict) else None
     return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []
 
 
-def of_gateway(spec: Any, namespace: str, annotations: Mapping[str, str], is_ours: bool) -> Wishes:
-    """The wishes of a Gateway: for each HTTPS listener, its hostname in the first Secret that it names."""
-    listeners = [(each, str(each.get("hostname") or "")) for each in _parts(spec, "listeners")]
-    wishes = _begin((host for _, host in listeners), annotations, is_ours)
-    if not wishes.issuer:
-        return wishes
+def of_gateway(
+    spec: object, namespace: str, annotations: Mapping[str, str], is_served_by_orchestra: bool
+) -> DesiredCertificates:
+    """Returns what a Gateway requests: each HTTPS listener's hostname, in the listener's first Secret."""
+    listeners = [(each, str(each.get("hostname") or "")) for each in _json_objects(spec, "listeners")]
+    desired = _initial_result((host for _, host in listeners), annotations, is_served_by_orchestra)
+    if not desired.issuer:
+        return desired
     for listener, host in listeners:
         if listener.get("protocol") != "HTTPS":
             continue
         where = f'the listener "{listener.get("name")!s:.253}"'
-        first = next(iter(_parts(listener.get("tls"), "certificateRefs")), {})
+        first = next(iter(_json_objects(listener.get("tls"), "certificateRefs")), {})
         if (first.get("namespace") or namespace) != namespace:
-            wishes.problems.append(f"{where} names a Secret of another namespace, which is never written")
+            desired.problems.append(f"{where} names a Secret of another namespace, which is never written")
         else:
             is_secret = first.get("kind", "Secret") == "Secret" and not first.get("group")
-            _add(wishes, where, str(first.get("name", "")) if is_secret else "", [host] if host else [])
-    return _end(wishes, "no listener has the protocol HTTPS")
+            _add_secret(
+                desired, where, str(first.get("name", "")) if is_secret else "", [host] if host else []
+            )
+    return _finish(desired, "no listener has the protocol HTTPS")
 
 
-def issuer_of(asked: str, hosts: Iterable[str]) -> str:
-    """ACME or CLUSTER. With AUTO, one public name is enough for ACME."""
+def resolve_issuer(asked: str, hosts: Iterable[str]) -> str:
+    """Resolves AUTO: to CLUSTER if all hosts are private names, and otherwise to ACME."""
     if asked != https.AUTO:
         return asked
     return https.CLUSTER if all(map(https.is_at_home, hosts)) else https.ACME
 
 
-def obstacle(host: str, domains: Sequence[str] | None) -> str:
-    """Why an authority cannot certify a host, or "". domains: those of the cluster's; None for ACME."""
+def why_not_issuable(host: str, domains: Sequence[str] | None) -> str:
+    """Returns why an issuer cannot issue a certificate for a host, or "".
+
+    domains: the domains that the cluster's own CA may certify, or None if the issuer is ACME.
+    """
     base = host.removeprefix("*.")
     if _ADDRESS.fullmatch(host):
         return f"{host:.60} is an address, and only names get certificates"
     if dns_subdomain(base) or any(len(label) > 63 for label in base.split(".")):
         return f'"{host:.80}" is not a DNS name'
     if domains is None:
-        return f"{host} is a wildcard, which ACME cannot prove over HTTP: name each host" * (base != host)
+        if base != host:
+            return f"{host} is a wildcard, which ACME cannot prove over HTTP: name each host"
+        return ""
     if base != host and "." not in base:
         return f"clients refuse a wildcard directly below a top-level domain: use *.apps.{base}, not {host}"
     if not any(https.is_in_domain(host, domain) for domain in domains):

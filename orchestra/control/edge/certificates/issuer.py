@@ -1,4 +1,12 @@
-"""The controller that keeps a certificate in each Secret that an object asks for."""
+"""The reconciler that keeps a valid TLS certificate in each Secret that an Ingress or a Gateway requests.
+
+It signs a certificate itself with the cluster's own CA (the "home authority", for private names such as those
+under .lan), or starts an ACME order in `acme_orders.py`. `controllers.py` runs it on the leader.
+
+Each host name is owned by one namespace, and only that namespace gets a certificate for it (see
+`requesters.py`). A Secret is "managed" if Orchestra has created it and no user has replaced its certificate.
+A `Standing` is the status of one Secret's certificate, which `status.py` shows to users.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -21,12 +29,12 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ReconcileResult, requeue_at
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.edge.certificates import certificate_secrets, desired_certificates, plan
-from orchestra.control.edge.certificates.acme_client import Connect
-from orchestra.control.edge.certificates.acme_orders import Orders, Resolve
-from orchestra.control.edge.certificates.acme_state import Ledger
+from orchestra.control.edge.certificates.acme_client import AcmeConnector
+from orchestra.control.edge.certificates.acme_orders import AcmeOrders, HostResolver
+from orchestra.control.edge.certificates.acme_state import RecordStore
 from orchestra.control.edge.certificates.ca_secrets import HomeAuthority, home_authority
-from orchestra.control.edge.certificates.plan import Held, Wanted
-from orchestra.control.edge.certificates.requesters import Askers, SecretKey
+from orchestra.control.edge.certificates.plan import CurrentCertificate, WantedCertificate
+from orchestra.control.edge.certificates.requesters import RequesterIndex, SecretKey
 from orchestra.control.edge.context import Edge
 from orchestra.objects.network.https import ACME, AUTHORITY_SECRET, AUTO, CLUSTER, Standing, is_at_home
 from orchestra.pb import core
@@ -37,85 +45,98 @@ from orchestra.store.informer import latest
 
 log = get_logger("certificates")
 
-# What no event announces is looked at again after this time: a refused write, and the holders of hosts.
-_AGAIN_SECONDS: Final = 30
+# The polling interval for changes without a watch event: a write that was refused, a host that another
+# namespace owns, and a jump of the clock.
+_POLL_SECONDS: Final = 30
 
 
-class Keeper:
-    """Its keys are those of the Secrets. An order runs in a task of its own, and holds up no reconcile.
+class CertificateIssuer:
+    """Reconciles Secrets. An ACME order runs in a task of its own, so it delays no reconcile.
 
-    standing_changed: called with a Secret whose entry in `standings` is new.
+    standing_changed: called with a Secret whose entry in `standings` has changed.
     """
 
     def __init__(
-        self, edge: Edge, askers: Askers, tasks: Supervisor, connect: Connect, resolve: Resolve
+        self,
+        edge: Edge,
+        requesters: RequesterIndex,
+        tasks: Supervisor,
+        connect: AcmeConnector,
+        resolve: HostResolver,
     ) -> None:
         self._edge = edge
         self._objects = edge.context.objects
-        self._askers = askers
+        self._requesters = requesters
         self._tasks = tasks
         self.queue: WorkQueue[SecretKey] = WorkQueue(rng=self._objects.rng)
         self._secrets = edge.secrets.informer
         self.informers = (self._secrets,)
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
-        self._holders = Ledger(self._objects, "holders")
+        # The namespace that owns each host.
+        self._owners = RecordStore(self._objects, "holders")
         settings = edge.context.settings.acme
-        self._orders = None if settings is None else Orders(edge, settings, self, connect, resolve)
+        self._orders = None if settings is None else AcmeOrders(edge, settings, self, connect, resolve)
+        # The Secrets whose order task is running.
         self._ordering: set[SecretKey] = set()
+        # The Secrets for which a user has asked for an immediate retry.
         self._retried: set[SecretKey] = set()
-        self.wanted: dict[SecretKey, Wanted] = {}
+        # The Secrets that need a certificate from the ACME server.
+        self.wanted: dict[SecretKey, WantedCertificate] = {}
         self.standings: dict[SecretKey, Standing] = {}
         self.standing_changed: Callable[[SecretKey], None] = lambda key: None
 
     async def start(self) -> None:
-        """Reads the ledgers, and starts what follows the authority. Raises: ApiError."""
-        await self._holders.load()
+        """Loads the stored records, and starts the background tasks. Raises: ApiError."""
+        await self._owners.load()
         self._tasks.start("clock", self._follow_clock)
         if self._orders is not None:
             await self._orders.load()
-            self._tasks.start("windows", self._orders.follow_windows)
-            self._tasks.start("addresses", self._orders.follow_addresses)
+            self._tasks.start("windows", self._orders.poll_renewal_windows)
+            self._tasks.start("addresses", self._orders.poll_addresses)
 
     async def _follow_clock(self) -> None:
-        """Plans all again when the clock was set or the machine has slept, because timers notice neither."""
+        """Reconciles all Secrets after the clock was set or the machine has slept. Timers notice neither."""
         clock = self._objects.clock
-        known = clock.wall_ns() - clock.monotonic_ns()
+        last_offset = clock.wall_ns() - clock.monotonic_ns()
         while True:
-            await asyncio.sleep(_AGAIN_SECONDS)
-            if abs((offset := clock.wall_ns() - clock.monotonic_ns()) - known) > 2 * NS_PER_SECOND:
-                known = offset
-                self._change_all()
+            await asyncio.sleep(_POLL_SECONDS)
+            offset = clock.wall_ns() - clock.monotonic_ns()
+            if abs(offset - last_offset) > 2 * NS_PER_SECOND:
+                last_offset = offset
+                self._enqueue_all()
 
-    def _change_all(self) -> None:
+    def _enqueue_all(self) -> None:
         for key in self.all_keys():
             self.queue.add(key)
 
     def all_keys(self) -> list[SecretKey]:
-        """Every Secret that is asked for."""
-        return list(self._askers.secrets)
+        """Returns every Secret that an object requests."""
+        return list(self._requesters.secrets)
 
-    def changed(self, key: SecretKey) -> None:
-        """Has a Secret reconciled."""
+    def enqueue(self, key: SecretKey) -> None:
+        """Queues a Secret for a reconcile."""
         self.queue.add(key)
 
     def retry(self, key: SecretKey) -> None:
-        """Has the waits of a Secret ended."""
+        """Queues a Secret for a reconcile that ends its back-offs."""
         self._retried.add(key)
         self.queue.add(key)
 
     def secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
-        """A handler for the Secrets' informer."""
-        its = latest(old, new).metadata
-        key = its.namespace, its.name
+        """Handles an event of the Secrets' informer. A change of the cluster's CA affects all Secrets."""
+        metadata = latest(old, new).metadata
+        key = metadata.namespace, metadata.name
         if key == (SYSTEM_NAMESPACE, AUTHORITY_SECRET):
-            self._change_all()
-        elif key in self._askers.secrets:
+            self._enqueue_all()
+        elif key in self._requesters.secrets:
             self.queue.add(key)
 
     async def reconcile(self, key: SecretKey) -> ReconcileResult:
-        """Issues a certificate or starts an order if one is due, and notes how the Secret stands."""
+        """Issues a certificate or starts an order if one is due, and updates the Secret's standing."""
         await self._writes.wait_until_cached(key, self._secrets)
-        standing, at = await self._keep(key) if key in self._askers.secrets else (None, None)
+        standing, requeue_time = (
+            await self._reconcile_secret(key) if key in self._requesters.secrets else (None, None)
+        )
         if standing is None or standing.issuer in ("", CLUSTER):
             self._retried.discard(key)
         if standing is None:
@@ -125,177 +146,207 @@ class Keeper:
         if self.standings.get(key) != standing:
             self.standings[key] = standing
             self.standing_changed(key)
-        return requeue_at(at * NS_PER_SECOND if at else None, self._objects.clock.wall_ns())
+        return requeue_at(
+            requeue_time * NS_PER_SECOND if requeue_time else None, self._objects.clock.wall_ns()
+        )
 
-    def _read(self, key: SecretKey) -> tuple[core.Secret | None, Held | None, bool]:
-        """A Secret, its certificate, and whether it is ours to write."""
+    def _read(self, key: SecretKey) -> tuple[core.Secret | None, CurrentCertificate | None, bool]:
+        """Returns a Secret, its certificate, and whether it is managed, which a missing Secret is."""
         secret = self._secrets.get(*key)
         if secret is None:
             return None, None, True
         checked = self._edge.secrets.load(*key)
-        is_ours = certificate_secrets.is_ours(secret)
-        issuer = secret.metadata.annotations.get(certificate_secrets.ISSUER, "")[:256] if is_ours else ""
+        is_managed = certificate_secrets.is_managed(secret)
+        issuer = (
+            secret.metadata.annotations.get(certificate_secrets.ISSUER_ANNOTATION, "")[:256]
+            if is_managed
+            else ""
+        )
         return (
             secret,
-            None if isinstance(checked, str) else certificate_secrets.held_of(checked, issuer),
-            is_ours,
+            None if isinstance(checked, str) else certificate_secrets.describe_certificate(checked, issuer),
+            is_managed,
         )
 
-    async def _keep(self, key: SecretKey) -> tuple[Standing | None, int | None]:
-        """Returns the Secret's standing, and when to look at it again."""
-        asking = self._askers.asking(key)
-        now = self._holders.now()
-        hosts = sorted({host for each in asking for host in each.wishes.secrets[key[1]]})
-        asked = asking[0].wishes.issuer
-        issuer = desired_certificates.issuer_of(asked, hosts)
-        await self._hold(key[0], hosts, lambda host: False)
-        secret, held, is_ours = self._read(key)
+    async def _reconcile_secret(self, key: SecretKey) -> tuple[Standing | None, int | None]:
+        """Returns the Secret's standing (or None), and the Unix time of its next reconcile (or None)."""
+        secret_requesters = self._requesters.requesters_of(key)
+        now = self._owners.now()
+        hosts = sorted({host for each in secret_requesters for host in each.desired.secrets[key[1]]})
+        requested_issuer = secret_requesters[0].desired.issuer
+        issuer = desired_certificates.resolve_issuer(requested_issuer, hosts)
+        # The hosts' owners are recorded even if this Secret gets no certificate.
+        await self._assign_owners(key[0], hosts, lambda host: False)
+        secret, current, is_managed = self._read(key)
         named = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
-        standing = Standing(key[1], named, issuer=self._name_of(issuer) if is_ours else "")
-        if held is not None:
-            covered = tuple(sorted(held.hosts.intersection(named))) if is_ours else named
-            standing = Standing(key[1], covered, held.issuer, held.begins, held.expires)
-        if problem := self._hindrance(key, secret, is_ours, issuer, len(hosts)):
+        standing = Standing(key[1], named, issuer=self._issuer_name(issuer) if is_managed else "")
+        if current is not None:
+            covered = tuple(sorted(current.hosts.intersection(named))) if is_managed else named
+            standing = Standing(key[1], covered, current.issuer, current.begins, current.expires)
+        if problem := self._secret_problem(key, secret, is_managed, issuer, len(hosts)):
             self.wanted.pop(key, None)
             return standing._replace(problem=problem), None
-        if not is_ours:
+        if not is_managed:
             self.wanted.pop(key, None)
             return standing, None
         try:
             authority = await home_authority(self._objects) if issuer == CLUSTER else None
-            holders = await self._hold(
-                key[0],
-                hosts,
-                lambda host: not desired_certificates.obstacle(host, authority and authority.domains),
+            domains = None if authority is None else authority.domains
+            owners = await self._assign_owners(
+                key[0], hosts, lambda host: not desired_certificates.why_not_issuable(host, domains)
             )
-            why_not = partial(self._why_not, key[0], asked, holders, authority)
-            problems = list(filter(None, map(why_not, hosts)))
-            granted = frozenset(host for host in hosts if not why_not(host))
+            why_excluded = partial(self._why_excluded, key[0], requested_issuer, owners, authority)
+            problems = list(filter(None, map(why_excluded, hosts)))
+            granted = frozenset(host for host in hosts if not why_excluded(host))
             if authority is not None or not granted:
                 self.wanted.pop(key, None)
             if not granted:
-                decided = plan.Plan()
+                decision = plan.OrderPlan()
             elif authority is not None:
-                decided = await self._issue(key, granted, secret, held, authority)
+                decision = await self._issue_from_cluster_ca(key, granted, secret, current, authority)
             else:
-                decided = await self._order(key, granted)
+                decision = await self._order(key, granted)
         except (BadRequest, Forbidden, Invalid, InternalError) as error:
-            return standing._replace(
-                problem=f"no certificate is issued: {error.message:.400}"
-            ), now + _AGAIN_SECONDS
-        if decided.order:
-            # The standing of the last attempt stays while the next one runs.
-            known = self.standings.get(key)
-            return known if issuer == CLUSTER or (known and known[:5] == standing[:5]) else standing, None
-        at = decided.at
-        if any(each != key[0] for each in holders.values()):
-            at = min(at or now + _AGAIN_SECONDS, now + _AGAIN_SECONDS)
+            problem = f"no certificate is issued: {error.message:.400}"
+            return standing._replace(problem=problem), now + _POLL_SECONDS
+        if decision.order:
+            # The standing of the last attempt stays while the next one runs, unless the hosts or the
+            # certificate have changed. The write of the Secret, or the end of the order, queues the key
+            # again.
+            previous = self.standings.get(key)
+            is_same = previous is not None and (
+                previous._replace(next=standing.next, problem=standing.problem) == standing
+            )
+            return (previous if issuer == CLUSTER or is_same else standing), None
+        requeue_time = decision.next_at
+        if any(each != key[0] for each in owners.values()):
+            requeue_time = min(requeue_time or now + _POLL_SECONDS, now + _POLL_SECONDS)
         return standing._replace(
-            next=decided.at, problem=desired_certificates.summary([*problems, *decided.problems])
-        ), at
+            next=decision.next_at, problem=desired_certificates.summarize([*problems, *decision.problems])
+        ), requeue_time
 
-    async def _hold(
+    async def _assign_owners(
         self, namespace: str, hosts: list[str], can_issue: Callable[[str], bool]
     ) -> dict[str, str]:
-        """Finds and records the holder of each host, before another reconcile can run."""
-        holders = {host: self._askers.holder(host, namespace, self._holders) for host in hosts}
-        issued = {host for host in hosts if holders[host] == namespace and can_issue(host)}
-        now = self._holders.now()
-        await self._holders.write(self._askers.holder_changes(namespace, holders, issued, self._holders, now))
-        return holders
+        """Returns and records the owner of each host. No other reconcile runs between the two.
 
-    def _name_of(self, issuer: str) -> str:
+        can_issue: whether `namespace` will get a certificate for a host that it owns.
+        """
+        owners = {host: self._requesters.owner(host, namespace, self._owners) for host in hosts}
+        issued = {host for host in hosts if owners[host] == namespace and can_issue(host)}
+        now = self._owners.now()
+        await self._owners.write(self._requesters.owner_changes(namespace, owners, issued, self._owners, now))
+        return owners
+
+    def _issuer_name(self, issuer: str) -> str:
+        """Returns the issuer as a standing shows it: ACME is replaced by the URL of its directory."""
         return self._orders.settings.directory if issuer == ACME and self._orders else issuer
 
-    def _hindrance(
-        self, key: SecretKey, secret: core.Secret | None, is_ours: bool, issuer: str, hosts: int
+    def _secret_problem(
+        self, key: SecretKey, secret: core.Secret | None, is_managed: bool, issuer: str, host_count: int
     ) -> str:
-        """Why the Secret cannot be kept at all."""
-        if not is_ours:
+        """Returns why the Secret cannot have a working certificate at all, or ""."""
+        if not is_managed:
             why = self._edge.secrets.load(*key)
-            advice = "Orchestra has not made its certificate, so mend or delete it"
+            advice = "Orchestra has not made its certificate, so fix or delete it"
             return f"{why.replace('The', 'the', 1)}. {advice}" if isinstance(why, str) else ""
         if secret is not None and secret.immutable:
             return "the Secret is immutable, so its certificate cannot be renewed: delete it"
-        if hosts > desired_certificates.CERTIFICATE_HOSTS_MAX:
+        if host_count > desired_certificates.CERTIFICATE_HOSTS_MAX:
             limit = desired_certificates.CERTIFICATE_HOSTS_MAX
             return f"a certificate has at most {limit} hosts: use more Secrets"
         if issuer == ACME and self._orders is None:
             return "ACME is off, because the leading master has --acme-directory=off"
         return ""
 
-    def _why_not(
-        self, namespace: str, asked: str, holders: dict[str, str], authority: HomeAuthority | None, host: str
+    def _why_excluded(
+        self,
+        namespace: str,
+        requested_issuer: str,
+        owners: dict[str, str],
+        authority: HomeAuthority | None,
+        host: str,
     ) -> str:
-        """Why a host is left out of the certificate."""
-        if holders[host] != namespace:
+        """Returns why a host is left out of the certificate, or "". `authority` is None for ACME."""
+        if owners[host] != namespace:
             if host.startswith("*"):
                 return f"{host}, or a host that it covers, belongs to another namespace: name each host"
             return f"{host} belongs to another namespace, which has named it or a wildcard for it first"
-        if authority is None and asked == AUTO and is_at_home(host):
-            return f"{host} is a name at home, which needs another Secret than the public names"
-        return desired_certificates.obstacle(host, authority and authority.domains)
+        if authority is None and requested_issuer == AUTO and is_at_home(host):
+            return f"{host} is a private name, which needs another Secret than the public names"
+        return desired_certificates.why_not_issuable(host, None if authority is None else authority.domains)
 
-    async def _issue(
+    async def _issue_from_cluster_ca(
         self,
         key: SecretKey,
         hosts: frozenset[str],
         secret: core.Secret | None,
-        held: Held | None,
+        current: CurrentCertificate | None,
         authority: HomeAuthority,
-    ) -> plan.Plan:
-        """Keeps a certificate of the cluster's authority. One that begins in the future had a wrong clock."""
-        now = self._holders.now()
-        is_same = held and secret and held.hosts == hosts and secret.data.get("ca.crt") == authority.root
-        if held and is_same and held.begins <= now < (renewal := plan.renewal_time(held)):
-            return plan.Plan(at=renewal)
-        site_key = new_key()
-        chain = local_ca.site_certificate(sorted(hosts), site_key, authority.key, now)
+    ) -> plan.OrderPlan:
+        """Signs a certificate with the cluster's CA, unless the Secret's current one is still good.
+
+        A certificate that is not valid yet was signed while the clock was wrong, and is replaced too.
+        """
+        now = self._owners.now()
+        if current and secret and current.hosts == hosts and secret.data.get("ca.crt") == authority.root:
+            renewal = plan.renewal_time(current)
+            if current.begins <= now < renewal:
+                return plan.OrderPlan(next_at=renewal)
+        private_key = new_key()
+        chain = local_ca.site_certificate(sorted(hosts), private_key, authority.key, now)
         await self._write(
-            key, certificate_secrets.filled(key, secret, CLUSTER, chain, site_key, authority.root)
+            key,
+            certificate_secrets.secret_with_certificate(
+                key, secret, CLUSTER, chain, private_key, authority.root
+            ),
         )
-        return plan.Plan(tuple(hosts))
+        return plan.OrderPlan(tuple(hosts))
 
     async def _write(self, key: SecretKey, secret: core.Secret) -> None:
-        """It fails if the Secret has come or changed since it was read."""
+        """Creates or updates a Secret. Raises Conflict if it was created or changed since it was read."""
         try:
-            await (self._writes.update if secret.metadata.resourceVersion else self._writes.create)(
-                key, secret
-            )
+            if secret.metadata.resourceVersion:
+                await self._writes.update(key, secret)
+            else:
+                await self._writes.create(key, secret)
         except AlreadyExists as error:
             raise Conflict(error.message) from None
 
-    async def _order(self, key: SecretKey, hosts: frozenset[str]) -> plan.Plan:
+    async def _order(self, key: SecretKey, hosts: frozenset[str]) -> plan.OrderPlan:
+        """Plans an ACME order, and starts its task if the order is due."""
         assert self._orders is not None
         settings = self._orders.settings
-        ledger = self._orders.ledger
-        wanted = Wanted(*key, hosts, settings.directory, self._read(key)[1], settings.is_limited)
+        records = self._orders.records
+        wanted = WantedCertificate(*key, hosts, settings.directory, self._read(key)[1], settings.is_limited)
         self.wanted[key] = wanted
         if key in self._retried:
             self._retried.discard(key)
-            await self._orders.hurry(wanted)
-        decided = plan.plan(wanted, ledger, ledger.now())
-        if decided.order and key not in self._ordering:
+            await self._orders.end_waits(wanted)
+        decision = plan.plan_order(wanted, records, records.now())
+        if decision.order and key not in self._ordering:
             self._ordering.add(key)
             name = "order/" + "/".join(key)
             self._tasks.start(name, partial(self._attempt, self._orders, key))
             self._tasks.forget(name)
-        return decided
+        return decision
 
-    async def _attempt(self, orders: Orders, key: SecretKey) -> None:
+    async def _attempt(self, orders: AcmeOrders, key: SecretKey) -> None:
         try:
             await orders.attempt(key)
         except ApiError as error:
             log.warning("an order is interrupted", secret="/".join(key), why=error)
-            await asyncio.sleep(_AGAIN_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
         self._ordering.remove(key)
         self.queue.add(key)
 
-    async def store(self, key: SecretKey, issuer: str, chain: bytes, site_key: bytes) -> bool:
-        """Writes an ordered certificate, unless the Secret is not ours any more. Raises: ApiError."""
+    async def store(self, key: SecretKey, issuer: str, chain: bytes, private_key: bytes) -> bool:
+        """Writes an ordered certificate. Returns False if it is no longer wanted. Raises: ApiError."""
         await self._writes.wait_until_cached(key, self._secrets)
-        secret, _, is_ours = self._read(key)
-        if not is_ours or key not in self.wanted:
+        secret, _, is_managed = self._read(key)
+        if not is_managed or key not in self.wanted:
             return False
-        await self._write(key, certificate_secrets.filled(key, secret, issuer, chain, site_key))
+        await self._write(
+            key, certificate_secrets.secret_with_certificate(key, secret, issuer, chain, private_key)
+        )
         return True

@@ -1,8 +1,9 @@
-"""The records of the ledger, and Let's Encrypt's rate limits over them.
+"""Let's Encrypt's rate limits, and the records in which the certificate controller persists its state.
 
-Source: https://letsencrypt.org/docs/rate-limits/. Each limit is a token bucket, as it is at the authority:
-it may be used up at once, and refills at a steady rate. `plan.py` calls this module. All times are Unix
-times, in seconds.
+Source: https://letsencrypt.org/docs/rate-limits/. Each limit is a token bucket, as it is at the ACME server
+(the "authority"): it may be used up at once, and refills at a steady rate. ARI is the authority's way to
+suggest when to renew (RFC 9773). `plan.py` calls this module, which does no I/O, and `acme_state.py` stores
+the records. All times are Unix times, in seconds.
 """
 
 import hashlib
@@ -23,29 +24,40 @@ WEEK: Final = 7 * DAY
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
-    """One entry of the ledger. Its key says which fields it uses."""
+class StateRecord:
+    """One persisted record. The field names are its JSON keys, so they must not change.
 
-    # When it was written, and when it may be forgotten.
+    The record's key determines its type, and thereby which fields it uses:
+
+    - a rate limit: `RateLimit.key`;
+    - a wait, which is a back-off after a failure: "wait" and "wait/...";
+    - an unfinished order: "order/NAMESPACE/SECRET";
+    - a certificate's renewal time: "renewal/ID";
+    - the owner of a host (see `requesters.py`): the host's name, or "issued/WILDCARD".
+    """
+
+    # When the record was written.
     since: int = 0
+    # Until when it must be kept.
     keep: int = 0
-    # Of a limit: when each of the last units was used. The first entry also stands for all earlier uses.
+    # Rate limit: when each of the latest tokens was used. The first entry also accounts for all earlier uses.
     uses: tuple[int, ...] = ()
-    # Of a wait: its end. Of a certificate: its renewal. Of a set of hosts: see `is_due`.
+    # Wait: its end. Renewal: when to renew. The limit of duplicates: when the last certificate for these
+    # hosts has had a third of its lifetime, or 0 if there was none.
     until: int = 0
-    # Of a wait: how many attempts in a row have failed.
+    # Wait: how many consecutive attempts have failed.
     failures: int = 0
-    # Whether `until` comes from the authority: from Retry-After for a wait, and from ARI for a certificate.
+    # Whether `until` comes from the authority: from Retry-After for a wait, and from ARI for a renewal.
     is_demanded: bool = False
-    # Of a wait: the error. Of an order: its URL. Of a host that several namespaces name: its holder.
+    # Wait: the error. Order: its URL. Owner of a host: the namespace.
     text: str = ""
-    # Of an order: its hosts. Of a host's wait: the addresses that it had.
+    # Order: its hosts. A host's wait: the DNS addresses that the host had when it failed.
     names: tuple[str, ...] = ()
-    # Of an order: the certificate's key, encrypted for the account's key.
+    # Order: the certificate's private key, encrypted for the ACME account's key.
     key: str = ""
 
-    def moved(self, seconds: int) -> "Record":
-        """The same record with all its times moved, for a clock that was set back."""
+    def shifted(self, seconds: int) -> "StateRecord":
+        """Returns the record with all its times shifted, for a clock that was set back."""
         return replace(
             self,
             since=self.since + seconds,
@@ -55,45 +67,50 @@ class Record:
         )
 
 
-Records = Mapping[str, Record]
+Records = Mapping[str, StateRecord]
 # None removes a record.
-Changes = dict[str, Record | None]
-NOTHING: Final = Record()
+RecordChanges = dict[str, StateRecord | None]
+EMPTY_RECORD: Final = StateRecord()
 
 
-class Limit(NamedTuple):
-    """A token bucket that holds `most` tokens, and gains as many within `seconds`."""
+class RateLimit(NamedTuple):
+    """A token bucket that holds `capacity` tokens, and gains as many within `seconds`."""
 
+    # The key of its record.
     key: str
-    most: int
+    capacity: int
     seconds: int
     # What is limited, for a message.
     what: str
 
     @property
     def refill_seconds(self) -> int:
-        """How long the bucket takes to gain one token."""
-        return -(-self.seconds // self.most)
+        """How long the bucket takes to gain one token, rounded up."""
+        return -(-self.seconds // self.capacity)
 
 
-def set_name(hosts: Iterable[str]) -> str:
-    """A short name for exactly these hosts."""
+def host_set_hash(hosts: Iterable[str]) -> str:
+    """Returns a short hash that identifies exactly this set of hosts."""
     return hashlib.sha256(" ".join(sorted(hosts)).encode()).hexdigest()[:32]
 
 
-def validations(host: str) -> Limit:
+def validation_limit(host: str) -> RateLimit:
     """The limit of failed validations."""
-    return Limit(f"validations/{host}", 5, HOUR, f"failed validations of {host} in an hour")
+    return RateLimit(f"validations/{host}", 5, HOUR, f"failed validations of {host} in an hour")
 
 
-def duplicates(hosts: Iterable[str]) -> Limit:
+def duplicate_limit(hosts: Iterable[str]) -> RateLimit:
     """The limit of certificates for exactly the same hosts."""
-    return Limit(f"duplicates/{set_name(hosts)}", 5, WEEK, "certificates for the same hosts in a week")
+    return RateLimit(
+        f"duplicates/{host_set_hash(hosts)}", 5, WEEK, "certificates for the same hosts in a week"
+    )
 
 
-def replacements(hosts: Iterable[str]) -> Limit:
-    """Our own limit of early renewals through ARI. It ends the loop if the authority always asks for one."""
-    return Limit(f"replacements/{set_name(hosts)}", 10, DAY, "early renewals of the same hosts in a day")
+def replacement_limit(hosts: Iterable[str]) -> RateLimit:
+    """Orchestra's own limit of early renewals. It ends the loop if ARI always asks for an immediate one."""
+    return RateLimit(
+        f"replacements/{host_set_hash(hosts)}", 10, DAY, "early renewals of the same hosts in a day"
+    )
 
 
 def is_renewal(records: Records, hosts: Iterable[str]) -> bool:
@@ -101,22 +118,22 @@ def is_renewal(records: Records, hosts: Iterable[str]) -> bool:
 
     Let's Encrypt then exempts an order from its limits of orders and of registered domains.
     """
-    return records.get(duplicates(hosts).key, NOTHING).until > 0
+    return records.get(duplicate_limit(hosts).key, EMPTY_RECORD).until > 0
 
 
-def is_due(records: Records, hosts: Iterable[str], now: int) -> bool:
-    """Whether the last certificate for exactly these hosts has had a third of its life.
+def is_renewal_due(records: Records, hosts: Iterable[str], now: int) -> bool:
+    """Whether the last certificate for exactly these hosts has had a third of its lifetime.
 
-    By then Let's Encrypt has refilled a token of `duplicates`, also for its shortest-lived certificates.
+    By then Let's Encrypt has refilled a token of the limit of duplicates, even for its shortest lifetime.
     """
-    return 0 < records.get(duplicates(hosts).key, NOTHING).until <= now
+    return 0 < records.get(duplicate_limit(hosts).key, EMPTY_RECORD).until <= now
 
 
-def of_orders(namespace: str) -> list[Limit]:
-    """The limits of orders. The second is our own, so that one namespace cannot use up the first."""
+def order_limits(namespace: str) -> list[RateLimit]:
+    """The limits of orders. The second is Orchestra's own, so that one namespace cannot use up the first."""
     return [
-        Limit("orders", 300, 3 * HOUR, "orders in three hours"),
-        Limit(f"orders/{namespace}", 100, 3 * HOUR, "orders of one namespace in three hours"),
+        RateLimit("orders", 300, 3 * HOUR, "orders in three hours"),
+        RateLimit(f"orders/{namespace}", 100, 3 * HOUR, "orders of one namespace in three hours"),
     ]
 
 
@@ -139,51 +156,52 @@ def _in_unicode(label: str) -> str:
 def registered_domain(host: str) -> str:
     """Returns a host's public suffix with one more label, such as example.co.uk or mine.duckdns.org.
 
-    Like Let's Encrypt, it also honors the list's private section. A public suffix stands for itself.
+    Like Let's Encrypt, it also honors the list's private section. A public suffix is returned unchanged.
     """
     labels = host.split(".")
     registered = _public_suffixes().privatesuffix(".".join(map(_in_unicode, labels)))
     return host if registered is None else ".".join(labels[-registered.count(".") - 1 :])
 
 
-def of_domains(hosts: Iterable[str]) -> list[Limit]:
+def domain_limits(hosts: Iterable[str]) -> list[RateLimit]:
     """The limits of the hosts' registered domains."""
     domains = sorted(set(map(registered_domain, hosts)))
     return [
-        Limit(f"domains/{each}", 50, WEEK, f"new certificates below {each} in a week") for each in domains
+        RateLimit(f"domains/{each}", 50, WEEK, f"new certificates below {each} in a week") for each in domains
     ]
 
 
-def free_at(records: Records, limit: Limit) -> int:
-    """From when the limit allows one more use, or 0 if its bucket has never been empty."""
-    uses = records.get(limit.key, NOTHING).uses
-    if len(uses) < limit.most:
+def free_at(records: Records, limit: RateLimit) -> int:
+    """Returns from when the limit allows one more use, or 0 if its bucket has never been empty."""
+    uses = records.get(limit.key, EMPTY_RECORD).uses
+    if len(uses) < limit.capacity:
         return 0
+    # When the bucket will be full again.
     full_at = 0
     for use in uses:
         full_at = max(full_at, use) + limit.refill_seconds
-    return full_at - (limit.most - 1) * limit.refill_seconds + 1
+    return full_at - (limit.capacity - 1) * limit.refill_seconds + 1
 
 
-def used(records: Records, limits: Sequence[Limit], now: int) -> Changes:
-    """Uses each limit once."""
-    changes: Changes = {}
+def charge(records: Records, limits: Sequence[RateLimit], now: int) -> RecordChanges:
+    """Returns the changes that take one token from each limit."""
+    changes: RecordChanges = {}
     for limit in limits:
-        before = records.get(limit.key, NOTHING)
+        before = records.get(limit.key, EMPTY_RECORD)
         uses = (*before.uses, now)
-        while len(uses) > limit.most:
-            # Dropping the oldest use must not refill the bucket, so the next one takes over its debt.
+        while len(uses) > limit.capacity:
+            # Dropping the oldest use must not refill the bucket, so the next use is moved to a later time.
             oldest = min(max(uses[1], uses[0] + limit.refill_seconds), now)
             uses = (oldest, *uses[2:])
         changes[limit.key] = replace(before, since=now, keep=max(before.keep, now + limit.seconds), uses=uses)
     return changes
 
 
-def returned(records: Records, limits: Sequence[Limit], at: int) -> Changes:
-    """Takes back the use at a time, for what has turned out not to happen."""
-    changes: Changes = {}
+def refund(records: Records, limits: Sequence[RateLimit], at: int) -> RecordChanges:
+    """Returns the changes that undo the use of each limit at the time `at`, because it was not needed."""
+    changes: RecordChanges = {}
     for limit in limits:
-        before = records.get(limit.key, NOTHING)
+        before = records.get(limit.key, EMPTY_RECORD)
         if at in before.uses:
             index = before.uses.index(at)
             uses = before.uses[:index] + before.uses[index + 1 :]

@@ -1,30 +1,42 @@
-"""The Ingresses and Gateways by their wishes, and which namespace holds each host."""
+"""Indexes Ingresses and Gateways by the TLS Secrets that they request, and decides who owns each host name.
+
+Only one namespace, the host's owner, gets a certificate for a host. That is the first namespace with an
+Ingress, a Gateway or a route that has the host, for as long as it does. The owners are persisted as records
+(`acme_state.py`), so they survive a change of leader. `controllers.py` fills the index, and `issuer.py` and
+`status.py` read it.
+"""
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
-from orchestra.control.edge.certificates.desired_certificates import Wishes
-from orchestra.control.edge.certificates.rate_limits import DAY, NOTHING, Changes, Record, Records
+from orchestra.control.edge.certificates.desired_certificates import DesiredCertificates
+from orchestra.control.edge.certificates.rate_limits import (
+    DAY,
+    EMPTY_RECORD,
+    RecordChanges,
+    Records,
+    StateRecord,
+)
 from orchestra.control.edge.route_table import RouteTable, parent_wildcard
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.network.https import RETRY, STANDINGS
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 
-# The record of a host's holder stays while some object names the host.
-_HOLDER_SECONDS: Final = 36500 * DAY
-# Begins the key of a wildcard's record. It exists only once a certificate for the wildcard is issued.
-_ISSUED: Final = "issued/"
+# The record of a host's owner never expires. It is deleted when no object names the host.
+_OWNER_RECORD_SECONDS: Final = 36500 * DAY
+# The prefix of the key of a wildcard's record, which exists only once the wildcard is granted a certificate.
+_WILDCARD_PREFIX: Final = "issued/"
 
 # A namespace, and the name of a Secret.
 SecretKey = tuple[str, str]
-# Since when an object names a host: a Unix time, and a number that orders those of one second.
+# Since when an object names a host: a Unix time, and a counter that breaks ties within one second.
 _Since = tuple[int, int]
 
 
-class Ref(NamedTuple):
-    """Names an Ingress or a Gateway."""
+class RequesterRef(NamedTuple):
+    """Identifies an Ingress or a Gateway."""
 
     kind: str
     namespace: str
@@ -32,145 +44,159 @@ class Ref(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Asker:
-    """An Ingress or a Gateway, also one that asks for nothing."""
+class Requester:
+    """An Ingress or a Gateway with the certificates that it requests, which may be none."""
 
     obj: ApiObject
-    wishes: Wishes
+    desired: DesiredCertificates
 
 
-class Askers:
-    """An index of all of them.
+class RequesterIndex:
+    """The index of all Ingresses and Gateways. `table` is the leader's route table, for the routes' hosts.
 
-    secret_changed, object_changed: called when a Secret, or an object's standings, may need work.
-    retried: called for each Secret of an object whose annotation RETRY has a new value.
+    secret_changed: called with a Secret that needs a reconcile.
+    object_changed: called with an object whose status annotation may need an update.
+    retry_requested: called for each Secret of an object whose annotation RETRY has a new value.
     """
 
     def __init__(self, table: RouteTable) -> None:
         self._table = table
         self.secret_changed: Callable[[SecretKey], None] = lambda key: None
-        self.object_changed: Callable[[Ref], None] = lambda ref: None
-        self.retried: Callable[[SecretKey], None] = lambda key: None
-        self.objects: dict[Ref, Asker] = {}
-        self.secrets: dict[SecretKey, set[Ref]] = {}
-        self._namers: dict[str, dict[Ref, _Since]] = {}
-        # The named hosts that each wildcard covers.
-        self._covered: dict[str, set[str]] = {}
+        self.object_changed: Callable[[RequesterRef], None] = lambda ref: None
+        self.retry_requested: Callable[[SecretKey], None] = lambda key: None
+        self.objects: dict[RequesterRef, Requester] = {}
+        # The objects that request each Secret.
+        self.secrets: dict[SecretKey, set[RequesterRef]] = {}
+        # For each host, the objects that name it, and since when.
+        self._objects_by_host: dict[str, dict[RequesterRef, _Since]] = {}
+        # The hosts of `_objects_by_host`, by the wildcard that covers them.
+        self._hosts_by_wildcard: dict[str, set[str]] = {}
         self._numbers = itertools.count()
 
-    def put(self, ref: Ref, asker: Asker | None, now: int) -> None:
-        """Notes the state of an object, or with None that it is gone."""
+    def put(self, ref: RequesterRef, requester: Requester | None, now: int) -> None:
+        """Adds or updates an object, or with None removes it."""
         before = self.objects.pop(ref, None)
-        old, new = (Wishes() if each is None else each.wishes for each in (before, asker))
-        if asker is not None:
-            self.objects[ref], its = asker, asker.obj.metadata
-            if new.issuer or new.problems or STANDINGS in its.annotations:
+        old, new = (DesiredCertificates() if each is None else each.desired for each in (before, requester))
+        if requester is not None:
+            self.objects[ref] = requester
+            metadata = requester.obj.metadata
+            if new.issuer or new.problems or STANDINGS in metadata.annotations:
                 self.object_changed(ref)
-            if before and its.annotations.get(RETRY, "") not in (
-                "",
-                before.obj.metadata.annotations.get(RETRY),
-            ):
+            retry = metadata.annotations.get(RETRY, "")
+            if before and retry and retry != before.obj.metadata.annotations.get(RETRY):
                 for name in new.secrets:
-                    self.retried((ref.namespace, name))
-            # An old object that gains a host has not named it for long.
-            since = (now if before else its.creationTimestamp.seconds, next(self._numbers))
-            for host in new.named - old.named:
-                self._namers.setdefault(host, {})[ref] = since
-                self._covered.setdefault(parent_wildcard(host), set()).add(host)
+                    self.retry_requested((ref.namespace, name))
+            # A host that is added to an existing object counts from now, not from the object's creation.
+            since = (now if before else metadata.creationTimestamp.seconds, next(self._numbers))
+            for host in new.named_hosts - old.named_hosts:
+                self._objects_by_host.setdefault(host, {})[ref] = since
+                self._hosts_by_wildcard.setdefault(parent_wildcard(host), set()).add(host)
         if old == new:
             return
-        for host in old.named - new.named:
+        for host in old.named_hosts - new.named_hosts:
             self._forget(host, ref)
         for name in {**old.secrets, **new.secrets}:
             key = ref.namespace, name
-            self.secrets[key] = self.secrets.get(key, set()) - {ref} | (
-                {ref} if name in new.secrets else set()
-            )
+            refs = self.secrets.get(key, set()) - {ref}
+            if name in new.secrets:
+                refs.add(ref)
+            self.secrets[key] = refs
             if not self.secrets[key]:
                 del self.secrets[key]
             self.secret_changed(key)
-        self._tell_rivals(ref.namespace, old.named ^ new.named)
+        self._notify_other_namespaces(ref.namespace, old.named_hosts ^ new.named_hosts)
 
-    def _forget(self, host: str, ref: Ref) -> None:
-        del self._namers[host][ref]
-        if not self._namers[host]:
-            del self._namers[host]
-            self._covered[wildcard := parent_wildcard(host)].remove(host)
-            if not self._covered[wildcard]:
-                del self._covered[wildcard]
+    def _forget(self, host: str, ref: RequesterRef) -> None:
+        del self._objects_by_host[host][ref]
+        if not self._objects_by_host[host]:
+            del self._objects_by_host[host]
+            wildcard = parent_wildcard(host)
+            self._hosts_by_wildcard[wildcard].remove(host)
+            if not self._hosts_by_wildcard[wildcard]:
+                del self._hosts_by_wildcard[wildcard]
 
-    def _tell_rivals(self, namespace: str, hosts: Iterable[str]) -> None:
+    def _notify_other_namespaces(self, namespace: str, hosts: Iterable[str]) -> None:
+        """Queues the Secrets of other namespaces whose right to one of these hosts may have changed."""
         names = {name for host in hosts for name in (host, parent_wildcard(host))}
-        for rival in {
-            ref for name in names for ref in self._namers.get(name, ()) if ref.namespace != namespace
+        for other in {
+            ref for name in names for ref in self._objects_by_host.get(name, ()) if ref.namespace != namespace
         }:
-            for secret in self.objects[rival].wishes.secrets:
-                self.secret_changed((rival.namespace, secret))
+            for secret in self.objects[other].desired.secrets:
+                self.secret_changed((other.namespace, secret))
 
-    def asking(self, key: SecretKey) -> list[Asker]:
-        """The objects that ask for a Secret, from the oldest."""
+    def requesters_of(self, key: SecretKey) -> list[Requester]:
+        """Returns the objects that request a Secret, the oldest first."""
         found = [self.objects[ref] for ref in sorted(self.secrets.get(key, ()))]
         return sorted(found, key=lambda each: each.obj.metadata.creationTimestamp.seconds)
 
-    def _claims(self, host: str, namespace: str) -> Iterator[tuple[_Since, str]]:
-        """Since when each namespace names a host. A route names it for the namespace of its Gateway."""
-        for ref, since in self._namers.get(host, {}).items():
+    def _namespaces_naming(self, host: str, namespace: str) -> Iterator[tuple[_Since, str]]:
+        """Yields (since when, namespace) for each object that names a host.
+
+        An HTTPRoute or a GRPCRoute names the host on behalf of its Gateway's namespace. The routes of
+        `namespace` itself are left out.
+        """
+        for ref, since in self._objects_by_host.get(host, {}).items():
             yield since, ref.namespace
+        # A Gateway's listening port is named NAMESPACE/GATEWAY/PORT, and a source KIND/NAMESPACE/NAME.
         for front, created, source in self._table.sources_of(host):
             if front.count("/") == 2 and "Route/" in source and source.split("/")[1] != namespace:
                 yield (created, 0), front.partition("/")[0]
 
-    def _is_named_by(self, host: str, holder: str, namespace: str) -> bool:
-        return any(each == holder for _, each in self._claims(host, namespace))
+    def _is_named_by(self, host: str, owner: str, namespace: str) -> bool:
+        return any(each == owner for _, each in self._namespaces_naming(host, namespace))
 
-    def _recorded(self, key: str, namespace: str, holders: Records) -> str:
-        """The namespace in a record of the ledger, or "" if it does not name the record's host any more."""
-        holder = holders.get(key, NOTHING).text
-        return holder if holder and self._is_named_by(key.removeprefix(_ISSUED), holder, namespace) else ""
+    def _recorded_owner(self, key: str, namespace: str, owners: Records) -> str:
+        """Returns the namespace in an owner's record, or "" if it no longer names the record's host."""
+        owner = owners.get(key, EMPTY_RECORD).text
+        return (
+            owner if owner and self._is_named_by(key.removeprefix(_WILDCARD_PREFIX), owner, namespace) else ""
+        )
 
-    def holder(self, host: str, namespace: str, holders: Records) -> str:
-        """The namespace that may have a certificate for a host which `namespace` names.
+    def owner(self, host: str, namespace: str, owners: Records) -> str:
+        """Returns the namespace that owns a host. `namespace` is the one that asks, and must name the host.
 
-        The recorded holder keeps a host while it names it. Otherwise the host goes to the namespace that has
-        been issued a wildcard for it, or else to the first one to have named it.
+        The recorded owner keeps a host while it names it. Otherwise the host goes to the namespace that has
+        been issued a wildcard for it, or else to the first namespace that named it.
         """
         if host.startswith("*."):
-            return self._wildcard_holder(host, namespace, holders)
-        holder = self._recorded(host, namespace, holders)
-        holder = holder or self._recorded(_ISSUED + parent_wildcard(host), namespace, holders)
-        return holder or min(self._claims(host, namespace))[1]
+            return self._wildcard_owner(host, namespace, owners)
+        owner = self._recorded_owner(host, namespace, owners)
+        owner = owner or self._recorded_owner(_WILDCARD_PREFIX + parent_wildcard(host), namespace, owners)
+        return owner or min(self._namespaces_naming(host, namespace))[1]
 
-    def _wildcard_holder(self, wildcard: str, namespace: str, holders: Records) -> str:
+    def _wildcard_owner(self, wildcard: str, namespace: str, owners: Records) -> str:
         """A wildcard is refused if another namespace names a host below it, unless it was issued before."""
         if namespace == SYSTEM_NAMESPACE:
-            # Whoever reads the Secrets there has the key of the authority itself.
+            # Any user who can read the Secrets there also has the private key of the cluster's CA.
             return namespace
-        below = sorted({*self._covered.get(wildcard, ()), *self._table.hosts_below(wildcard)} - {wildcard})
-        holder = self._recorded(_ISSUED + wildcard, namespace, holders)
-        if holder:
-            # Naming a host later does not take the wildcard away. Holding one of its certificates does.
-            rivals = (self._recorded(host, namespace, holders) for host in below)
+        below = sorted(
+            {*self._hosts_by_wildcard.get(wildcard, ()), *self._table.hosts_below(wildcard)} - {wildcard}
+        )
+        owner = self._recorded_owner(_WILDCARD_PREFIX + wildcard, namespace, owners)
+        if owner:
+            # Another namespace takes the wildcard away only if it is the recorded owner of a host below it.
+            competitors = (self._recorded_owner(host, namespace, owners) for host in below)
         else:
-            holder = min(self._claims(wildcard, namespace))[1]
-            rivals = (each for host in below for _, each in self._claims(host, namespace))
-        return next((each for each in rivals if each not in ("", namespace)), holder)
+            owner = min(self._namespaces_naming(wildcard, namespace))[1]
+            competitors = (each for host in below for _, each in self._namespaces_naming(host, namespace))
+        return next((each for each in competitors if each not in ("", namespace)), owner)
 
-    def holder_changes(
-        self, namespace: str, found: Mapping[str, str], issued: Set[str], holders: Records, now: int
-    ) -> Changes:
-        """Records the holders of hosts that are news, and with them drops the hosts that no object names.
+    def owner_changes(
+        self, namespace: str, found: Mapping[str, str], issued: Set[str], owners: Records, now: int
+    ) -> RecordChanges:
+        """Returns the changes that record new owners, along with the deletion of obsolete records.
 
-        found: the holder of each host. issued: the hosts that `namespace` gets a certificate for.
+        found: the owner of each host. issued: the hosts for which `namespace` gets a certificate.
         """
-        wanted = {host: holder for host, holder in found.items() if not host.startswith("*.")}
+        wanted = {host: owner for host, owner in found.items() if not host.startswith("*.")}
         if namespace != SYSTEM_NAMESPACE:
-            wanted |= {_ISSUED + host: namespace for host in issued if host.startswith("*.")}
-        changes: Changes = {
-            key: Record(since=now, keep=now + _HOLDER_SECONDS, text=holder)
-            for key, holder in wanted.items()
-            if holders.get(key, NOTHING).text != holder
+            wanted |= {_WILDCARD_PREFIX + host: namespace for host in issued if host.startswith("*.")}
+        changes: RecordChanges = {
+            key: StateRecord(since=now, keep=now + _OWNER_RECORD_SECONDS, text=owner)
+            for key, owner in wanted.items()
+            if owners.get(key, EMPTY_RECORD).text != owner
         }
         if not changes:
             return changes
-        unnamed = (key for key in holders if key.removeprefix(_ISSUED) not in self._namers)
+        unnamed = (key for key in owners if key.removeprefix(_WILDCARD_PREFIX) not in self._objects_by_host)
         return changes | dict.fromkeys(unnamed)

@@ -370,6 +370,9 @@ def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
             )
         elif conflict.match is None:
             yield Problem("Conflict", f"The certificate for {host} is that of the older {kind} {name}")
-        elif (path := _path_of(conflict.match)) != ACME_CHALLENGE_PATH or conflict.host.front == HTTPS_FRONT:
-            # The ACME challenge path is skipped for HTTP: the translation adds it to each redirect to HTTPS.
+        else:
+            path = _path_of(conflict.match)
+            if path == ACME_CHALLENGE_PATH and conflict.host.front != HTTPS_FRONT:
+                # The translation adds that path to each redirect to HTTPS, so no user has written it.
+                continue
             yield Problem("Conflict", f"The path {path} of {host} belongs to the older {kind} {name}")

@@ -16,7 +16,7 @@ DIRECTORY = "https://ca.invalid/directory"
 
 
 class Authority:
-    """It has the methods of `acme_process.Session`.
+    """It has the methods of `acme_process.AcmeSession`.
 
     broken: hosts that it cannot reach. errors, held: by method, what it raises, and what it waits for at its end.
     """

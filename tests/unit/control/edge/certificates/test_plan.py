@@ -8,7 +8,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from orchestra.control.edge.certificates import plan, rate_limits
-from orchestra.control.edge.certificates.plan import Held, Wanted
+from orchestra.control.edge.certificates.plan import CurrentCertificate, WantedCertificate
 from orchestra.control.edge.certificates.rate_limits import DAY, HOUR, WEEK
 
 START = 1_800_000_000
@@ -28,44 +28,44 @@ class World:
         self.records = {key: each for key, each in merged.items() if each and each.keep >= self.now}
 
     def wanted(self, hosts, secret="tls", namespace="a"):
-        return Wanted(namespace, secret, frozenset(hosts), "https://ca", self.held.get(secret))
+        return WantedCertificate(namespace, secret, frozenset(hosts), "https://ca", self.held.get(secret))
 
     def step(self, hosts, secret="tls", namespace="a", dies=False):
         """Plans, and makes the attempt if one is due. dies: the leader does, before the Secret is written."""
         wanted = self.wanted(hosts, secret, namespace)
-        decided = plan.plan(wanted, self.records, self.now)
+        decided = plan.plan_order(wanted, self.records, self.now)
         if not decided.order:
             return decided
         if getattr(self.records.get(wanted.order_key), "names", ()) != decided.order:
-            self.write(plan.begun(wanted, decided.order, "key", self.records, self.now))
+            self.write(plan.record_order_start(wanted, decided.order, "key", self.records, self.now))
             self.orders.append(self.now)
             if bad := self.broken & set(decided.order):
                 self.failed += [(self.now, host) for host in bad]
                 blamed = dict.fromkeys(bad, ("refused", self.addresses))
-                self.write(plan.given_up(wanted, blamed, self.records, self.now))
+                self.write(plan.record_order_failure(wanted, blamed, self.records, self.now))
                 return decided
             self.issued.append((self.now, decided.order))
         if not dies:
             begins = self.now - self.ahead
-            held = Held(
+            held = CurrentCertificate(
                 frozenset(decided.order), "https://ca", begins, begins + self.life, f"k.{len(self.issued)}"
             )
             self.held[secret] = held
-            self.write(plan.timed(self.records, held, None, self.ahead, self.now))
-            self.write(plan.issued(wanted, held, self.records, self.now))
+            self.write(plan.record_renewal_time(self.records, held, None, self.ahead, self.now))
+            self.write(plan.record_issued(wanted, held, self.records, self.now))
         return decided
 
     def suggest(self, start, end, secret="tls"):
         """The authority suggests a window of renewal through ARI, in seconds from now."""
         window = self.now + start, self.now + end
-        self.write(plan.timed(self.records, self.held[secret], window, 0, self.now))
+        self.write(plan.record_renewal_time(self.records, self.held[secret], window, 0, self.now))
 
     def run(self, hosts, seconds, each_time=lambda: None):
         end = self.now + seconds
         while self.now < end:
             decided = self.step(hosts)
-            assert decided.order or decided.at > self.now
-            self.now = min(decided.at, end) or self.now
+            assert decided.order or decided.next_at > self.now
+            self.now = min(decided.next_at, end) or self.now
             each_time()
 
 
@@ -106,13 +106,13 @@ def test_a_certificate_that_has_expired_in_a_long_sleep_is_renewed_once():
 
 
 def test_the_authority_may_move_a_renewal_but_not_past_the_end():
-    held = Held(frozenset([A]), "https://ca", 0, 9000, "k.1")
+    held = CurrentCertificate(frozenset([A]), "https://ca", 0, 9000, "k.1")
     assert 7000 <= plan.renewal_time(held, (7000, 7500)) < 7500
     assert 100 <= plan.renewal_time(held, (100, 200)) < 200
     assert plan.renewal_time(held, (0, 9000)) >= 4500
     assert plan.renewal_time(held, (20000, 30000)) == 8100
-    noted = plan.timed({}, held, (7000, 7500), 0, 10)
-    assert plan.timed(noted, held, (7000, 7500), 0, 5000) == {}
+    noted = plan.record_renewal_time({}, held, (7000, 7500), 0, 10)
+    assert plan.record_renewal_time(noted, held, (7000, 7500), 0, 5000) == {}
 
 
 def test_a_secret_that_is_deleted_in_a_loop_gets_five_certificates_a_week():
@@ -170,7 +170,7 @@ def test_a_removed_host_and_another_directory_each_give_a_new_certificate():
     world.run([A, B], DAY)
     world.run([A], DAY)
     assert world.held["tls"].hosts == {A}
-    assert plan.plan(world.wanted([A])._replace(issuer="https://other"), {}, world.now).order == (A,)
+    assert plan.plan_order(world.wanted([A])._replace(issuer="https://other"), {}, world.now).order == (A,)
 
 
 def test_an_order_is_resumed_and_counted_once():
@@ -186,15 +186,15 @@ def test_new_names_of_a_domain_wait_but_renewals_and_other_domains_do_not():
     for number in range(60):
         last = world.step([f"n{number}.example.org"], f"s{number}")
     assert len(world.issued) == 50
-    assert last.at == START + WEEK // 50 + 1
+    assert last.next_at == START + WEEK // 50 + 1
     assert world.step(["example.net"], "other").order
-    assert plan.plan(
+    assert plan.plan_order(
         world.wanted(["x.example.org"])._replace(is_limited=False), world.records, world.now
     ).order
     # The same hosts again count only as duplicates, however young their last certificate is.
     world.held.clear()
     assert all(world.step([f"n{number}.example.org"], f"s{number}").order for number in range(50))
-    world.now = last.at
+    world.now = last.next_at
     assert world.step(["n50.example.org"], "s50").order
     assert not world.step(["n51.example.org"], "s51").order
 
@@ -249,18 +249,20 @@ def test_only_an_order_that_replaces_the_certificate_is_exempt():
     world = exhausted()
     world.suggest(-HOUR, -1)
     assert not world.step([B]).order
-    assert not plan.plan(world.wanted([A])._replace(issuer="https://other"), world.records, world.now).order
+    assert not plan.plan_order(
+        world.wanted([A])._replace(issuer="https://other"), world.records, world.now
+    ).order
 
 
 def test_a_request_for_a_renewal_overrides_only_an_earlier_retry_after():
     world = World()
     world.step([A])
-    key = plan.order_wait(world.wanted([A, B]))
-    world.write(plan.delayed(key, "rate limited", 6 * DAY, world.records, world.now))
+    key = plan.order_wait_key(world.wanted([A, B]))
+    world.write(plan.record_delay(key, "rate limited", 6 * DAY, world.records, world.now))
     world.now += HOUR
     world.suggest(-HOUR, -1)
-    refused_again = world.records | plan.delayed(key, "rate limited", DAY, world.records, world.now)
-    assert plan.plan(world.wanted([A, B]), refused_again, world.now).at == world.now + DAY + 1
+    refused_again = world.records | plan.record_delay(key, "rate limited", DAY, world.records, world.now)
+    assert plan.plan_order(world.wanted([A, B]), refused_again, world.now).next_at == world.now + DAY + 1
     assert world.step([A, B], dies=True).order
     assert key not in world.records
 
@@ -290,14 +292,14 @@ def test_one_namespace_cannot_use_up_the_orders_of_all():
 
 def test_only_our_own_waits_can_be_ended():
     world = World()
-    key = plan.order_wait(world.wanted([A]))
-    world.write(plan.delayed(key, "broken", 0, world.records, START))
-    assert world.step([A]) == plan.Plan(at=START + 5, problems=["broken"])
-    world.write(plan.hurried([key], world.records, START))
-    assert plan.plan(world.wanted([A]), world.records, START).order
-    world.write(plan.delayed(key, "busy", 2 * DAY, world.records, START))
-    world.write(plan.hurried([key], world.records, START))
-    assert world.step([A]).at == START + 2 * DAY + 1
+    key = plan.order_wait_key(world.wanted([A]))
+    world.write(plan.record_delay(key, "broken", 0, world.records, START))
+    assert world.step([A]) == plan.OrderPlan(next_at=START + 5, problems=["broken"])
+    world.write(plan.end_waits([key], world.records, START))
+    assert plan.plan_order(world.wanted([A]), world.records, START).order
+    world.write(plan.record_delay(key, "busy", 2 * DAY, world.records, START))
+    world.write(plan.end_waits([key], world.records, START))
+    assert world.step([A]).next_at == START + 2 * DAY + 1
 
 
 _ACTS = st.tuples(
@@ -317,7 +319,7 @@ def test_no_user_and_no_death_of_a_leader_exceeds_the_limits(acts):
         if act == "delete":
             world.held.clear()
         elif act == "hurry":
-            world.write(plan.hurried(list(map(plan.host_wait, hosts)), world.records, world.now))
+            world.write(plan.end_waits(list(map(plan.host_wait_key, hosts)), world.records, world.now))
         elif act == "break":
             world.broken ^= {B}
         world.step(hosts, secret, dies=act == "die")
