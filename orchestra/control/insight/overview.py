@@ -237,7 +237,7 @@ class _Viewer:
         def is_granted(need: Attributes) -> bool:
             return (need.group, need.resource) in self._granted and self._namespace in ("", need.namespace)
 
-        seen = site.observation.as_seen(is_granted)
+        seen = site.observation.redacted(is_granted)
         remedy = f"{seen.advice.removesuffix('.')}: `{seen.command}`." if seen.command else seen.advice
         return pb.Problem(state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref)
 

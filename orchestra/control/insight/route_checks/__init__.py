@@ -1,7 +1,9 @@
 """Checks whether a request gets from a host name through a Service to a listening pod.
 
-`entry_points` checks Ingresses, Gateways and routes, and `services` checks a Service's ports. Both return
-`observations`. `monitor` runs them over the whole cluster for the overview, from which `orchestra doctor`
-takes its findings. `control/insight/why` runs them for one object or URL, for the dashboard's "Why?" and
-for `orchestra why`. The leader imports this package with the first such request.
+This is the part of the diagnosis (docs/diagnosis.md) that explains why a site is down. `entry_points` checks
+Ingresses, Gateways, HTTPRoutes and GRPCRoutes, and `services` checks a Service's ports. The result of each
+check is an `observations.Observation`. `monitor` runs the checks over the whole cluster for the dashboard's
+overview, from which `orchestra doctor` takes its findings. `control/insight/why` runs them for one object or
+URL, for the dashboard's "Why?" and for `orchestra why`. The leader imports this package with the first such
+request.
 """

@@ -1,8 +1,12 @@
-"""Checks the objects by which requests enter the cluster: Ingresses, Gateways, HTTPRoutes and GRPCRoutes.
+"""Checks the cluster's entry points for requests: Ingresses, Gateways, HTTPRoutes and GRPCRoutes.
 
-The monitor and the explanations each make one EntryChecks for one look at the leader's caches. What is wrong
-with an Ingress comes from its controller in control/edge, and what is wrong with the others from their
-statuses, so that the diagnosis never disagrees with events and conditions. `services` checks the backends.
+This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. `monitor.py` and
+`insight/why` each create an `EntryPointChecks` for one pass over the leader's caches. The problems of an
+Ingress come from its controller in control/edge (the `Edge`), and those of the other kinds from their
+statuses, so the diagnosis never disagrees with Events and conditions. `services.py` checks the backends.
+
+Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
+progress) or IDLE (only a remark).
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -20,7 +24,7 @@ from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.route_checks.observations import GRACE_NS, Observation, worst_first
-from orchestra.control.insight.route_checks.rules import Rule, rules_of_ingress, rules_of_route
+from orchestra.control.insight.route_checks.rules import RouteRule, rules_of_ingress, rules_of_route
 from orchestra.control.insight.sources import Sources
 from orchestra.objects import kinds
 from orchestra.objects.codec.content import content_of
@@ -36,31 +40,34 @@ from orchestra.pb import networking
 from orchestra.security.auth.model import Attributes
 from orchestra.store.informer import Informer, Key
 
-# A proxy may have to be downloaded and started before the first object gets its address.
-_ADDRESS_PATIENCE_NS: Final = 60 * NS_PER_SECOND
+# How long a missing address is normal. The proxy may have to be downloaded and started first.
+_ADDRESS_GRACE_NS: Final = 60 * NS_PER_SECOND
 _MESSAGE_CHARS_MAX: Final = 1024
+# How many certificate statuses ("standings") are read from an object's annotation, which users can write.
 _STANDINGS_MAX: Final = 100
-# What reading an object raises if its definition has no schema, and so admits anything.
-_MALFORMED: Final = KeyError, TypeError, AttributeError, ValueError, OverflowError
+# What reading a malformed object raises. A CustomResourceDefinition without a schema admits any content.
+_MALFORMED_ERRORS: Final = KeyError, TypeError, AttributeError, ValueError, OverflowError
 
 
 @dataclass(slots=True)
-class Entry:
-    """An Ingress, a Gateway or a route, as checked."""
+class EntryPoint:
+    """The result of checking an Ingress, a Gateway or a route."""
 
     name: Name
     # A sentence about where it is served.
     summary: str = ""
     # What is wrong with the object itself, the worst first.
     observations: list[Observation] = field(default_factory=list)
-    rules: Sequence[Rule] = ()
+    rules: Sequence[RouteRule] = ()
     # Whether Orchestra's proxy serves it, as opposed to another controller.
     is_ours: bool = False
-    # For a route: the hosts for which its listeners pass it requests. They take the place of its rules' own.
+    # For a route: the hosts for which its listeners pass it requests. They replace the hosts of its rules.
     hosts: Sequence[str] | None = None
 
 
-class _Listener(NamedTuple):
+class _CheckedListener(NamedTuple):
+    """The result of checking one listener of a Gateway."""
+
     name: str
     hostname: str
     port: int
@@ -69,20 +76,22 @@ class _Listener(NamedTuple):
     observations: list[Observation]
 
 
-class _Gateway(NamedTuple):
-    entry: Entry
-    listeners: list[_Listener]
+class _CheckedGateway(NamedTuple):
+    """The result of checking a Gateway, with the details that the checks of its routes need."""
+
+    entry: EntryPoint
+    listeners: list[_CheckedListener]
     # The observations that concern all of its listeners.
     observations: list[Observation]
 
 
-def is_entry(kind: Kind) -> bool:
+def is_entry_point(kind: Kind) -> bool:
     """Whether EntryChecks can check the objects of a kind."""
     return kind is kinds.INGRESS or (kind.group == GROUP and kind.kind in (GATEWAY, *ROUTE_KINDS))
 
 
-class EntryChecks:
-    """One look at the entries. It remembers the Gateways, so make a new one for each look."""
+class EntryPointChecks:
+    """One pass over the entry points. It caches results, so create a new one for each pass."""
 
     def __init__(self, sources: Sources, now_ns: int) -> None:
         self._informers = sources.hub.informers
@@ -90,10 +99,10 @@ class EntryChecks:
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
         self._now_ns = now_ns
         self._served_classes = served_names(self._informers.of(kinds.INGRESS_CLASS).list())
-        self._gateways: dict[Key, _Gateway | None] = {}
+        self._gateways: dict[Key, _CheckedGateway | None] = {}
 
-    async def each(self, namespace: str = "") -> AsyncIterator[Entry]:
-        """Yields the entries of a namespace, or with "" those of the cluster."""
+    async def check_all(self, namespace: str = "") -> AsyncIterator[EntryPoint]:
+        """Checks and yields the entry points of a namespace, or with "" those of the whole cluster."""
         custom = (self._caches[kind] for kind in (GATEWAY, *ROUTE_KINDS) if kind in self._caches)
         caches: tuple[Informer, ...] = (self._informers.of(kinds.INGRESS), *custom)
         for cache in caches:
@@ -103,37 +112,37 @@ class EntryChecks:
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
 
-    async def check(self, obj: ApiObject) -> Entry:
-        """Checks an object for whose kind `is_entry` holds."""
+    async def check(self, obj: ApiObject) -> EntryPoint:
+        """Checks an object of a kind for which `is_entry_point` is true."""
         try:
             if isinstance(obj, kinds.INGRESS.message):
-                entry = self._ingress(obj)
+                entry = self._check_ingress(obj)
             elif kind_of(obj).kind == GATEWAY:
-                entry = (await self._gateway(obj)).entry
+                entry = (await self._check_gateway(obj)).entry
             else:
-                entry = await self._route(obj)
-        except _MALFORMED:
+                entry = await self._check_route(obj)
+        except _MALFORMED_ERRORS:
             if kind_of(obj) is kinds.INGRESS:
                 raise
             text = "It does not have the form that the Gateway API defines."
-            return Entry(Name.of(obj), observations=[Observation(pb.BAD, text)])
+            return EntryPoint(Name.of(obj), observations=[Observation(pb.BAD, text)])
         entry.observations = worst_first(entry.observations)
         return entry
 
     def _is_younger(self, obj: ApiObject, age_ns: int) -> bool:
         return self._now_ns < time_ns(obj.metadata.creationTimestamp) + age_ns
 
-    def _ingress(self, ingress: networking.Ingress) -> Entry:
+    def _check_ingress(self, ingress: networking.Ingress) -> EntryPoint:
         name = Name.of(ingress)
         addresses = addresses_of(ingress)
-        its_class = class_of(ingress)
-        entry = Entry(name, rules=rules_of_ingress(ingress), is_ours=its_class in self._served_classes)
+        class_name = class_of(ingress)
+        entry = EntryPoint(name, rules=rules_of_ingress(ingress), is_ours=class_name in self._served_classes)
         if not entry.is_ours:
-            entry.summary = f'Its class "{its_class}" belongs to another controller, which is not checked.'
+            entry.summary = f'Its class "{class_name}" belongs to another controller, which is not checked.'
             if addresses:
                 entry.summary = f"Another controller serves it at {', '.join(addresses[:3])}."
-            elif self._informers.find(kinds.INGRESS_CLASS, "", its_class) is None:
-                why = f'there is no IngressClass "{its_class}"' if its_class else "it names no class"
+            elif self._informers.find(kinds.INGRESS_CLASS, "", class_name) is None:
+                why = f'there is no IngressClass "{class_name}"' if class_name else "it names no class"
                 entry.summary = ""
                 entry.observations.append(
                     Observation(
@@ -144,24 +153,26 @@ class EntryChecks:
                     )
                 )
             return entry
-        # The controller tells the same in events.
-        needs = (listing(kinds.EVENT, name.namespace),)
-        for reason, message in () if self._edge is None else self._edge.ingress_problems(name[:2]):
+        # The controller reports the same problems in Events, so the right to list those is enough to see
+        # them.
+        permissions = (listing(kinds.EVENT, name.namespace),)
+        problems = () if self._edge is None else self._edge.ingress_problems((name.namespace, name.name))
+        for reason, message in problems:
             if reason == "IgnoredAnnotation":
                 entry.observations.append(Observation(pb.IDLE, sentence(message)))
             elif reason != "BackendNotFound":
-                # The check of the backends finds those too, and says more.
-                entry.observations.append(Observation(pb.BAD, sentence(message), needs))
-        entry.observations += self._ordered_certificates(ingress)
+                # BackendNotFound is skipped, because the check of the backends reports it in more detail.
+                entry.observations.append(Observation(pb.BAD, sentence(message), permissions))
+        entry.observations += self._certificate_problems(ingress)
         if addresses:
             entry.summary = f"It is served at {', '.join(addresses[:3])}."
         elif not any(each.state == pb.BAD for each in entry.observations):
-            is_new = self._is_younger(ingress, _ADDRESS_PATIENCE_NS)
+            is_new = self._is_younger(ingress, _ADDRESS_GRACE_NS)
             entry.observations.append(Observation(pb.BUSY, "It has no address yet.", is_minor=is_new))
         return entry
 
-    def _ordered_certificates(self, obj: ApiObject) -> Iterator[Observation]:
-        """Yields the problems of the certificates that Orchestra is asked to get for an object."""
+    def _certificate_problems(self, obj: ApiObject) -> Iterator[Observation]:
+        """Yields the problems of the certificates that an object asks Orchestra to issue."""
         now = self._now_ns // NS_PER_SECOND
         if asked_issuer(obj.metadata.annotations):
             for standing in read_standings(obj.metadata.annotations)[:_STANDINGS_MAX]:
@@ -170,15 +181,15 @@ class EntryChecks:
                     text = sentence(finding.problem[:_MESSAGE_CHARS_MAX])
                     yield Observation(state, text, advice=sentence(finding.remedy))
 
-    def _failed(self, obj: ApiObject, status: Json, types: Sequence[str]) -> Observation | None:
-        """Returns the first of some conditions that is false for the present generation, or None."""
+    def _false_condition(self, obj: ApiObject, status: Json, types: Sequence[str]) -> Observation | None:
+        """Reports the first of these condition types that is false for the current generation, if any."""
         conditions = {each["type"]: each for each in status.get("conditions", ())}
         for condition in filter(None, map(conditions.get, types)):
             is_current = (
                 condition.get("observedGeneration", obj.metadata.generation) >= obj.metadata.generation
             )
             if condition["status"] == "False" and is_current:
-                text = _text_of(condition)
+                text = _condition_text(condition)
                 since_ns = datetime.fromisoformat(condition["lastTransitionTime"]).timestamp() * NS_PER_SECOND
                 if (
                     condition["reason"] in ("Pending", "AddressNotAssigned")
@@ -188,81 +199,94 @@ class EntryChecks:
                 return Observation(pb.BAD, text)
         return None
 
-    async def _gateway(self, obj: ApiObject) -> _Gateway:
+    async def _check_gateway(self, obj: ApiObject) -> _CheckedGateway:
         content = content_of(obj)
         spec = content["spec"]
         status = content.get("status", {})
         classes = self._caches.get(GATEWAY_CLASS)
-        its_class = None if classes is None else classes.get("", spec["gatewayClassName"])
-        is_ours = its_class is not None and content_of(its_class)["spec"]["controllerName"] == CONTROLLER
-        entry = Entry(Name.of(obj), is_ours=is_ours)
+        gateway_class = None if classes is None else classes.get("", spec["gatewayClassName"])
+        is_ours = (
+            gateway_class is not None and content_of(gateway_class)["spec"]["controllerName"] == CONTROLLER
+        )
+        entry = EntryPoint(Name.of(obj), is_ours=is_ours)
         if addresses := [str(each["value"]) for each in status.get("addresses", ())[:3]]:
             entry.summary = f"It is served at {', '.join(addresses)}."
-        elif its_class is not None and not is_ours:
+        elif gateway_class is not None and not is_ours:
             entry.summary = "Its class belongs to another controller."
         statuses = {each["name"]: each for each in status.get("listeners", ())}
         listeners = []
-        for given in spec["listeners"]:
+        for listener_spec in spec["listeners"]:
             await yield_if_due(for_response=True)
-            listeners.append(self._listener(obj, given, statuses.get(given["name"], {}), is_ours=is_ours))
-        of_listeners = [each for listener in listeners for each in listener.observations]
+            listeners.append(
+                self._check_listener(
+                    obj, listener_spec, statuses.get(listener_spec["name"], {}), is_ours=is_ours
+                )
+            )
+        listener_faults = [each for listener in listeners for each in listener.observations]
         # A Gateway that is not programmed because of one listener may still serve the others.
-        failed = self._failed(obj, status, ("Accepted",) if of_listeners else ("Accepted", "Programmed"))
-        general = [] if failed is None else [failed]
-        if its_class is None:
+        failed = self._false_condition(
+            obj, status, ("Accepted",) if listener_faults else ("Accepted", "Programmed")
+        )
+        gateway_faults = [] if failed is None else [failed]
+        if gateway_class is None:
             text = f'There is no GatewayClass "{spec["gatewayClassName"]}", so no controller serves it.'
             advice = f"Set its gatewayClassName to `{OWN_CLASS}`, or install its controller."
-            general.append(
+            gateway_faults.append(
                 Observation(pb.BUSY, text, advice=advice, is_minor=self._is_younger(obj, GRACE_NS))
             )
-        elif is_ours and not addresses and not general and not of_listeners:
-            is_new = self._is_younger(obj, _ADDRESS_PATIENCE_NS)
-            general.append(Observation(pb.BUSY, "It has no address yet.", is_minor=is_new))
-        entry.observations = [*general, *of_listeners, *self._ordered_certificates(obj)]
-        return _Gateway(entry, listeners, general)
+        elif is_ours and not addresses and not gateway_faults and not listener_faults:
+            is_new = self._is_younger(obj, _ADDRESS_GRACE_NS)
+            gateway_faults.append(Observation(pb.BUSY, "It has no address yet.", is_minor=is_new))
+        entry.observations = [*gateway_faults, *listener_faults, *self._certificate_problems(obj)]
+        return _CheckedGateway(entry, listeners, gateway_faults)
 
-    def _listener(self, gateway: ApiObject, given: Json, status: Json, *, is_ours: bool) -> _Listener:
-        name = str(given["name"])
-        hostname = str(given.get("hostname", ""))
-        if (failed := self._failed(gateway, status, ("Accepted", "Programmed", "ResolvedRefs"))) is not None:
+    def _check_listener(
+        self, gateway: ApiObject, listener_spec: Json, status: Json, *, is_ours: bool
+    ) -> _CheckedListener:
+        name = str(listener_spec["name"])
+        hostname = str(listener_spec.get("hostname", ""))
+        if (
+            failed := self._false_condition(gateway, status, ("Accepted", "Programmed", "ResolvedRefs"))
+        ) is not None:
             failed = replace(failed, text=f'The listener "{name}" does not work. {failed.text}')
-            return _Listener(name, hostname, int(given["port"]), (), [failed])
+            return _CheckedListener(name, hostname, int(listener_spec["port"]), (), [failed])
         certificates = []
-        # Only the controller's verdict shows that the Gateway may refer to these Secrets.
+        # Only a true condition Programmed proves that the Gateway is permitted to refer to these Secrets.
         if (
             is_ours
             and self._edge is not None
-            and given["protocol"] == "HTTPS"
-            and _holds(gateway, status, "Programmed")
+            and listener_spec["protocol"] == "HTTPS"
+            and _is_condition_true(gateway, status, "Programmed")
         ):
-            for each in given["tls"]["certificateRefs"]:
+            for each in listener_spec["tls"]["certificateRefs"]:
                 found = self._edge.secrets.load(
                     each.get("namespace") or gateway.metadata.namespace, each["name"]
                 )
                 if isinstance(found, CheckedCertificate):
                     certificates.append(found)
-        listener = _Listener(name, hostname, int(given["port"]), certificates, [])
+        listener = _CheckedListener(name, hostname, int(listener_spec["port"]), certificates, [])
         if not _has_certificate_for(listener, hostname):
             text = f'The certificate of the listener "{name}" is not valid for {hostname}.'
             listener.observations.append(Observation(pb.BAD, text))
         return listener
 
-    async def _parent(self, key: Key) -> _Gateway | None:
+    async def _parent(self, key: Key) -> _CheckedGateway | None:
+        """Returns the result for a route's Gateway, or None if that is missing or malformed."""
         if key not in self._gateways:
             obj = self._caches[GATEWAY].get(*key) if GATEWAY in self._caches else None
             try:
-                self._gateways[key] = None if obj is None else await self._gateway(obj)
-            except _MALFORMED:
+                self._gateways[key] = None if obj is None else await self._check_gateway(obj)
+            except _MALFORMED_ERRORS:
                 # The Gateway's own check reports that.
                 self._gateways[key] = None
         return self._gateways[key]
 
-    async def _route(self, obj: ApiObject) -> Entry:
+    async def _check_route(self, obj: ApiObject) -> EntryPoint:
         content = content_of(obj)
         name = Name.of(obj)
         spec = content["spec"]
         statuses = content.get("status", {}).get("parents", ())
-        entry = Entry(name, rules=rules_of_route(name.namespace, spec))
+        entry = EntryPoint(name, rules=rules_of_route(name.namespace, spec))
         hostnames = [str(each) for each in spec.get("hostnames") or ("",)]
         hosts = dict.fromkeys(filter(None, hostnames))
         is_new = self._is_younger(obj, GRACE_NS)
@@ -275,67 +299,70 @@ class EntryChecks:
                 continue
             key = _parent_key(parent, name.namespace)
             gateway = await self._parent(key[:2])
-            what = f"Gateway {key[0]}/{key[1]}"
+            gateway_name = f"Gateway {key[0]}/{key[1]}"
             status: Json = next(
                 (it for it in statuses if _parent_key(it["parentRef"], name.namespace) == key), {}
             )
             entry.is_ours |= gateway is not None and gateway.entry.is_ours
-            if (refused := self._failed(obj, status, ("Accepted",))) is not None:
-                entry.observations.append(replace(refused, text=f"The {what} says: {refused.text}"))
+            if (refused := self._false_condition(obj, status, ("Accepted",))) is not None:
+                entry.observations.append(replace(refused, text=f"The {gateway_name} says: {refused.text}"))
             elif gateway is None:
-                text = f"No {what} has accepted it."
+                text = f"No {gateway_name} has accepted it."
                 advice = "Check the name and the namespace in its parentRefs."
                 entry.observations.append(
                     Observation(pb.BUSY if is_new else pb.BAD, text, (), advice, is_minor=is_new)
                 )
             elif not status:
-                text = f"The {what} has not accepted it yet."
+                text = f"The {gateway_name} has not accepted it yet."
                 entry.observations.append(
                     Observation(pb.BUSY, text, is_minor=is_new or not gateway.entry.is_ours)
                 )
             else:
-                attached.append(what)
+                attached.append(gateway_name)
                 section, port = key[2:]
                 listeners = [
                     it for it in gateway.listeners if section in ("", it.name) and port in (0, it.port)
                 ]
                 served = {it.name: _shared_hosts(it, hostnames) for it in listeners}
                 hosts.update(dict.fromkeys(host for names in served.values() for host in names))
-                entry.observations += _inherited(gateway, [it for it in listeners if served[it.name]], served)
-                entry.observations += self._of_rules(obj, entry, status)
+                entry.observations += _gateway_faults(
+                    gateway, [it for it in listeners if served[it.name]], served
+                )
+                entry.observations += self._rule_problems(obj, entry, status)
         if attached:
             entry.summary = f"It is attached to the {attached[0]}."
         entry.hosts = list(hosts)
-        if not statuses or not all(_holds(obj, each, "ResolvedRefs") for each in statuses):
-            # Without a ReferenceGrant, the route must not tell its owner about another namespace's Services.
+        if not statuses or not all(_is_condition_true(obj, each, "ResolvedRefs") for each in statuses):
+            # Without a ReferenceGrant, the route's owner must not learn about another namespace's Services.
             entry.rules = [
                 rule._replace(backends=tuple(it for it in rule.backends if it.namespace == name.namespace))
                 for rule in entry.rules
             ]
         return entry
 
-    def _of_rules(self, route: ApiObject, entry: Entry, status: Json) -> Iterator[Observation]:
-        """Yields what an accepted route's status says against its rules."""
+    def _rule_problems(self, route: ApiObject, entry: EntryPoint, status: Json) -> Iterator[Observation]:
+        """Yields the problems with its rules that an accepted route's status reports."""
         conditions = {each["type"]: each for each in status.get("conditions", ())}
-        if (unresolved := self._failed(route, status, ("ResolvedRefs",))) is not None:
+        if (unresolved := self._false_condition(route, status, ("ResolvedRefs",))) is not None:
             is_local = all(
                 it.namespace == entry.name.namespace for rule in entry.rules for it in rule.backends
             )
-            # The check of the backends finds a missing one too, and says more.
+            # A missing Service of the same namespace is reported in more detail by the check of the backends.
             if not (is_local and conditions["ResolvedRefs"]["reason"] == "BackendNotFound"):
                 yield unresolved
-        if _holds(route, status, "PartiallyInvalid"):
-            yield Observation(pb.BAD, _text_of(conditions["PartiallyInvalid"]))
+        if _is_condition_true(route, status, "PartiallyInvalid"):
+            yield Observation(pb.BAD, _condition_text(conditions["PartiallyInvalid"]))
         source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
+        # If the route has lost rules to an older route, the message of Accepted explains that.
         if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
-            yield Observation(pb.BAD, _text_of(conditions["Accepted"]))
+            yield Observation(pb.BAD, _condition_text(conditions["Accepted"]))
 
 
-def _text_of(condition: Json) -> str:
+def _condition_text(condition: Json) -> str:
     return sentence(str(condition.get("message") or condition["reason"])[:_MESSAGE_CHARS_MAX])
 
 
-def _holds(obj: ApiObject, status: Json, condition_type: str) -> bool:
+def _is_condition_true(obj: ApiObject, status: Json, condition_type: str) -> bool:
     """Whether a condition is true for the object's present generation."""
     wanted = condition_type, "True", obj.metadata.generation
     return any(
@@ -350,32 +377,37 @@ def _parent_key(parent: Json, namespace: str) -> tuple[str, str, str, int]:
     return *gateway, str(parent.get("sectionName", "")), int(parent.get("port", 0))
 
 
-def _shared_hosts(listener: _Listener, hostnames: Sequence[str]) -> list[str]:
+def _shared_hosts(listener: _CheckedListener, hostnames: Sequence[str]) -> list[str]:
+    """Returns the intersections of a route's host names with a listener's."""
     shared = (intersection(listener.hostname, each) for each in hostnames)
     return [each for each in shared if each is not None]
 
 
-def _has_certificate_for(listener: _Listener, host: str) -> bool:
-    """False only if the listener is known to show a wrong certificate for an exact host name."""
+def _has_certificate_for(listener: _CheckedListener, host: str) -> bool:
+    """False only if the listener is known to present a wrong certificate for an exact host name."""
     is_exact = bool(host) and "*" not in host
     return (
         not is_exact or not listener.certificates or any(each.covers(host) for each in listener.certificates)
     )
 
 
-def _inherited(
-    gateway: _Gateway, listeners: Sequence[_Listener], hosts: Mapping[str, list[str]]
+def _gateway_faults(
+    gateway: _CheckedGateway, listeners: Sequence[_CheckedListener], hosts: Mapping[str, list[str]]
 ) -> Iterator[Observation]:
     """Yields the faults of a Gateway that concern a route. `hosts` has the route's hosts at each listener."""
     name = gateway.entry.name
-    needs = (Attributes("list", GROUP, "gateways", name.namespace),)
+    permissions = (Attributes("list", GROUP, "gateways", name.namespace),)
     for each in (*gateway.observations, *(it for listener in listeners for it in listener.observations)):
-        yield replace(each, text=f"At the Gateway {name.namespace}/{name.name}: {each.text}", needs=needs)
-    # A route that is also served without TLS may be meant for that alone.
+        yield replace(
+            each,
+            text=f"At the Gateway {name.namespace}/{name.name}: {each.text}",
+            required_permissions=permissions,
+        )
+    # If the route is also served without TLS, it may be meant only for plain HTTP, so this is just a warning.
     state = pb.BAD if all(each.certificates for each in listeners) else pb.BUSY
     for listener in listeners:
         for host in hosts[listener.name]:
             if host != listener.hostname and not _has_certificate_for(listener, host):
                 where = f'the listener "{listener.name}" of the Gateway {name.namespace}/{name.name}'
-                yield Observation(state, f"The certificate of {where} is not valid for {host}.", needs)
+                yield Observation(state, f"The certificate of {where} is not valid for {host}.", permissions)
                 break

@@ -1,7 +1,9 @@
-"""Checks all sites of the cluster for the overview, while somebody looks at it.
+"""Periodically checks all Ingresses, Gateways, routes and Services (the "sites") for the dashboard.
 
-The board runs the monitor. A sweep reads only the leader's caches and asks the agents for sockets. It yields
-to the event loop after each object, and is followed by a rest of twenty times its processor time.
+`insight/publisher.py` runs the monitor on the leader while a user watches the overview. A sweep is one pass
+over all these objects. It reads only the leader's caches, and asks the agents on which ports their pods
+listen. To limit its load, it yields to the event loop between objects, and is followed by a pause of twenty
+times its CPU time.
 """
 
 import asyncio
@@ -14,7 +16,7 @@ from typing import Final, NamedTuple
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.control.insight.refs import Name
-from orchestra.control.insight.route_checks.entry_points import Entry, EntryChecks
+from orchestra.control.insight.route_checks.entry_points import EntryPoint, EntryPointChecks
 from orchestra.control.insight.route_checks.observations import Cause, Observation
 from orchestra.control.insight.route_checks.services import ServiceChecks, wait_for_caches
 from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
@@ -23,16 +25,18 @@ from orchestra.objects import kinds
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import Key
 
-_APART_SECONDS: Final = 1.0
-# After a sweep the monitor rests for this many times its processor time, up to a limit.
-_REST: Final = 20
-_REST_SECONDS_MAX: Final = 60.0
-# An agent is asked about a pod's sockets again after this time.
-_SOCKETS_SECONDS: Final = 5.0
-# A sweep waits so long for the agents. An answer that comes later counts in the next one.
-_AGENTS_SECONDS: Final = 1.0
+# The minimum time between two periodic sweeps.
+_INTERVAL_SECONDS: Final = 1.0
+# After a sweep the monitor pauses for this many times the sweep's CPU time, up to a limit.
+_PAUSE_FACTOR: Final = 20
+_PAUSE_SECONDS_MAX: Final = 60.0
+# An agent is asked again for a pod's listening sockets after this time.
+_SOCKETS_MAX_AGE_SECONDS: Final = 5.0
+# How long a sweep waits for the agents. A later answer is used by the next sweep.
+_AGENT_WAIT_SECONDS: Final = 1.0
+# If the last sweep took this long, a new overview does not wait for a fresh one.
 _LONG_SWEEP_SECONDS: Final = 2.0
-# The problems that are kept of one namespace.
+# How many problems are kept for each namespace.
 _PROBLEMS_MAX: Final = 1000
 
 
@@ -44,48 +48,50 @@ class SiteProblem(NamedTuple):
 
 
 class SiteMonitor:
-    """Keeps the problems of the last sweep."""
+    """Runs the sweeps, and holds the problems that the last one has found."""
 
     def __init__(self, sources: Sources, clock: Clock) -> None:
         self._sources = sources
         self._clock = clock
         self._sockets = SocketCache(sources.hub, clock)
-        # The problems of each namespace, the BAD ones first. The entry "" has those of all namespaces.
+        # The problems of each namespace, those that fail requests first. The key "" has all namespaces'.
         self.problems: Mapping[str, Sequence[SiteProblem]] = {}
         self._sweeping = asyncio.Lock()
-        # When the last sweep began, and when its rest ends, by the loop's clock.
+        # When the last sweep began, and when the pause after it ends, by the event loop's clock.
         self._began = -float("inf")
-        self._rested_at = -float("inf")
+        self._paused_until = -float("inf")
         # How long the last sweep took.
         self._sweep_seconds = 0.0
 
     async def run(self) -> None:
         """Sweeps until it is cancelled."""
         while True:
-            await asyncio.sleep(_APART_SECONDS)
-            await self._refresh(_SOCKETS_SECONDS)
+            await asyncio.sleep(_INTERVAL_SECONDS)
+            await self._refresh(_SOCKETS_MAX_AGE_SECONDS)
 
     async def catch_up(self) -> None:
         """Brings the problems up to date for a new overview, unless a sweep is known to take long."""
         if self._sweep_seconds < _LONG_SWEEP_SECONDS:
-            await self._refresh(_APART_SECONDS)
+            await self._refresh(_INTERVAL_SECONDS)
 
-    async def _refresh(self, sockets_seconds: float) -> None:
-        """Sweeps, unless the monitor still rests. Callers that wait for their turn share the next sweep."""
+    async def _refresh(self, sockets_max_age_seconds: float) -> None:
+        """Runs a sweep, unless the monitor is pausing. Callers that wait for the lock share one sweep."""
         loop = asyncio.get_running_loop()
-        asked = loop.time()
+        requested_at = loop.time()
         async with self._sweeping:
-            if self._began > asked or loop.time() < self._rested_at:
+            if self._began > requested_at or loop.time() < self._paused_until:
                 return
             began = loop.time()
-            used = time.thread_time()
-            await self._keep(await self._sweep(sockets_seconds))
+            cpu_time_before = time.thread_time()
+            await self._publish(await self._sweep(sockets_max_age_seconds))
             self._began = began
             self._sweep_seconds = loop.time() - began
-            # The time includes other tasks' steps between those of the sweep, so a busy master rests longer.
-            self._rested_at = loop.time() + min((time.thread_time() - used) * _REST, _REST_SECONDS_MAX)
+            # The CPU time includes that of other tasks during the sweep, so a busy master pauses longer.
+            self._paused_until = loop.time() + min(
+                (time.thread_time() - cpu_time_before) * _PAUSE_FACTOR, _PAUSE_SECONDS_MAX
+            )
 
-    async def _sweep(self, sockets_seconds: float) -> dict[str, list[SiteProblem]]:
+    async def _sweep(self, sockets_max_age_seconds: float) -> dict[str, list[SiteProblem]]:
         """Returns the problems of each namespace that has any."""
         informers = self._sources.hub.informers
         await wait_for_caches(informers)
@@ -95,28 +101,30 @@ class SiteMonitor:
         async for service in informers.of(kinds.SERVICE).iterate():
             probed.update(await services.pods_to_probe(service))
         await self._sockets.keep_only(probed)
-        await self._sockets.refresh(probed, sockets_seconds, _AGENTS_SECONDS)
+        await self._sockets.refresh(probed, sockets_max_age_seconds, _AGENT_WAIT_SECONDS)
 
         found: defaultdict[str, list[SiteProblem]] = defaultdict(list)
-        # The Services that the problem of an entry names already.
-        named: set[Key] = set()
-        async for entry in EntryChecks(self._sources, now_ns).each():
-            if (worst := await _worst_of(entry, services, named)) is not None:
+        # The Services whose fault is already reported as the problem of an Ingress or a route.
+        reported_services: set[Key] = set()
+        async for entry in EntryPointChecks(self._sources, now_ns).check_all():
+            if (worst := await _worst_problem(entry, services, reported_services)) is not None:
                 found[entry.name.namespace].append(SiteProblem(entry.name, worst))
         async for service in informers.of(kinds.SERVICE).iterate():
             name = Name.of(service)
-            if name[:2] not in named:
-                # Pods that are not ready are a problem of their application, which the overview names too.
-                own = (Cause.SELECTOR, Cause.TARGET_PORT)
+            if (name.namespace, name.name) not in reported_services:
+                # Only the Service's own faults count. Unready pods are reported for their workload.
+                own_causes = (Cause.SELECTOR, Cause.TARGET_PORT)
                 faults = [
-                    it for it in await services.of_service(service) if it.is_problem and it.cause in own
+                    it
+                    for it in await services.check_service(service)
+                    if it.is_problem and it.cause in own_causes
                 ]
                 if faults:
                     found[name.namespace].append(SiteProblem(name, faults[0]))
         return found
 
-    async def _keep(self, found: Mapping[str, list[SiteProblem]]) -> None:
-        """Replaces `problems` only if they have changed, so that the board can compare them by identity."""
+    async def _publish(self, found: Mapping[str, list[SiteProblem]]) -> None:
+        """Replaces `problems` only if they have changed, so that the caller can compare them by identity."""
         has_changed = found.keys() != self.problems.keys() - {""}
         problems: dict[str, list[SiteProblem]] = {}
         bad: list[SiteProblem] = []
@@ -127,25 +135,34 @@ class SiteMonitor:
             kept = problems[namespace] = ordered[:_PROBLEMS_MAX]
             has_changed = has_changed or kept != self.problems[namespace]
             for each in kept:
-                (bad if each.observation.state == pb.BAD else warnings).append(each)
+                if each.observation.state == pb.BAD:
+                    bad.append(each)
+                else:
+                    warnings.append(each)
         if has_changed:
             self.problems = {**problems, "": bad + warnings}
 
 
-async def _worst_of(entry: Entry, services: ServiceChecks, named: set[Key]) -> Observation | None:
-    """Returns the worst problem of an entry and its backends. Adds a Service that it names to `named`."""
+async def _worst_problem(
+    entry: EntryPoint, services: ServiceChecks, reported_services: set[Key]
+) -> Observation | None:
+    """Returns the worst problem of an Ingress, a Gateway or a route, including those of its backends.
+
+    If that problem is the fault of a Service, the Service is added to `reported_services`.
+    """
     worst = next((each for each in entry.observations if each.is_problem), None)
     culprit = None
-    # Another controller may give a backend a meaning of its own, as AWS's does to the port "use-annotation".
+    # The backends of other controllers are not checked, because they may have a special meaning, as the port
+    # "use-annotation" has for AWS's controller.
     if not entry.is_ours:
         return worst
     for rule in entry.rules:
         for backend in rule.backends:
-            found = await services.of_backend(backend, is_proxied=True)
+            found = await services.check_backend(backend, is_proxied=True)
             if found.is_problem and (worst is None or found.rank < worst.rank):
                 worst = replace(found, text=f"{rule} leads to the Service {backend.service}. {found.text}")
                 culprit = backend.namespace, backend.service
-    # The owners of a Service in another namespace may not see this entry.
+    # A Service of another namespace is reported separately too, because its owners may not see this route.
     if culprit is not None and culprit[0] == entry.name.namespace:
-        named.add(culprit)
+        reported_services.add(culprit)
     return worst

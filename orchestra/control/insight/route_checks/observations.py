@@ -1,4 +1,8 @@
-"""Defines Observation, the result of each check of a site, and what a caller may learn of one."""
+"""Defines `Observation`, the result of each check of an Ingress, a Gateway, a route or a Service.
+
+The checks in this package produce observations. The dashboard's overview, `orchestra doctor` and `orchestra
+why` show them, after removing the details that the user has no permission to read.
+"""
 
 from collections.abc import Callable, Iterable
 from enum import Enum, auto
@@ -9,22 +13,22 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 
-# For this long after a change, something that is missing counts as on its way. A chart creates its objects
-# one after another, and a server needs a moment before it listens.
+# For this long after a change, something that is missing counts as in progress and not as a fault. A Helm
+# chart creates its objects one after another, and a server needs a moment before it listens.
 GRACE_NS: Final = 10 * NS_PER_SECOND
 
 _SEVERITY: Final = {pb.BAD: 0, pb.BUSY: 1, pb.IDLE: 2, pb.WELL: 3}
 
 
 class Cause(Enum):
-    """Where the fault of a Service's port lies."""
+    """The cause of a fault of a Service's port."""
 
     OTHER = auto()
     # The selector matches no pod.
     SELECTOR = auto()
     # The pods are ready, but do not serve the targetPort.
     TARGET_PORT = auto()
-    # The workload wants no pod, and no connection wakes it.
+    # The workload has zero replicas, and is not one that is scaled up automatically by a connection.
     SCALED_TO_ZERO = auto()
 
 
@@ -32,34 +36,37 @@ class Cause(Enum):
 class Observation:
     """One statement about an object."""
 
-    # BAD: requests fail. BUSY: a warning, or something on its way. IDLE or WELL: no fault.
+    # BAD: requests fail. BUSY: a warning, or something in progress. IDLE (inactive on purpose) or WELL: no
+    # fault.
     state: pb.State.ValueType
     # Whole sentences, in which "it" is the object.
     text: str
-    # The rights that a caller needs for the text and the advice, beside the right to read the object.
-    needs: tuple[Attributes, ...] = ()
-    # What helps, and the command for it, if there is one.
+    # The RBAC permissions that a user needs to see the text and the advice, besides reading the object.
+    required_permissions: tuple[Attributes, ...] = ()
+    # How to fix the fault, and a shell command for that. Either may be "".
     advice: str = ""
     command: str = ""
-    # A BUSY observation that will probably pass by itself, or does no harm. Only an explanation shows it.
+    # Whether a BUSY observation is harmless or will probably go away. Only `orchestra why` and the
+    # dashboard's
+    # "Why?" show such an observation.
     is_minor: bool = False
     cause: Cause = Cause.OTHER
-    # For Cause.TARGET_PORT: a pod on whose port nothing listens.
+    # For Cause.TARGET_PORT: the name of a pod that does not listen on the port.
     pod: str = ""
 
     @property
     def is_problem(self) -> bool:
-        """Whether the overview and the doctor report it."""
+        """Whether the overview and `orchestra doctor` report it."""
         return self.state == pb.BAD or (self.state == pb.BUSY and not self.is_minor)
 
     @property
     def rank(self) -> tuple[int, bool]:
-        """Sorts observations from the worst."""
+        """A key that sorts observations from the worst."""
         return _SEVERITY[self.state], self.is_minor
 
-    def as_seen(self, is_granted: Callable[[Attributes], bool]) -> "Observation":
-        """Returns the observation without all that the caller has no right to read."""
-        lacking = next((each for each in self.needs if not is_granted(each)), None)
+    def redacted(self, is_granted: Callable[[Attributes], bool]) -> "Observation":
+        """Returns the observation, or only its state and a hint if the user lacks a required permission."""
+        lacking = next((each for each in self.required_permissions if not is_granted(each)), None)
         if lacking is None:
             return self
         what = {pb.BAD: "It has a fault. To see the cause", pb.BUSY: "It has a warning. To see it"}

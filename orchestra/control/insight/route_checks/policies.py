@@ -1,4 +1,9 @@
-"""Checks whether NetworkPolicies let the proxy reach a pod. `services` calls it for the backends of rules."""
+"""Checks whether NetworkPolicies let the nodes' HTTP proxy reach a pod.
+
+This is part of the diagnosis of why a site is down. `services.py` calls it for the backends of Ingresses and
+routes. The policies are evaluated by `objects/traffic`, in which a `World` is a set of policies and
+namespaces, and an `End` is the source or the destination of a connection.
+"""
 
 from functools import cached_property, partial
 from typing import Final
@@ -18,7 +23,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 
 # A larger NetworkPolicy is evaluated in a thread.
 _SMALL_POLICY_BYTES: Final = 16 << 10
-# A pod that more policies select is not checked.
+# A pod that is selected by more policies than this is not checked.
 _POLICIES_MAX: Final = 100
 _ADVICE: Final = (
     "Allow that port from the pods `app.kubernetes.io/name=orchestra-proxy` of the namespace kube-system, "
@@ -27,16 +32,17 @@ _ADVICE: Final = (
 
 
 class ProxyPolicies:
-    """One look at the policies. It remembers their selectors, so make a new one for each look."""
+    """One pass over the policies. It caches their selectors, so create a new one for each pass."""
 
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
         self._informers = sources.hub.informers
         self._policies = self._informers.of(kinds.NETWORK_POLICY)
+        # By namespace: an index that finds the policies which select a pod.
         self._selections: dict[str, PolicySelections] = {}
 
     async def check(self, pod: core.Pod, address: str, port: int) -> Observation | None:
-        """Returns the fault if the policies close a TCP port of a pod to the proxy, or None."""
+        """Returns a fault if the policies block the proxy from a TCP port of a pod, and otherwise None."""
         namespace = pod.metadata.namespace
         names = sorted((await self._selections_of(namespace)).of(pod))
         if not names or len(names) > _POLICIES_MAX or not own_addresses(pod):
@@ -44,13 +50,13 @@ class ProxyPolicies:
         connection = Connection(self._proxy, pod_end(pod), "TCP", port, 6 if ":" in address else 4)
         system = self._informers.find(kinds.NAMESPACE, "", SYSTEM)
         isolating = []
-        # Policies only add up, so they can be evaluated one at a time.
+        # NetworkPolicies are additive, so they can be evaluated one at a time.
         for name in names:
             await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
-            judge = partial(World([policy], (), () if system is None else [system]).verdict, connection)
-            verdict = await compute_in_thread_if(policy.ByteSize() > _SMALL_POLICY_BYTES, judge, "insight")
+            evaluate = partial(World([policy], (), () if system is None else [system]).verdict, connection)
+            verdict = await compute_in_thread_if(policy.ByteSize() > _SMALL_POLICY_BYTES, evaluate, "insight")
             if verdict.ingress.reason is Reason.ALLOWED:
                 return None
             if verdict.ingress.reason is Reason.DENIED:
@@ -72,10 +78,10 @@ class ProxyPolicies:
 
     @cached_property
     def _proxy(self) -> End:
-        """A node's proxy with its addresses, which a policy may allow by an ipBlock."""
+        """The source of the connection: a node's proxy, with the addresses that an ipBlock may allow."""
         edge = self._sources.edge()
-        chosen = [] if edge is None else edge.proxies.selected_nodes
-        for name in chosen:
+        proxy_nodes = [] if edge is None else edge.proxies.selected_nodes
+        for name in proxy_nodes:
             node = self._informers.find(kinds.NODE, "", name)
             if node is not None and node.spec.podCIDRs:
                 return next(node_ends(node), PROXY_END)

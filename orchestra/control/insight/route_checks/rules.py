@@ -1,7 +1,8 @@
-"""The rules of Ingresses, HTTPRoutes and GRPCRoutes in one form, and the choice of those for a URL.
+"""Converts the rules of Ingresses, HTTPRoutes and GRPCRoutes into one form, and matches them against a URL.
 
-The diagnosis reads the objects themselves and not the proxy's table, because it also has to find the rules
-that are not served.
+This is part of the diagnosis of why a site is down: `entry_points.py` lists the rules, and `insight/why`
+finds those for the URL in `orchestra why URL`. The rules are read from the objects and not from the proxies'
+route table, because the diagnosis also has to find the rules that are not served.
 """
 
 from collections.abc import Iterator
@@ -22,7 +23,7 @@ _URL_CHARS_MAX: Final = 4096
 _SHOWN_PATH_CHARS_MAX: Final = 100
 
 
-class Backend(NamedTuple):
+class RuleBackend(NamedTuple):
     """A port of a Service, by its number or its name."""
 
     namespace: str
@@ -35,10 +36,11 @@ class PathType(Enum):
 
     PREFIX = auto()
     EXACT = auto()
+    # A regular expression.
     PATTERN = auto()
 
 
-class Rule(NamedTuple):
+class RouteRule(NamedTuple):
     """One path of an Ingress, or one match of a route's rule."""
 
     # The host names as the object has them. "" stands for all.
@@ -46,10 +48,10 @@ class Rule(NamedTuple):
     path: str
     path_type: PathType
     # Empty if the proxy answers by itself, as with a redirect.
-    backends: tuple[Backend, ...]
-    # It also matches a method, headers or query parameters.
+    backends: tuple[RuleBackend, ...]
+    # Whether it also has conditions on the method, headers or query parameters.
     is_conditional: bool = False
-    # It is an Ingress's default backend, which comes after every path.
+    # Whether it is an Ingress's default backend, which comes after every path.
     is_default: bool = False
 
     def __str__(self) -> str:
@@ -61,42 +63,46 @@ class Rule(NamedTuple):
         return self.hosts[0] if path in ("", "/") else self.hosts[0] + path
 
 
-def rules_of_ingress(ingress: networking.Ingress) -> list[Rule]:
-    """Returns an Ingress's rules. Bound: the number of paths beyond which an Ingress is refused."""
+def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
+    """Returns an Ingress's rules, up to PATHS_MAX. The ingress controller refuses an Ingress with more."""
     settings = settings_of(ingress.metadata.annotations)
 
-    def backends(backend: networking.IngressBackend) -> tuple[Backend, ...]:
+    def backends(backend: networking.IngressBackend) -> tuple[RuleBackend, ...]:
         if settings.redirect is not None or not backend.HasField("service"):
             return ()
         service = backend.service
-        return (Backend(ingress.metadata.namespace, service.name, service.port.name or service.port.number),)
+        return (
+            RuleBackend(ingress.metadata.namespace, service.name, service.port.name or service.port.number),
+        )
 
-    def rules() -> Iterator[Rule]:
+    def rules() -> Iterator[RouteRule]:
         for rule in ingress.spec.rules[:PATHS_MAX]:
             for path in rule.ingressRuleValue.http.paths:
                 if is_pattern(path, settings):
-                    yield Rule((rule.host,), path.path, PathType.PATTERN, backends(path.backend))
+                    yield RouteRule((rule.host,), path.path, PathType.PATTERN, backends(path.backend))
                 elif path.pathType == "Exact":
-                    yield Rule((rule.host,), path.path, PathType.EXACT, backends(path.backend))
+                    yield RouteRule((rule.host,), path.path, PathType.EXACT, backends(path.backend))
                 else:
-                    yield Rule(
+                    yield RouteRule(
                         (rule.host,), path.path.removesuffix("/*"), PathType.PREFIX, backends(path.backend)
                     )
         if ingress.spec.HasField("defaultBackend"):
             hosts = ("", *dict.fromkeys(rule.host for rule in ingress.spec.rules[:PATHS_MAX]))
-            yield Rule(hosts, "", PathType.PREFIX, backends(ingress.spec.defaultBackend), is_default=True)
+            yield RouteRule(
+                hosts, "", PathType.PREFIX, backends(ingress.spec.defaultBackend), is_default=True
+            )
 
     return list(islice(rules(), PATHS_MAX))
 
 
-def rules_of_route(namespace: str, spec: Json) -> list[Rule]:
-    """Returns the rules of an HTTPRoute or a GRPCRoute. Raises what a malformed spec causes."""
+def rules_of_route(namespace: str, spec: Json) -> list[RouteRule]:
+    """Returns the rules of an HTTPRoute or a GRPCRoute. A malformed spec raises KeyError, TypeError etc."""
     hosts = tuple(str(each) for each in spec.get("hostnames") or ("",))
     types = {"Exact": PathType.EXACT, "RegularExpression": PathType.PATTERN}
     rules = []
     for rule in spec.get("rules", ()):
         backends = tuple(
-            Backend(str(each.get("namespace") or namespace), str(each["name"]), int(each.get("port", 0)))
+            RuleBackend(str(each.get("namespace") or namespace), str(each["name"]), int(each.get("port", 0)))
             for each in rule.get("backendRefs", ())
             if not each.get("group") and each.get("kind", "Service") == "Service" and each.get("weight", 1)
         )
@@ -104,24 +110,24 @@ def rules_of_route(namespace: str, spec: Json) -> list[Rule]:
             path = match.get("path", {})
             path_type = types.get(path.get("type"), PathType.PREFIX)
             is_conditional = any(match.get(each) for each in ("method", "headers", "queryParams"))
-            rules.append(Rule(hosts, str(path.get("value", "/")), path_type, backends, is_conditional))
+            rules.append(RouteRule(hosts, str(path.get("value", "/")), path_type, backends, is_conditional))
             if len(rules) == PATHS_MAX:
                 return rules
     return rules
 
 
-class Url(NamedTuple):
-    """What a user asks about."""
+class QueriedUrl(NamedTuple):
+    """The URL that a user asks about."""
 
     host: str
-    # Decoded. It is "" if the question is about all paths of the host.
+    # Percent-decoded. It is "" if the question is about all paths of the host.
     path: str
 
     def __str__(self) -> str:
         return self.host + self.path
 
 
-def parse_url(text: str) -> Url:
+def parse_url(text: str) -> QueriedUrl:
     """Parses a URL, whose scheme, port and path may be missing. Raises: BadRequest."""
     if len(text) > _URL_CHARS_MAX:
         raise BadRequest(f"a URL has at most {_URL_CHARS_MAX} characters")
@@ -132,34 +138,36 @@ def parse_url(text: str) -> Url:
         host = ""
     if not host:
         raise BadRequest(f'"{text[:100]}" is neither a host name nor a URL')
-    return Url(host, unquote(parts.path))
+    return QueriedUrl(host, unquote(parts.path))
 
 
 def host_rank(name: str, host: str, *, one_label: bool) -> int | None:
-    """Returns how closely a rule's host name fits a host, where more is closer, or None if it does not.
+    """Returns how specifically a rule's host name matches a host (higher is better), or None if it does not.
 
     With `one_label`, a wildcard stands for exactly one label, as in an Ingress.
     """
     if name == host:
+        # This is greater than the length of any wildcard.
         return _URL_CHARS_MAX
     if name and one_label and name != f"*.{host.partition('.')[2]}":
         return None
     return len(name) if covers(name, host) else None
 
 
-class Fit(NamedTuple):
-    """How a rule fits a URL."""
+class RuleMatch(NamedTuple):
+    """How well a rule matches a URL."""
 
     # The rule with the highest rank gets the request.
     rank: tuple[int, ...]
-    # False if that depends on more than the diagnosis evaluates: a pattern, a method or headers.
+    # False if the match also depends on something that is not evaluated: a regular expression, or a
+    # condition.
     is_certain: bool
 
 
-def fit_of(rule: Rule, rank_of_host: int, path: str) -> Fit | None:
-    """Returns how a rule whose host fits fits a path, or None if it does not match the path."""
+def match_rule(rule: RouteRule, rank_of_host: int, path: str) -> RuleMatch | None:
+    """Matches a rule against a path, given the result of `host_rank`. Returns None if it does not match."""
     if not path:
-        return Fit((rank_of_host,), is_certain=True)
+        return RuleMatch((rank_of_host,), is_certain=True)
     if rule.path_type is PathType.PATTERN:
         prefix = literal_prefix(rule.path[:PATH_LENGTH_MAX])
         matches = path.lower().startswith(prefix.lower())
@@ -172,4 +180,4 @@ def fit_of(rule: Rule, rank_of_host: int, path: str) -> Fit | None:
     if not matches:
         return None
     rank = rank_of_host, not rule.is_default, rule.path_type is PathType.EXACT, len(prefix.rstrip("/"))
-    return Fit(rank, rule.path_type is not PathType.PATTERN and not rule.is_conditional)
+    return RuleMatch(rank, rule.path_type is not PathType.PATTERN and not rule.is_conditional)

@@ -1,7 +1,12 @@
 """Checks whether a port of a Service leads to a pod that accepts connections.
 
-The monitor and the explanations each make one ServiceChecks for one look at the leader's caches. It goes by
-the EndpointSlices, as the proxy and the nodes do, and looks at pods only to find the cause of a fault.
+This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. `monitor.py` and
+`insight/why` each create a `ServiceChecks` for one pass over the leader's caches. It relies on the
+EndpointSlices, as the proxy and the nodes do, and looks at pods only to find the cause of a fault.
+
+Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
+progress), IDLE (inactive on purpose) or WELL. A workload "sleeps" if Orchestra has scaled it to zero because
+it was unused. The next connection then scales it up again.
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,7 +24,7 @@ from orchestra.control.insight.refs import Name
 from orchestra.control.insight.route_checks import target_ports
 from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation, worst_first
 from orchestra.control.insight.route_checks.policies import ProxyPolicies
-from orchestra.control.insight.route_checks.rules import Backend
+from orchestra.control.insight.route_checks.rules import RuleBackend
 from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
 from orchestra.control.insight.sources import Sources
 from orchestra.control.scheduling.advice.formatting import count_text
@@ -39,7 +44,7 @@ from orchestra.store.informer import Informers, Key
 
 T = TypeVar("T")
 
-# The built-in kinds whose caches the checks of sites read.
+# The built-in kinds whose caches the checks in this package read.
 _CHECKED_KINDS: Final = (
     kinds.INGRESS,
     kinds.INGRESS_CLASS,
@@ -53,9 +58,9 @@ _CHECKED_KINDS: Final = (
     kinds.STATEFUL_SET,
     kinds.DAEMON_SET,
 )
-# The sockets of at most so many pods of a Service are read.
+# The listening sockets of at most this many pods of a Service are read.
 SAMPLE_MAX: Final = 8
-# At most so many of a Service's pods are judged, and so many of its ports are checked.
+# At most this many of a Service's pods, and this many of its ports, are checked.
 _PODS_MAX: Final = 500
 _PORTS_MAX: Final = 1000
 _WORKLOADS: Final[tuple[kinds.Kind[RevisionedObject], ...]] = (
@@ -70,7 +75,7 @@ class _Endpoint(NamedTuple):
 
     pod: str
     address: str
-    # The number of each of its ports, by the name of the Service's port.
+    # The pod's port numbers, by the name of the Service's port.
     ports: dict[str, int]
 
 
@@ -78,13 +83,14 @@ class _Endpoint(NamedTuple):
 class _Endpoints:
     """The ready endpoints of a Service, in one IP family."""
 
-    # How many each port has, by the port's name.
+    # How many ready endpoints each port has, by the port's name.
     counts: dict[str, int] = field(default_factory=dict)
+    # Up to SAMPLE_MAX of them.
     sample: list[_Endpoint] = field(default_factory=list)
-    # The Service's pods may sleep, and a connection wakes them.
-    wakes: bool = False
-    # If no pod is ready: why not, once a check has asked. All ports share it.
-    verdict: Observation | None = None
+    # Whether the Service's workload may sleep.
+    may_sleep: bool = False
+    # If no pod is ready: the cached explanation, which all ports share. It is None until it is first needed.
+    no_ready_pods: Observation | None = None
 
 
 async def wait_for_caches(informers: Informers) -> None:
@@ -94,7 +100,7 @@ async def wait_for_caches(informers: Informers) -> None:
 
 
 class ServiceChecks:
-    """One look at the Services. It remembers its results, so make a new one for each look."""
+    """One pass over the Services. It caches its results, so create a new one for each pass."""
 
     def __init__(self, sources: Sources, sockets: SocketCache, now_ns: int) -> None:
         self._sources = sources
@@ -105,41 +111,44 @@ class ServiceChecks:
         self._slices = self._informers.of(kinds.ENDPOINT_SLICE)
         self._slices.add_index(BY_SERVICE, service_of)
         self._endpoints: dict[Key, _Endpoints] = {}
-        self._backends: dict[tuple[Backend, bool], Observation] = {}
+        # The results of `check_backend`, by its arguments.
+        self._backends: dict[tuple[RuleBackend, bool], Observation] = {}
         # By namespace: its workloads, by the labels of their templates.
         self._workloads: dict[str, LabelIndex[Name]] = {}
 
     async def pods_to_probe(self, service: core.Service) -> list[PodId]:
-        """Returns the pods whose sockets the checks of a Service look for in the SocketCache."""
+        """Returns the pods whose sockets the caller must load into the SocketCache before the checks."""
         sample = self._ready_pods(service, await self._endpoints_of(service))
         return [PodId(pod.spec.nodeName, pod.metadata.uid) for pod, _ in sample]
 
-    async def judged_pods(self, service: core.Service) -> list[tuple[core.Pod, health.Verdict]]:
-        """Returns the first pods that a Service selects, each with its verdict."""
+    async def pods_with_health(self, service: core.Service) -> list[tuple[core.Pod, health.Verdict]]:
+        """Returns up to _PODS_MAX pods that a Service selects, each with its health."""
         namespace = service.metadata.namespace
-        judged = []
+        pods = []
         if service.spec.selector and service.spec.type != "ExternalName":
             names = self._sources.selections.names(namespace, selector_from_map(service.spec.selector))
             for name in list(islice(names, _PODS_MAX)):
                 await yield_if_due(for_response=True)
                 if (pod := self._informers.find(kinds.POD, namespace, name)) is not None:
-                    judged.append((pod, health.of_pod(pod, self._now_ns)))
-        return judged
+                    pods.append((pod, health.of_pod(pod, self._now_ns)))
+        return pods
 
-    async def of_service(self, service: core.Service) -> list[Observation]:
+    async def check_service(self, service: core.Service) -> list[Observation]:
         """Checks a Service by itself, whether or not a route leads to it. The worst observation is first.
 
-        Charts often declare a port or a whole Service that nothing uses, so some faults are warnings here.
+        Helm charts often declare a port or a whole Service that nothing uses, so some faults are only
+        warnings.
         """
-        found = [await self._of_port(service, port) for port in service.spec.ports[:_PORTS_MAX]]
+        found = [await self._check_port(service, port) for port in service.spec.ports[:_PORTS_MAX]]
         if not found:
-            found = [await self._of_port(service, None)]
+            found = [await self._check_port(service, None)]
         is_exposed = service.spec.type in ("NodePort", "LoadBalancer")
         has_working_port = any(each.state == pb.WELL for each in found)
-        # A headless Service often only gives pods their names, and an operator's may wait for a role.
+        # A headless Service often exists only to give pods DNS names. A Service that an operator owns may
+        # select a role, such as "replica", that no pod has yet.
         is_auxiliary = service.spec.clusterIP == "None" or bool(service.metadata.ownerReferences)
 
-        def weighed(each: Observation) -> Observation:
+        def downgrade(each: Observation) -> Observation:
             is_optional = (each.cause is Cause.SELECTOR and not is_exposed) or (
                 each.cause is Cause.TARGET_PORT and (has_working_port or service.spec.clusterIP == "None")
             )
@@ -147,21 +156,24 @@ class ServiceChecks:
                 return replace(each, state=pb.BUSY, is_minor=is_auxiliary)
             return each
 
-        return worst_first(map(weighed, found))
+        return worst_first(map(downgrade, found))
 
-    async def of_backend(self, backend: Backend, *, is_proxied: bool) -> Observation:
-        """Checks the backend of a rule. `is_proxied` says that the requests come from Orchestra's proxy."""
+    async def check_backend(self, backend: RuleBackend, *, is_proxied: bool) -> Observation:
+        """Checks the backend of a rule. `is_proxied` is true if the requests come from Orchestra's proxy."""
         await yield_if_due(for_response=True)
-        if (known := self._backends.get((backend, is_proxied))) is None:
-            found = await self._of_backend(backend, is_proxied)
+        if (result := self._backends.get((backend, is_proxied))) is None:
+            found = await self._check_backend(backend, is_proxied)
             if found.cause is Cause.SCALED_TO_ZERO:
                 # It may be intended, but the route answers 503.
                 found = replace(found, state=pb.BUSY)
-            known = replace(found, needs=(listing(kinds.SERVICE, backend.namespace), *found.needs))
-            self._backends[backend, is_proxied] = known
-        return known
+            result = replace(
+                found,
+                required_permissions=(listing(kinds.SERVICE, backend.namespace), *found.required_permissions),
+            )
+            self._backends[backend, is_proxied] = result
+        return result
 
-    async def _of_backend(self, backend: Backend, is_proxied: bool) -> Observation:
+    async def _check_backend(self, backend: RuleBackend, is_proxied: bool) -> Observation:
         service = self._informers.find(kinds.SERVICE, backend.namespace, backend.service)
         if service is None:
             return Observation(pb.BAD, "It does not exist.", advice="Create it, or correct its name.")
@@ -171,12 +183,12 @@ class ServiceChecks:
             if len(service.spec.ports) > _PORTS_MAX:
                 return Observation(pb.WELL, f"Only its first {_PORTS_MAX} ports are checked.")
             return target_ports.missing_port(backend.port, ports)
-        found = await self._of_port(service, port)
+        found = await self._check_port(service, port)
         if is_proxied and port is not None and found.state != pb.BAD:
             return await self._blocking_policies(service, port) or found
         return found
 
-    async def _of_port(self, service: core.Service, port: core.ServicePort | None) -> Observation:
+    async def _check_port(self, service: core.Service, port: core.ServicePort | None) -> Observation:
         """Checks one port, or with None a Service that has no ports."""
         await yield_if_due(for_response=True)
         namespace = service.metadata.namespace
@@ -189,46 +201,50 @@ class ServiceChecks:
         endpoints = await self._endpoints_of(service)
         count = 0 if port is None else endpoints.counts.get(port.name, 0)
         if not service.spec.selector:
-            needs = (listing(kinds.ENDPOINT_SLICE, namespace),)
+            permissions = (listing(kinds.ENDPOINT_SLICE, namespace),)
             if port is None:
                 return Observation(pb.WELL, "It has neither a selector nor ports.")
             if count:
                 return Observation(
-                    pb.WELL, f"Its port {port.port} has {count_text(count, 'ready endpoint')}.", needs
+                    pb.WELL, f"Its port {port.port} has {count_text(count, 'ready endpoint')}.", permissions
                 )
             named = f'the port name "{port.name}"' if port.name else "a port without a name"
             text = f"It has no selector, and no EndpointSlice has a ready endpoint with {named}."
-            return Observation(pb.BAD, text, needs, "Give it a selector, or an EndpointSlice.")
+            return Observation(pb.BAD, text, permissions, "Give it a selector, or an EndpointSlice.")
         sample = list(self._ready_pods(service, endpoints))
         if not sample:
-            return await self._without_ready_pods(service, endpoints)
-        needs = (listing(kinds.POD, namespace),)
+            return await self._no_ready_pods_explanation(service, endpoints)
+        permissions = (listing(kinds.POD, namespace),)
         if port is None:
-            return Observation(pb.WELL, "It has ready pods.", needs)
+            return Observation(pb.WELL, "It has ready pods.", permissions)
         if not count:
-            return self._without_port(service, port, sample[0][0])
+            return self._explain_missing_port(service, port, sample[0][0])
         text = f"Its port {port.port} leads to {count_text(count, 'ready pod')}."
         if port.protocol not in ("", "TCP"):
-            return Observation(pb.WELL, text, needs)
+            return Observation(pb.WELL, text, permissions)
         probed = []
         for pod, endpoint in sample:
-            measured = self._sockets.get(PodId(pod.spec.nodeName, pod.metadata.uid))
-            if measured is not None and port.name in endpoint.ports:
-                probed.append(target_ports.Probed(pod, endpoint.address, endpoint.ports[port.name], measured))
+            pod_sockets = self._sockets.get(PodId(pod.spec.nodeName, pod.metadata.uid))
+            if pod_sockets is not None and port.name in endpoint.ports:
+                probed.append(
+                    target_ports.ProbedEndpoint(pod, endpoint.address, endpoint.ports[port.name], pod_sockets)
+                )
         if not probed:
-            text += " Whether they listen on the targetPort is unknown, because no agent has said so."
-        return target_ports.not_listening(service, port, probed) or Observation(pb.WELL, text, needs)
+            text += " Whether they listen on the targetPort is unknown, because no agent has reported it."
+        return target_ports.not_listening(service, port, probed) or Observation(pb.WELL, text, permissions)
 
-    def _without_port(self, service: core.Service, port: core.ServicePort, pod: core.Pod) -> Observation:
-        """Explains a port that the slices lack although they have ready pods."""
+    def _explain_missing_port(
+        self, service: core.Service, port: core.ServicePort, pod: core.Pod
+    ) -> Observation:
+        """Explains why the EndpointSlices have ready pods, but not this port."""
         if target_ports.is_declared(port, pod):
             return Observation(pb.BUSY, f"Its port {port.port} is about to get its endpoints.", is_minor=True)
         return target_ports.unknown_name(service, port, pod)
 
     async def _endpoints_of(self, service: core.Service) -> _Endpoints:
         key = service.metadata.namespace, service.metadata.name
-        if (known := self._endpoints.get(key)) is not None:
-            return known
+        if (result := self._endpoints.get(key)) is not None:
+            return result
         by_family: dict[str, _Endpoints] = {}
         may_sleep = False
         async for found in self._slices.iterate_by_index(BY_SERVICE, "/".join(key)):
@@ -242,15 +258,16 @@ class ServiceChecks:
             ports = {each.name: each.port for each in found.ports if each.port}
             for name in ports:
                 endpoints.counts[name] = endpoints.counts.get(name, 0) + len(ready)
-            for each in _spread(ready):
+            for each in _evenly_spaced(ready):
                 if each.targetRef.kind == "Pod" and each.targetRef.namespace == key[0] and each.addresses:
                     endpoints.sample.append(_Endpoint(each.targetRef.name, each.addresses[0], ports))
+        # Only the first IP family that has endpoints is checked.
         families = [*service.spec.ipFamilies, *sorted(by_family)]
-        known = next((by_family[each] for each in families if each in by_family), _Endpoints())
-        known.sample = _spread(known.sample)
-        known.wakes = may_sleep
-        self._endpoints[key] = known
-        return known
+        result = next((by_family[each] for each in families if each in by_family), _Endpoints())
+        result.sample = _evenly_spaced(result.sample)
+        result.may_sleep = may_sleep
+        self._endpoints[key] = result
+        return result
 
     def _ready_pods(
         self, service: core.Service, endpoints: _Endpoints
@@ -262,44 +279,57 @@ class ServiceChecks:
                 if pod is not None and is_ready(pod):
                     yield pod, endpoint
 
-    async def _without_ready_pods(self, service: core.Service, endpoints: _Endpoints) -> Observation:
-        if endpoints.verdict is None:
-            endpoints.verdict = await self._judge_pods(service, may_sleep=endpoints.wakes)
-        return endpoints.verdict
+    async def _no_ready_pods_explanation(self, service: core.Service, endpoints: _Endpoints) -> Observation:
+        if endpoints.no_ready_pods is None:
+            endpoints.no_ready_pods = await self._explain_no_ready_pods(
+                service, may_sleep=endpoints.may_sleep
+            )
+        return endpoints.no_ready_pods
 
-    async def _judge_pods(self, service: core.Service, *, may_sleep: bool) -> Observation:
-        needs = (listing(kinds.POD, service.metadata.namespace),)
-        judged = await self.judged_pods(service)
-        verdicts = [verdict for _, verdict in judged]
-        present = {verdict.state for verdict in verdicts}
-        if pb.WELL in present:
-            return Observation(pb.BUSY, "Its pods are about to become its endpoints.", needs, is_minor=True)
-        if pb.BAD in present:
+    async def _explain_no_ready_pods(self, service: core.Service, *, may_sleep: bool) -> Observation:
+        """Explains why a Service with a selector has no ready endpoint."""
+        permissions = (listing(kinds.POD, service.metadata.namespace),)
+        pods = await self.pods_with_health(service)
+        verdicts = [verdict for _, verdict in pods]
+        states = {verdict.state for verdict in verdicts}
+        if pb.WELL in states:
+            return Observation(
+                pb.BUSY, "Its pods are about to become its endpoints.", permissions, is_minor=True
+            )
+        if pb.BAD in states:
             status = next(each.status for each in verdicts if each.state == pb.BAD)
-            return Observation(pb.BAD, f"None of its pods is ready ({status}), so it answers nobody.", needs)
+            return Observation(
+                pb.BAD, f"None of its pods is ready ({status}), so it cannot answer.", permissions
+            )
         if may_sleep:
-            return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", needs)
-        if pb.BUSY in present:
-            since_ns = min(health.unready_since_ns(pod) for pod, its in judged if its.state == pb.BUSY)
+            return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", permissions)
+        if pb.BUSY in states:
+            since_ns = min(health.unready_since_ns(pod) for pod, verdict in pods if verdict.state == pb.BUSY)
             is_recent = self._now_ns < since_ns + GRACE_NS
-            text = "None of its pods is ready yet, so it answers nobody."
-            return Observation(pb.BUSY, text, needs, is_minor=is_recent)
+            text = "None of its pods is ready yet, so it cannot answer."
+            return Observation(pb.BUSY, text, permissions, is_minor=is_recent)
         if workloads := await self._workloads_of(service):
-            return _without_pods(workloads)
+            return _explain_no_pods(workloads)
         labels = ",".join(f"{key}={value}" for key, value in sorted(service.spec.selector.items()))
-        which = "No running pod" if present else "No pod"
-        text = f"{which} has the labels `{labels[:300]}`, so it answers nobody."
+        which = "No running pod" if states else "No pod"
+        text = f"{which} has the labels `{labels[:300]}`, so it cannot answer."
         is_recent = (
-            pb.LEAVING in present or self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
+            pb.LEAVING in states or self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
         )
         advice = "Compare its selector with the labels of the pods."
-        line = f"orchestra get pods --show-labels -n {service.metadata.namespace}"
+        command_line = f"orchestra get pods --show-labels -n {service.metadata.namespace}"
         return Observation(
-            pb.BUSY if is_recent else pb.BAD, text, needs, advice, line, is_recent, Cause.SELECTOR
+            pb.BUSY if is_recent else pb.BAD,
+            text,
+            permissions,
+            advice,
+            command_line,
+            is_recent,
+            Cause.SELECTOR,
         )
 
     async def _workloads_of(self, service: core.Service) -> list[RevisionedObject]:
-        """Returns the first workloads whose pods a Service would select."""
+        """Returns up to _PODS_MAX workloads whose pod templates a Service's selector matches."""
         namespace = service.metadata.namespace
         if (index := self._workloads.get(namespace)) is None:
             index = self._workloads[namespace] = LabelIndex[Name]()
@@ -312,51 +342,55 @@ class ServiceChecks:
         workloads = []
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
             await yield_if_due(for_response=True)
-            found = (
-                self._informers.find(
-                    cast("kinds.Kind[RevisionedObject]", each.workload), namespace, each.name
-                )
-                if each.workload
-                else None
+            if not each.workload:
+                continue
+            found = self._informers.find(
+                cast("kinds.Kind[RevisionedObject]", each.workload), namespace, each.name
             )
             if found is not None and selector.matches(found.spec.template.metadata.labels):
                 workloads.append(found)
         return workloads
 
     async def _blocking_policies(self, service: core.Service, port: core.ServicePort) -> Observation | None:
+        """Returns a fault if NetworkPolicies block the proxy from the first sampled pod with this port."""
         for pod, endpoint in self._ready_pods(service, await self._endpoints_of(service)):
             if port.name in endpoint.ports:
                 return await self._policies.check(pod, endpoint.address, endpoint.ports[port.name])
         return None
 
 
-def _spread(items: Sequence[T]) -> list[T]:
-    """Returns up to SAMPLE_MAX items from all over a list, so that a sample has old and new pods."""
+def _evenly_spaced(items: Sequence[T]) -> list[T]:
+    """Returns up to SAMPLE_MAX evenly spaced items, so that a sample has both old and new pods."""
     count = min(len(items), SAMPLE_MAX)
     return [items[index * len(items) // count] for index in range(count)]
 
 
-def _without_pods(workloads: Sequence[RevisionedObject]) -> Observation:
-    """Explains a Service whose selector fits these workloads, although none of them has a pod."""
+def _explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
+    """Explains a Service whose selector matches these workloads, although none of them has a pod."""
     workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
     name = Name.of(workload)
     what = f"The {name.kind} {name.name}"
-    needs = (listing(kind_of(workload), name.namespace),)
+    permissions = (listing(kind_of(workload), name.namespace),)
     if refusal := health.refusal_of(workload):
-        return Observation(pb.BAD, f"{what} cannot create its pods. {sentence(refusal)}", needs)
+        return Observation(pb.BAD, f"{what} cannot create its pods. {sentence(refusal)}", permissions)
     if progress_of(workload).wanted:
-        return Observation(pb.BUSY, f"{what} is about to create its pods.", needs, is_minor=True)
+        return Observation(pb.BUSY, f"{what} is about to create its pods.", permissions, is_minor=True)
     if waking_replicas(workload):
-        return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", needs)
+        return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", permissions)
     if kind_of(workload) is kinds.DAEMON_SET:
         return Observation(
             pb.IDLE,
-            f"{what} wants a pod on no node, so it answers nobody.",
-            needs,
+            f"{what} wants a pod on no node, so the Service cannot answer.",
+            permissions,
             cause=Cause.SCALED_TO_ZERO,
         )
-    text = f"{what} is scaled to zero, so it answers nobody."
-    line = command("scale", name, "--replicas=1")
+    text = f"{what} is scaled to zero, so the Service cannot answer."
+    command_line = command("scale", name, "--replicas=1")
     return Observation(
-        pb.IDLE, text, needs, "Scale it up, unless that is intended.", line, cause=Cause.SCALED_TO_ZERO
+        pb.IDLE,
+        text,
+        permissions,
+        "Scale it up, unless that is intended.",
+        command_line,
+        cause=Cause.SCALED_TO_ZERO,
     )

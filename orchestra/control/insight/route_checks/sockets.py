@@ -1,7 +1,8 @@
-"""Asks the agents on which TCP ports their pods listen, for the check of a Service's targetPort.
+"""Asks the agents on which TCP ports their pods listen, and caches the answers.
 
-A container's `ports` are only a declaration: a server may listen on a port that is not declared, or fail to
-listen on one that is. So the diagnosis goes by the sockets in the pod's network namespace.
+The diagnosis of why a site is down uses this to check a Service's targetPort (`services.py`). A container's
+`ports` are only a declaration: a server may listen on a port that is not declared, or fail to listen on one
+that is. So the diagnosis relies on the sockets in the pod's network namespace.
 """
 
 import asyncio
@@ -15,58 +16,59 @@ from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.session import AgentSession
 from orchestra.pb import agent_v1_pb2 as agent
 
-# One refresh asks at most so many nodes, beginning with those that were asked longest ago.
+# One refresh asks at most this many nodes, beginning with those that were asked longest ago.
 NODES_MAX: Final = 128
 
 
 class PodId(NamedTuple):
-    """A pod, as its agent knows it."""
+    """Identifies a pod by its node and its uid."""
 
     node: str
     uid: str
 
 
-class Measured(NamedTuple):
-    """The sockets of a pod at one time."""
+class PodSockets(NamedTuple):
+    """The listening sockets of a pod at one time."""
 
+    # When the agent was asked, in Unix time.
     time_ns: int
     sockets: Sequence[agent.ListeningSocket]
-    # The pod has no network of its own, so these are the sockets of its node.
+    # Whether the pod uses its node's network. Then these are all the sockets of the node.
     is_shared: bool
 
 
 class SocketCache:
-    """The latest answer about each pod. An agent before 0.6.0 gives none."""
+    """The latest answer for each pod. Agents older than 0.6.0 do not answer."""
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:
         self._hub = hub
         self._clock = clock
-        self._measured: dict[PodId, Measured] = {}
-        # When each pod was last asked about, by the loop's clock.
-        self._asked: dict[PodId, float] = {}
-        # A query outlives a refresh that stops waiting for it. Each ends within the time-out of UsageQueries.
+        self._sockets: dict[PodId, PodSockets] = {}
+        # When each pod was last queried, by the event loop's clock.
+        self._queried_at: dict[PodId, float] = {}
+        # The running queries. They continue after `refresh` has stopped waiting, until their own timeout.
         self._queries: set[asyncio.Task[None]] = set()
 
-    def get(self, pod: PodId) -> Measured | None:
-        """Returns a pod's sockets, or None if its agent has not told them."""
-        return self._measured.get(pod)
+    def get(self, pod: PodId) -> PodSockets | None:
+        """Returns a pod's sockets, or None if its agent has not reported them."""
+        return self._sockets.get(pod)
 
     async def keep_only(self, pods: Collection[PodId]) -> None:
         """Forgets all other pods."""
-        for pod in tuple(self._asked):
+        for pod in tuple(self._queried_at):
             await yield_if_due(for_response=True)
             if pod not in pods:
-                del self._asked[pod]
-                self._measured.pop(pod, None)
+                del self._queried_at[pod]
+                self._sockets.pop(pod, None)
 
     async def refresh(self, pods: Iterable[PodId], max_age_seconds: float, wait_seconds: float) -> None:
-        """Asks about the pods whose answers are older than `max_age_seconds`, and waits for the agents."""
+        """Queries the pods whose answers are older than `max_age_seconds`. Waits up to `wait_seconds`."""
         now = asyncio.get_running_loop().time()
         outdated: defaultdict[str, list[PodId]] = defaultdict(list)
         oldest: dict[str, float] = {}
         for pod in pods:
             await yield_if_due(for_response=True)
-            asked = self._asked.get(pod, -float("inf"))
+            asked = self._queried_at.get(pod, -float("inf"))
             if asked + max_age_seconds <= now and self._hub.session(pod.node) is not None:
                 outdated[pod.node].append(pod)
                 oldest[pod.node] = min(asked, oldest.get(pod.node, now))
@@ -74,7 +76,7 @@ class SocketCache:
         for node in sorted(oldest, key=oldest.__getitem__)[:NODES_MAX]:
             await yield_if_due(for_response=True)
             if (session := self._hub.session(node)) is not None:
-                self._asked.update(dict.fromkeys(outdated[node], now))
+                self._queried_at.update(dict.fromkeys(outdated[node], now))
                 query = asyncio.create_task(self._ask(session, outdated[node]))
                 self._queries.add(query)
                 query.add_done_callback(self._queries.discard)
@@ -90,7 +92,8 @@ class SocketCache:
         answers = {} if report is None else {each.uid: each for each in report.sockets}
         for pod in pods:
             answer = answers.get(pod.uid)
-            if answer is not None and pod in self._asked:
-                self._measured[pod] = Measured(time_ns, answer.listening, answer.is_shared)
+            # `keep_only` may have removed the pod meanwhile.
+            if answer is not None and pod in self._queried_at:
+                self._sockets[pod] = PodSockets(time_ns, answer.listening, answer.is_shared)
             elif report is not None:
-                self._measured.pop(pod, None)
+                self._sockets.pop(pod, None)

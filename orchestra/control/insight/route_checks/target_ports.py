@@ -1,6 +1,8 @@
-"""Says in sentences why a Service's port or its targetPort leads nowhere, and which value would work.
+"""Explains why a Service's port or its targetPort leads nowhere, and suggests a value that would work.
 
-`services` calls it.
+This is part of the diagnosis of why a site is down, and `services.py` calls it. Each result is an
+`Observation`: sentences about the Service ("it") with the state BAD (requests fail) or BUSY (a warning), and
+advice.
 """
 
 import json
@@ -11,7 +13,7 @@ from orchestra.control.insight.formatting import command
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import Name
 from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation
-from orchestra.control.insight.route_checks.sockets import Measured
+from orchestra.control.insight.route_checks.sockets import PodSockets
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import intstr, kinds
 from orchestra.objects.pods.network import long_running_ports
@@ -20,29 +22,31 @@ from orchestra.objects.traffic.peers import named_ports, shortest
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
+# How many ports of a Service are compared, to avoid suggesting a targetPort that another port has.
 _PORTS_COMPARED_MAX: Final = 100
 
 
-class Probed(NamedTuple):
+class ProbedEndpoint(NamedTuple):
     """A ready endpoint, with the sockets of its pod."""
 
     pod: core.Pod
     address: str
+    # The number to which the targetPort resolves in this pod.
     port: int
-    measured: Measured
+    pod_sockets: PodSockets
 
     @property
     def open_ports(self) -> list[int]:
         """The ports that accept connections at the endpoint's address."""
         accepting = shortest(self.address), "::" if ":" in self.address else "0.0.0.0"
-        return sorted({each.port for each in self.measured.sockets if each.address in accepting})
+        return sorted({each.port for each in self.pod_sockets.sockets if each.address in accepting})
 
     @property
     def is_starting(self) -> bool:
         """Whether a container had only just started when the sockets were read."""
         statuses = (*self.pod.status.containerStatuses, *self.pod.status.initContainerStatuses)
         started_ns = max((time_ns(each.state.running.startedAt) for each in statuses), default=0)
-        return self.measured.time_ns < started_ns + GRACE_NS
+        return self.pod_sockets.time_ns < started_ns + GRACE_NS
 
 
 def target_of(port: core.ServicePort) -> int | str:
@@ -52,11 +56,13 @@ def target_of(port: core.ServicePort) -> int | str:
 
 def missing_port(wanted: int | str, ports: Sequence[core.ServicePort]) -> Observation:
     """Returns the fault of a rule that names a port which is not among its Service's TCP ports."""
-    has = abbreviated_list([f"{each.port} ({each.name})" if each.name else str(each.port) for each in ports])
-    text = f"It has no TCP port {wanted}, only {has}." if has else "It has no TCP port."
+    available = abbreviated_list(
+        [f"{each.port} ({each.name})" if each.name else str(each.port) for each in ports]
+    )
+    text = f"It has no TCP port {wanted}, only {available}." if available else "It has no TCP port."
     advice = "Name one of its ports in the rule."
-    if meant := [each.port for each in ports if target_of(each) == wanted]:
-        advice = f"Name the Service's port {meant[0]} in the rule, not its targetPort."
+    if intended := [each.port for each in ports if target_of(each) == wanted]:
+        advice = f"Name the Service's port {intended[0]} in the rule, not its targetPort."
     return Observation(pb.BAD, text, advice=advice)
 
 
@@ -69,60 +75,62 @@ def is_declared(port: core.ServicePort, pod: core.Pod) -> bool:
 def unknown_name(service: core.Service, port: core.ServicePort, pod: core.Pod) -> Observation:
     """Returns the fault of a port whose targetPort is a name that no ready pod has. `pod` is one of them."""
     protocol = port.protocol or "TCP"
-    names = [name for its_protocol, name in named_ports(pod) if its_protocol == protocol]
-    known = (
-        f"Their {protocol} ports are named {abbreviated_list(names)}." if names else "They name no such port."
-    )
+    names = [name for port_protocol, name in named_ports(pod) if port_protocol == protocol]
+    if names:
+        known = f"Their {protocol} ports are named {abbreviated_list(names)}."
+    else:
+        known = "They name no such port."
     text = (
         f'Its port {port.port} has the targetPort "{target_of(port)}", but no container of its pods has a '
         f"{protocol} port of that name. {known}"
     )
-    advice, line = _change(service, port, names or _declared(pod, protocol))
-    needs = (listing(kinds.POD, service.metadata.namespace),)
-    return Observation(pb.BAD, text, needs, advice, line, cause=Cause.TARGET_PORT)
+    advice, command_line = _suggest_target_port(service, port, names or _declared_ports(pod, protocol))
+    permissions = (listing(kinds.POD, service.metadata.namespace),)
+    return Observation(pb.BAD, text, permissions, advice, command_line, cause=Cause.TARGET_PORT)
 
 
 def not_listening(
-    service: core.Service, port: core.ServicePort, probed: Sequence[Probed]
+    service: core.Service, port: core.ServicePort, probed: Sequence[ProbedEndpoint]
 ) -> Observation | None:
-    """Returns the fault of a TCP port on whose target some of the probed pods do not listen, or None."""
+    """Returns a fault if some of the probed pods do not listen on a TCP port's target, and otherwise None."""
     closed = [each for each in probed if each.port not in each.open_ports]
     if not closed:
         return None
+    # Prefer a pod that has had time to start.
     first = min(closed, key=lambda each: each.is_starting)
     name = first.pod.metadata.name
-    who = f"the pod {name}"
+    pod_text = f"the pod {name}"
     if len(probed) > 1:
-        who += f" ({len(closed)} of the {len(probed)} pods that were checked)"
+        pod_text += f" ({len(closed)} of the {len(probed)} pods that were checked)"
     target = target_of(port)
     text = f"Its port {port.port} has the targetPort {target}"
     if target != first.port:
         text += f", which is {first.port}"
-        text += " on the pod's node" if first.measured.is_shared else ""
-    bound = [each.address for each in first.measured.sockets if each.port == first.port]
-    line = ""
+        text += " on the pod's node" if first.pod_sockets.is_shared else ""
+    bound = [each.address for each in first.pod_sockets.sockets if each.port == first.port]
+    command_line = ""
     if bound:
         wildcard = "::" if ":" in first.address else "0.0.0.0"
         listed = abbreviated_list(bound)
-        text += f", but {who} listens there only on {listed}, and not on its address {first.address}."
+        text += f", but {pod_text} listens there only on {listed}, and not on its address {first.address}."
         advice = f"Make the application listen on {wildcard}."
-    elif first.measured.is_shared:
-        # The other sockets belong to the node and to other pods, so they are not for this caller.
-        text += f", but nothing listens there in {who}, which shares its node's network."
-        declared = _declared(first.pod, "TCP")
+    elif first.pod_sockets.is_shared:
+        # The other sockets belong to the node and to other pods, so they must not be shown to this user.
+        text += f", but nothing listens there in {pod_text}, which shares its node's network."
+        declared = _declared_ports(first.pod, "TCP")
         if target in declared or isinstance(target, str):
             advice = "Make the application listen on the port that the node gives it, as in $PORT."
         else:
-            advice, line = _change(service, port, declared)
+            advice, command_line = _suggest_target_port(service, port, declared)
     else:
         ports = first.open_ports
-        text += f", but nothing listens there in {who}. "
+        text += f", but nothing listens there in {pod_text}. "
         text += (
             f"That pod listens on {abbreviated_list([*map(str, ports)])}."
             if ports
             else "It has no open TCP port."
         )
-        advice, line = _change(service, port, ports)
+        advice, command_line = _suggest_target_port(service, port, ports)
     state = pb.BAD
     if first.is_starting:
         state = pb.BUSY
@@ -130,27 +138,32 @@ def not_listening(
     elif _may_redirect(first.pod):
         state = pb.BUSY
         text += " That is no fault if the pod redirects the port with firewall rules of its own."
-    needs = (listing(kinds.POD, service.metadata.namespace),)
-    return Observation(state, text, needs, advice, line, first.is_starting, Cause.TARGET_PORT, name)
+    permissions = (listing(kinds.POD, service.metadata.namespace),)
+    return Observation(
+        state, text, permissions, advice, command_line, first.is_starting, Cause.TARGET_PORT, name
+    )
 
 
-def _declared(pod: core.Pod, protocol: str) -> list[int]:
+def _declared_ports(pod: core.Pod, protocol: str) -> list[int]:
     return [
         port.containerPort for port in long_running_ports(pod.spec) if (port.protocol or "TCP") == protocol
     ]
 
 
 def _may_redirect(pod: core.Pod) -> bool:
+    """Whether a pod has the privileges to redirect ports with firewall rules, as a service mesh does."""
     contexts = (each.securityContext for each in (*pod.spec.initContainers, *pod.spec.containers))
     return any(each.privileged or "NET_ADMIN" in each.capabilities.add for each in contexts)
 
 
-def _change(service: core.Service, port: core.ServicePort, choices: Sequence[int | str]) -> tuple[str, str]:
-    """Returns the advice for a wrong targetPort, and a command if only one value is in question."""
+def _suggest_target_port(
+    service: core.Service, port: core.ServicePort, choices: Sequence[int | str]
+) -> tuple[str, str]:
+    """Returns the advice for a wrong targetPort, and a command if there is exactly one candidate, or ""."""
     taken = {target_of(each) for each in service.spec.ports[:_PORTS_COMPARED_MAX]}
     free = [each for each in choices if each not in taken]
     if len(free) != 1:
         return "Set the targetPort to a port on which the application listens.", ""
     patch = {"spec": {"ports": [{"port": port.port, "targetPort": free[0]}]}}
-    line = command("patch", Name.of(service), "-p", json.dumps(patch, separators=(",", ":")))
-    return f"Set the targetPort to {free[0]}.", line
+    command_line = command("patch", Name.of(service), "-p", json.dumps(patch, separators=(",", ":")))
+    return f"Set the targetPort to {free[0]}.", command_line

@@ -14,9 +14,17 @@ from orchestra.control.agents.requests.usage import ANSWER_SECONDS
 from orchestra.control.insight.addresses import selects
 from orchestra.control.insight.permissions import Rights
 from orchestra.control.insight.refs import Name
-from orchestra.control.insight.route_checks.entry_points import Entry, EntryChecks, is_entry
+from orchestra.control.insight.route_checks.entry_points import EntryPoint, EntryPointChecks, is_entry_point
 from orchestra.control.insight.route_checks.observations import Observation
-from orchestra.control.insight.route_checks.rules import Backend, Fit, Rule, Url, fit_of, host_rank, parse_url
+from orchestra.control.insight.route_checks.rules import (
+    QueriedUrl,
+    RouteRule,
+    RuleBackend,
+    RuleMatch,
+    host_rank,
+    match_rule,
+    parse_url,
+)
 from orchestra.control.insight.route_checks.services import ServiceChecks
 from orchestra.control.insight.route_checks.sockets import SocketCache
 from orchestra.control.insight.sources import Sources
@@ -45,7 +53,7 @@ class SiteChain(Chain):
         super().__init__(objects, sources.hub.informers, rights, advise)
         self._sockets = SocketCache(sources.hub, objects.clock)
         self._services = ServiceChecks(sources, self._sockets, self._now_ns)
-        self._entries = EntryChecks(sources, self._now_ns)
+        self._entries = EntryPointChecks(sources, self._now_ns)
         # The Services whose pods have their steps already.
         self._followed: set[Name] = set()
 
@@ -54,8 +62,8 @@ class SiteChain(Chain):
         kind = kind_of(obj)
         if isinstance(obj, core.Service):
             await self._probe([obj])
-            await self._service(Name.of(obj), await self._services.of_service(obj), 0)
-        elif is_entry(kind):
+            await self._service(Name.of(obj), await self._services.check_service(obj), 0)
+        elif is_entry_point(kind):
             entry = await self._entries.check(obj)
             await self._entry(entry, entry.rules, 0)
         else:
@@ -72,8 +80,8 @@ class SiteChain(Chain):
         """Returns the steps for the rules that get a URL's requests. Raises: BadRequest, NotFound."""
         url = parse_url(text)
         # Each entry for the host, with the rules that match the path.
-        candidates: list[tuple[Entry, list[tuple[Rule, Fit]]]] = []
-        async for entry in self._entries.each():
+        candidates: list[tuple[EntryPoint, list[tuple[RouteRule, RuleMatch]]]] = []
+        async for entry in self._entries.check_all():
             fits = await _fits(entry, url)
             if fits is not None and await self._lists_entry(entry.name):
                 candidates.append((entry, fits))
@@ -109,8 +117,8 @@ class SiteChain(Chain):
         step = pb.Step(depth=depth, ref=name.ref, state=state)
         texts = [start]
         for each in observations[:_SHOWN_MAX]:
-            granted = {need for need in each.needs if await self._rights.has(need)}
-            seen = each.as_seen(granted.__contains__)
+            granted = {need for need in each.required_permissions if await self._rights.has(need)}
+            seen = each.redacted(granted.__contains__)
             texts.append(seen.text)
             advice = pb.Advice(text=seen.advice, commands=[seen.command] if seen.command else [])
             if seen.advice and advice not in step.advice:
@@ -121,9 +129,11 @@ class SiteChain(Chain):
         self._steps.append(step)
         return step
 
-    async def _backends(self, entry: Entry, rules: Sequence[Rule]) -> list[tuple[Rule, Backend, Observation]]:
+    async def _backends(
+        self, entry: EntryPoint, rules: Sequence[RouteRule]
+    ) -> list[tuple[RouteRule, RuleBackend, Observation]]:
         """Checks the backends of some rules. The worst one is first."""
-        first_rules: dict[Backend, Rule] = {}
+        first_rules: dict[RuleBackend, RouteRule] = {}
         for rule in rules:
             await yield_if_due(for_response=True)
             for backend in rule.backends:
@@ -131,12 +141,12 @@ class SiteChain(Chain):
         found = (self._find(kinds.SERVICE, each.namespace, each.service) for each in first_rules)
         await self._probe(each for each in found if each is not None)
         checked = [
-            (rule, backend, await self._services.of_backend(backend, is_proxied=entry.is_ours))
+            (rule, backend, await self._services.check_backend(backend, is_proxied=entry.is_ours))
             for backend, rule in first_rules.items()
         ]
         return sorted(checked, key=lambda each: each[2].rank)
 
-    async def _entry(self, entry: Entry, rules: Sequence[Rule], depth: int) -> None:
+    async def _entry(self, entry: EntryPoint, rules: Sequence[RouteRule], depth: int) -> None:
         step = await self._step(entry.name, entry.observations, depth, entry.summary)
         if step.state == pb.IDLE:
             # That is only a note, such as on an ignored annotation.
@@ -169,7 +179,7 @@ class SiteChain(Chain):
                 step.text += f" Did you mean {' or '.join(similar[:3])}?"
         elif name not in self._followed and await self._rights.lists(kinds.POD, name.namespace):
             self._followed.add(name)
-            judged = await self._services.judged_pods(service)
+            judged = await self._services.pods_with_health(service)
             bad = sum(verdict.state == pb.BAD for _, verdict in judged)
             if bad and step.state == pb.WELL:
                 step.state = pb.BUSY
@@ -221,7 +231,7 @@ class SiteChain(Chain):
         await self._probe(services.values())
         keys = {(namespace, name) for name in services}
         shown = 0
-        async for entry in self._entries.each(namespace):
+        async for entry in self._entries.check_all(namespace):
             rules = [it for it in entry.rules if any(each[:2] in keys for each in it.backends)]
             if rules and entry.is_ours and shown < _SHOWN_MAX and await self._lists_entry(entry.name):
                 behind = [found for _, _, found in await self._backends(entry, rules)]
@@ -229,7 +239,7 @@ class SiteChain(Chain):
                     shown += 1
                     await self._entry(entry, rules, 1)
         for service in services.values():
-            observations = await self._services.of_service(service)
+            observations = await self._services.check_service(service)
             if observations[0].is_problem and Name.of(service) not in self._followed:
                 await self._service(Name.of(service), observations, 1)
         if len(self._steps) > 1:
@@ -238,7 +248,7 @@ class SiteChain(Chain):
             first.text += " But not all requests reach it."
 
 
-async def _fits(entry: Entry, url: Url) -> list[tuple[Rule, Fit]] | None:
+async def _fits(entry: EntryPoint, url: QueriedUrl) -> list[tuple[RouteRule, RuleMatch]] | None:
     """Returns the rules of an entry that match a URL, or None if it has no rule for the host at all."""
     one_label = entry.name.kind == kinds.INGRESS.kind
 
@@ -247,12 +257,12 @@ async def _fits(entry: Entry, url: Url) -> list[tuple[Rule, Fit]] | None:
         return max((each for each in ranks if each is not None), default=None)
 
     of_route = None if entry.hosts is None else rank_of(entry.hosts)
-    fits: list[tuple[Rule, Fit]] | None = None
+    fits: list[tuple[RouteRule, RuleMatch]] | None = None
     for rule in entry.rules:
         await yield_if_due(for_response=True)
         rank = rank_of(rule.hosts) if entry.hosts is None else of_route
         if rank is not None:
             fits = fits or []
-            if (fit := fit_of(rule, rank, url.path)) is not None:
+            if (fit := match_rule(rule, rank, url.path)) is not None:
                 fits.append((rule, fit))
     return fits
