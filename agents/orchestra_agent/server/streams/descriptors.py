@@ -14,7 +14,8 @@ class AsyncFile:
     def __init__(self, fd: int) -> None:
         self.fd = fd
         self._loop = asyncio.get_running_loop()
-        self._waiting: asyncio.Future[None] | None = None
+        # A future for each waiting `read` or `write`. On a terminal, both may wait at the same time.
+        self._waiters: set[asyncio.Future[None]] = set()
         self._finished = False
 
     async def read(self) -> bytes:
@@ -55,14 +56,22 @@ class AsyncFile:
             os.close(fd)
 
     def _wake(self) -> None:
-        if self._waiting is not None and not self._waiting.done():
-            self._waiting.set_result(None)
+        for waiter in self._waiters:
+            _resolve(waiter)
 
     async def _ready(self, watch: Callable[..., object], forget: Callable[[int], object]) -> None:
-        self._waiting = self._loop.create_future()
-        watch(self.fd, self._wake)
+        """Waits until the file is readable or writable, depending on the event loop's method `watch`."""
+        waiter: asyncio.Future[None] = self._loop.create_future()
+        watch(self.fd, _resolve, waiter)
+        self._waiters.add(waiter)
         try:
-            await self._waiting
+            await waiter
         finally:
+            self._waiters.remove(waiter)
             if self.fd >= 0:
                 forget(self.fd)
+
+
+def _resolve(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)

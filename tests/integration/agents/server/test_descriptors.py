@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 
 import pytest
 
@@ -67,3 +68,22 @@ async def test_writing_fails_without_a_reader() -> None:
     with pytest.raises(BrokenPipeError):
         await target.write(b"x")
     target.close()
+
+
+async def test_a_read_is_woken_after_a_write_has_had_to_wait() -> None:
+    # Like the terminal of `exec -t`, one file descriptor carries both directions.
+    ours, theirs = socket.socketpair()
+    ours.setblocking(False)
+    theirs.setblocking(False)
+    terminal = AsyncFile(ours.detach())
+    reading = asyncio.create_task(terminal.read())
+    writing = asyncio.create_task(terminal.write(bytes(10_000_000)))
+    await asyncio.sleep(0)
+    try:
+        theirs.send(b"output")
+        async with asyncio.timeout(5):
+            assert await reading == b"output"
+    finally:
+        terminal.close()
+        await asyncio.gather(writing, return_exceptions=True)
+        theirs.close()
