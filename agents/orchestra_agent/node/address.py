@@ -111,6 +111,7 @@ class NodeAddress:
         self._masters = masters
         # Whether the fallback to 127.0.0.1 is still allowed. It is not once the node has had an address.
         self._may_use_loopback = idle and not configured
+        # Whether the node has fallen back to 127.0.0.1, and has found no other address since.
         self._on_loopback = False
         # The node's current address.
         self.value = configured or former or LOOPBACK
@@ -143,6 +144,8 @@ class NodeAddress:
             self.assigned.clear()
             return
         self._may_use_loopback = False
+        if found != LOOPBACK:
+            self._on_loopback = False
         self.value = found
         self.assigned.set()
 
@@ -157,7 +160,8 @@ class NodeAddress:
                     async with asyncio.timeout(_LOOPBACK_AFTER_S if use_loopback else _POLL_S):
                         await changed.wait()
                 except TimeoutError:
-                    self._on_loopback = use_loopback
+                    if use_loopback:
+                        self._on_loopback = True
                 await asyncio.sleep(_BATCH_WAIT_S)
                 changed.clear()
                 found = await self._detect() or (LOOPBACK if self._on_loopback else "")

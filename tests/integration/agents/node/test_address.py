@@ -1,10 +1,14 @@
 """The node's address, on a network made by the test."""
 
 import asyncio
+import contextlib
 import subprocess
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 
+import pytest
+
+from orchestra_agent.node import address as address_module
 from orchestra_agent.node.address import LOOPBACK, NodeAddress, is_assigned, source_address
 from orchestra_agent.runtime.spawner.linux import syscalls
 from tests.needs import needs, needs_root
@@ -111,3 +115,24 @@ def test_is_assigned() -> None:
     assert is_assigned(LOOPBACK)
     assert is_assigned("0.0.0.0")
     assert not is_assigned("192.0.2.7")
+
+
+async def test_loopback_is_kept_until_there_is_a_route(monkeypatch: pytest.MonkeyPatch) -> None:
+    @contextlib.asynccontextmanager
+    async def no_notifications() -> AsyncIterator[asyncio.Event]:
+        yield asyncio.Event()
+
+    # One result for each poll. The first poll is that of `find`, and the second falls back to the loopback.
+    sources = ["", "", "", "", "10.0.0.2"]
+    monkeypatch.setattr(address_module, "source_address", lambda _: sources.pop(0) if sources else "")
+    monkeypatch.setattr(address_module, "is_assigned", lambda address: address == LOOPBACK)
+    monkeypatch.setattr(address_module, "_address_changes", no_notifications)
+    for name in ("_POLL_S", "_LOOPBACK_AFTER_S", "_BATCH_WAIT_S"):
+        monkeypatch.setattr(address_module, name, 0)
+    address = NodeAddress("", MASTERS)
+    await address.find()
+    async with asyncio.timeout(DEADLINE_SECONDS), contextlib.aclosing(address.changes()) as changes:
+        # A node that loses a real address does not go back to the loopback.
+        for expected in ((LOOPBACK, True), ("10.0.0.2", True), ("10.0.0.2", False)):
+            await anext(changes)
+            assert (address.value, address.assigned.is_set()) == expected
