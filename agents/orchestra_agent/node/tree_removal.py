@@ -97,6 +97,12 @@ def _flatten(folder: int, top: int, numbers: Iterator[int]) -> bool:
                 continue
             # rename(2) takes write permission for the directory itself, because its ".." changes.
             os.close(_open_writable(name, folder))
-            os.rename(name, f".{next(numbers)}", src_dir_fd=folder, dst_dir_fd=top)
+            os.rename(name, _unused_name(top, numbers), src_dir_fd=folder, dst_dir_fd=top)
             changed = True
     return changed
+
+
+def _unused_name(top: int, numbers: Iterator[int]) -> str:
+    """Returns a name that `top` does not have. An interrupted removal may have left names of this form."""
+    names = (f".{number}" for number in numbers)
+    return next(name for name in names if not os.path.lexists(f"/proc/self/fd/{top}/{name}"))

@@ -182,3 +182,13 @@ def test_a_volume_of_the_image_in_a_claim_is_warned_of(mounts, is_covered):
         container.volumeMounts.add(name=name, mountPath=path)
     warnings = list(hidden_volume_warnings(found, container, ["/data/db/"]))
     assert [each.endswith("mount the volume at /data/db") for each in warnings] == [True] * is_covered
+
+
+def test_an_interrupted_removal_is_completed(place: PodDirectory) -> None:
+    # The removal moves inner directories to the top, under the names .0, .1 and so on.
+    (place.path / ".0/inner").mkdir(parents=True)
+    (place.path / ".0/inner/file").touch()
+    for name in ("volumes/data", "volumes", "logs/main", "logs", "root"):
+        (place.path / name).rmdir()
+    place.remove()
+    assert not place.path.exists()
