@@ -20,12 +20,18 @@ class DiskUse(NamedTuple):
 
 
 def disk_use(path: str | os.PathLike[str]) -> DiskUse:
-    """Adds up everything in a directory that is on the same file system. It skips what cannot be read."""
+    """Adds up everything in a directory that is on the same file system.
+
+    As under the kubelet, a file with several hard links counts once. Unreadable entries are skipped.
+    """
     try:
         device = os.lstat(path).st_dev
     except OSError:
         return DiskUse()
-    size = files = 0
+    size = 0
+    files = 0
+    # The inodes of the files with several hard links that are counted already.
+    linked: set[int] = set()
     folders = [os.fspath(path)]
     while folders:
         try:
@@ -37,9 +43,14 @@ def disk_use(path: str | os.PathLike[str]) -> DiskUse:
                         continue
                     if status.st_dev != device:
                         continue
+                    is_folder = entry.is_dir(follow_symlinks=False)
+                    if status.st_nlink > 1 and not is_folder:
+                        if status.st_ino in linked:
+                            continue
+                        linked.add(status.st_ino)
                     size += status.st_blocks * _BLOCK_BYTES
                     files += 1
-                    if entry.is_dir(follow_symlinks=False):
+                    if is_folder:
                         folders.append(entry.path)
         except OSError:
             continue

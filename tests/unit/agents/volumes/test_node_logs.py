@@ -37,3 +37,11 @@ def test_logs_stay_with_the_pod_if_the_folder_cannot_be_made(tmp_path):
     (tmp_path / "log").touch()
     directory = started(tmp_path, "a")
     assert (directory.path / "logs/c/1.log").read_text() == "a"
+
+
+def test_hard_links_count_once_towards_disk_use(tmp_path):
+    directory = PodDirectory(tmp_path)
+    (tmp_path / "file").write_bytes(b"x" * 100_000)
+    before = directory.disk_use()
+    (tmp_path / "link").hardlink_to(tmp_path / "file")
+    assert directory.disk_use() == before
