@@ -1,6 +1,6 @@
-"""Who a caller is and what the caller may do.
+"""Authentication, authorization, and the cluster's keys and certificates.
 
-`auth` decides about rights without I/O, `pki` has the formats of keys, certificates and tokens, and `access`
-is the gate of a master, which applies both to every call. Agents use the first two, so this file imports
-nothing.
+`auth` has the authorization rules as pure functions. `pki` has the formats of keys, certificates and tokens.
+`access` applies both to every call that a master serves; start reading there. Agents use `auth` and `pki`
+but not `access`, so this file imports nothing.
 """

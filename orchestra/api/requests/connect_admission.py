@@ -1,4 +1,8 @@
-"""Shows webhooks and admission policies the requests that open a stream: Kubernetes' operation CONNECT."""
+"""Runs admission for requests that open a stream, such as exec and port-forward: the operation CONNECT.
+
+The REST API and the gRPC service Streams call it before they connect, so that webhooks and admission policies
+can reject the request.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -9,13 +13,14 @@ from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.admission.attributes import ObjectType
 
+# By subresource, the middle of the name of its options' kind, as in PodExecOptions.
 _OPTIONS: Final = {"exec": "Exec", "attach": "Attach", "portforward": "PortForward", "proxy": "Proxy"}
 
 
 async def review_connect(
     objects: ObjectStore, plural: str, subresource: str, namespace: str, name: str, fields: Mapping[str, Any]
 ) -> None:
-    """Raises an ApiError if the stream is refused. `fields` are those of its options, such as PodExecOptions.
+    """Raises an ApiError if admission rejects the stream. `fields` are its options, such as PodExecOptions.
 
     As in Kubernetes, a webhook's patch of the options has no effect on the stream.
     """
@@ -29,9 +34,9 @@ async def review_connect(
 
 
 async def review_stream(objects: ObjectStore, request: streams.StreamRequest) -> None:
-    """review_connect(), for a stream of the gRPC API."""
+    """Calls `review_connect` for a stream of the gRPC API."""
     if request.HasField("use"):
-        # It connects to no pod.
+        # This stream only keeps a Service from being scaled to zero, and connects to no pod.
         return
     if request.HasField("node_log"):
         path = f"/logs/{request.node_log.path.decode(errors='replace').lstrip('/')}"
@@ -50,6 +55,7 @@ async def review_stream(objects: ObjectStore, request: streams.StreamRequest) ->
         subresource = "portforward"
         fields = {"ports": [port.port]}
     else:
+        # "exec" or "attach".
         subresource = str(request.WhichOneof("what"))
         command = request.exec
         fields = {

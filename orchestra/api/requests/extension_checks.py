@@ -1,6 +1,7 @@
-"""Finds the servers that extend the API and do not work, for `orchestra doctor`.
+"""Finds broken webhooks and APIServices, for `orchestra doctor`.
 
-It calls each webhook as a write would, with a dry run that has nothing to store. It writes nothing.
+`api/grpc/cluster_info.py` runs these checks. They send each admission or conversion webhook a synthetic
+review, over the same path as a real write, and read the conditions of the APIServices. They write nothing.
 """
 
 import asyncio
@@ -28,13 +29,15 @@ if TYPE_CHECKING:
     from orchestra.pb import apiregistration
 
 PROBE_SECONDS: Final = 5
-# A failed call of a write counts for this long, unless a later one has worked.
+# A webhook's failure in a real write is reported for this long, unless a later call has succeeded.
 REMEMBERED_SECONDS: Final = 60
 _PROBES_AT_ONCE: Final = 128
 _ANSWER_BYTES_MAX: Final = 1 << 20
-# With these a server says that no webhook is there. Any other answer to a made-up review is a sign of life.
+# These HTTP statuses mean that no webhook is there. Any other response shows that the webhook is running.
 _ABSENT: Final = (404, 502, 503, 504)
+# How many rules or resources a message lists.
 _NAMED_MAX: Final = 6
+# The UID of the synthetic reviews, and the name of their user and their object.
 _UID: Final = "00000000-0000-4000-8000-000000000000"
 _NAME: Final = "orchestra-doctor"
 
@@ -42,7 +45,7 @@ Fault = api.ExtensionFault
 
 
 class ExtensionChecks:
-    """One examination."""
+    """One run of the checks."""
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
@@ -65,10 +68,12 @@ class ExtensionChecks:
         title = f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
         seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
         error = await self._probe(client, self._review(hook), seconds) or self._remembered(hook)
+        # Set if the webhook intercepts the creation of its own pods, which can deadlock.
         own_pods = ""
         if await webhook_pods.own_pods(self._objects, hook) is not None:
-            unless = ", unless its matchConditions leave them out" * bool(hook.spec.matchConditions)
-            own_pods = f"has to admit its own pods{unless}"
+            own_pods = "has to admit its own pods"
+            if hook.spec.matchConditions:
+                own_pods += ", unless its matchConditions leave them out"
         if error is None:
             if not own_pods:
                 return None
@@ -102,7 +107,7 @@ class ExtensionChecks:
     async def _probe(
         self, client: "WebhookClientConfig", review: bytes, seconds: float
     ) -> RemoteError | None:
-        """Returns why a server does not work, None if it does."""
+        """Sends a review to a webhook. Returns why the webhook does not work, or None if it does."""
         send = self._objects.remote.send
         headers = [("content-type", "application/json")]
         bounds: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
@@ -114,19 +119,18 @@ class ExtensionChecks:
                 except RemoteError as error:
                     if error.why is not FailureCause.REFUSED:
                         raise
-                    # A handler that the made-up review has upset may have closed the connection.
+                    # The handler may have crashed on the synthetic review and closed the connection. Any
+                    # response to a GET shows that the server is running.
                     await send(server, "GET", path, **bounds)
                     return None
             except RemoteError as error:
                 return error
-        return (
-            RemoteError(FailureCause.BAD_ANSWER, failure_message(answer))
-            if answer.status in _ABSENT
-            else None
-        )
+        if answer.status in _ABSENT:
+            return RemoteError(FailureCause.BAD_ANSWER, failure_message(answer))
+        return None
 
     def _remembered(self, hook: Hook) -> RemoteError | None:
-        """Returns the recent failure that only a real review brings about."""
+        """Returns a recent failure of a real call, if it is of a type that the probe may not reproduce."""
         record = self._objects.webhooks.calls.records.get(hook.key)
         failure = record.failure if record else None
         if failure is None or failure.why not in (FailureCause.BAD_ANSWER, FailureCause.TIMEOUT):
@@ -139,7 +143,7 @@ class ExtensionChecks:
         )
 
     def _review(self, hook: Hook) -> bytes:
-        """The dry run of a create of an empty object that the webhook is for, or else of a pod."""
+        """Returns the AdmissionReview of a dry-run create, for a matching resource or else for a pod."""
         forms = (
             form
             for form in self._objects.kinds.resources()
@@ -177,7 +181,7 @@ def _broken(client: "WebhookClientConfig", error: RemoteError) -> str:
 
 
 def _writes(hook: Hook) -> str:
-    """Words a webhook's rules, as in `create and update of pods, deployments.apps`."""
+    """Describes the writes that a webhook matches, as in `create and update of pods, deployments.apps`."""
     worded = []
     for rule in hook.spec.rules:
         operations = " and ".join("any write" if each == "*" else each.lower() for each in rule.operations)
@@ -211,6 +215,6 @@ def _unavailable(service: "apiregistration.APIService") -> Iterator[Fault]:
             yield Fault(
                 problem=f'APIService "{name}" is not available: {each.message or each.reason}. Requests for '
                 f"{spec.group}/{spec.version} fail, and tools that discover the API complain",
-                remedy=f"mend its server (see `orchestra get pods -n {namespace}`), "
+                remedy=f"fix its server (see `orchestra get pods -n {namespace}`), "
                 f"or remove it with `orchestra delete apiservice {name}`",
             )

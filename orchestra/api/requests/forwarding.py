@@ -1,4 +1,9 @@
-"""Forwards calls that only the leading master can answer, as encoded messages."""
+"""Forwards gRPC calls from a follower to the leading master, without decoding their messages.
+
+Only the leader has the agents' sessions (one long stream from each node), so only it can serve logs,
+commands, metrics and the like. A forwarded call impersonates the original caller. A master that runs as
+several processes forwards in the same way to its own control plane process.
+"""
 
 import asyncio
 import copy
@@ -18,16 +23,16 @@ from orchestra.security.access.calls import CALLER
 from orchestra.store.kv.election import Leader
 
 RETRY_MS: Final = 100
-# A leader that works has accepted a connection by then.
+# A working leader accepts a connection within this time.
 REACH_SECONDS: Final = 1.0
 _SESSION: Final = path_of(agent.DESCRIPTOR.services_by_name["Agents"].methods_by_name["Session"])
 
 
 class Forwarding:
-    """Errors, deadlines and cancellation pass through unchanged.
+    """A master's connection to the current leader. Errors, deadlines and cancellation pass through unchanged.
 
-    name: this master's. leader: the current leader. A request that is no gRPC call passes None for its
-    context, and gets the leader's errors as ApiErrors.
+    `name` is this master's name, and `leader` returns the current leader. The methods take the `context` of
+    the incoming gRPC call. For any other request it is None, and the leader's errors are raised as ApiErrors.
     """
 
     def __init__(self, name: str, leader: Callable[[], Leader | None], tls: TlsFor = no_tls) -> None:
@@ -35,18 +40,19 @@ class Forwarding:
         self._channel_tls: Tls | None = None
         self._name = name
         self._leader = leader
-        # Where this master's control plane takes calls if it runs in another process, or "".
-        self.own_control_plane: Callable[[], str] = str
+        # Returns the address of this master's control plane if that runs in another process, or else "".
+        self.own_control_plane: Callable[[], str] = lambda: ""
+        # The address that `_channel` connects to.
         self._address = ""
         self._channel: Channel | None = None
-        # How many calls each channel carries; one to an earlier leader closes with its last call.
+        # The number of calls on each channel. A channel to an earlier leader closes with its last call.
         self._calls: dict[Channel, int] = {}
         self._closed = False
         self._keepalive = SESSION_KEEPALIVE
         self._siblings: list[Forwarding] = []
 
     def sibling(self, keepalive: Keepalive) -> "Forwarding":
-        """Another Forwarding, with a connection of its own. It closes with this one."""
+        """Returns a copy with a connection of its own. Closing this object also closes the copy."""
         made = copy.copy(self)
         made._channel = None
         made._calls = {}
@@ -77,7 +83,7 @@ class Forwarding:
     async def stream(
         self, method: str, request: bytes, context: Context | None
     ) -> AsyncGenerator[bytes, None]:
-        """Forwards a server-streaming call; yields the encoded responses. Raises: as unary()."""
+        """Forwards a server-streaming call, and yields the encoded responses. It raises like `unary`."""
 
         def begin(channel: Channel) -> Call:
             return channel.unary_stream(method)(
@@ -91,7 +97,7 @@ class Forwarding:
     async def both(
         self, method: str, requests: AsyncIterator[bytes], context: Context | None, metadata: Metadata = ()
     ) -> AsyncGenerator[bytes, None]:
-        """Forwards a bidirectional call, with more metadata if given. Raises: as unary()."""
+        """Forwards a bidirectional stream, with additional `metadata`. It raises like `unary`."""
 
         def begin(channel: Channel) -> Call:
             return channel.stream_stream(method)(
@@ -103,7 +109,7 @@ class Forwarding:
                 yield response
 
     async def reaches_leader(self, context: Context) -> bool:
-        """Whether a call could be forwarded now. Bound: REACH_SECONDS."""
+        """Whether a call could be forwarded now. It waits for at most REACH_SECONDS."""
         try:
             channel = await self._acquire(context)
         except Unavailable:
@@ -119,13 +125,16 @@ class Forwarding:
 
     @asynccontextmanager
     async def session(self, context: Context, metadata: Metadata = ()) -> AsyncIterator[Call]:
-        """A Session call at the leader, in the calling agent's name and encoded. Raises: as unary()."""
+        """Opens the calling agent's Session stream at the leader, with encoded messages.
+
+        It raises like `unary`.
+        """
         channel = await self._acquire(context)
         call = channel.stream_stream(_SESSION)(metadata=(*self._metadata(), *metadata))
         try:
             yield call
         except CallError as error:
-            # The call keeps its error, whose traceback would close a cycle.
+            # The call refers to its error, so the error's traceback would create a reference cycle.
             await self._raise(error.with_traceback(None), context)
         finally:
             call.cancel()
@@ -148,7 +157,9 @@ class Forwarding:
     async def close(self) -> None:
         """Ends all forwarded calls."""
         self._closed = True
-        channels = {*self._calls, *((self._channel,) if self._channel is not None else ())}
+        channels = set(self._calls)
+        if self._channel is not None:
+            channels.add(self._channel)
         self._channel = None
         self._address = ""
         self._calls.clear()
@@ -156,21 +167,23 @@ class Forwarding:
             await each.close()
 
     def _metadata(self) -> Metadata:
-        """The leader checks the caller's rights again, and audits the call under its name."""
+        """Returns the metadata that impersonates the caller, whom the leader authorizes and audits again."""
         user = CALLER.get().user
         return ((FORWARDED_BY, self._name), *impersonation_metadata(user.name, user.groups))
 
     async def _acquire(self, context: Context | None) -> Channel:
-        """The channel to the leader, for one call; end it with _release()."""
+        """Returns the channel to the leader, for one call. Pass it to `_release` afterwards."""
         forwarded_by = dict(context.invocation_metadata() if context else ()).get(FORWARDED_BY)
         leader = self._leader()
         if forwarded_by is not None:
-            # Never twice: two masters that each take the other for the leader would loop.
+            # Never forward twice: two masters that each consider the other the leader would loop.
             raise _unavailable(
                 f"this master does not lead, but {str(forwarded_by)!r} forwarded the call to it"
             )
-        if leader is not None and leader.name == self._name and (address := self.own_control_plane()):
-            leader = Leader("", address)
+        if leader is not None and leader.name == self._name:
+            address = self.own_control_plane()
+            if address:
+                leader = Leader("", address)
         if leader is None or not leader.address or self._closed:
             raise _unavailable("no master leads now: check that a majority of them runs")
         if leader.name == self._name:
@@ -214,4 +227,5 @@ def _time_left(context: Context | None) -> float | None:
 
 
 def _unavailable(why: str, *, not_done: bool = True) -> Unavailable:
+    """Returns a retryable error. `not_done` promises that the call had no effect."""
     return Unavailable(f"{why}; retry", retry_after_ms=RETRY_MS, not_done=not_done)

@@ -1,4 +1,7 @@
-"""Reads the HTTP/1.1 response of a pod or another server from a Connection."""
+"""Reads an HTTP/1.1 response from a `ByteStream` with h11.
+
+The REST API's proxy to pods and the master's client for webhooks (`outbound/`) share it.
+"""
 
 import asyncio
 from typing import Final
@@ -8,18 +11,18 @@ import h11
 from orchestra.aio.rpc.web import Headers
 from orchestra.api.requests.tunnel import Connection
 
-# The arguments for zlib, by Content-Encoding. 47 takes the header of gzip as well as zlib's own.
+# zlib's `wbits` argument, by Content-Encoding. 47 accepts both a gzip header and a zlib header.
 PACKED: Final = {"gzip": 47, "deflate": 47}
 
 
 async def next_event(http: h11.Connection, port: Connection) -> object:
-    """Returns the next part of the response. Raises: ApiError, OSError, h11.ProtocolError."""
+    """Returns the next h11 event of the response. Raises: ApiError, OSError, h11.ProtocolError."""
     while (event := http.next_event()) is h11.NEED_DATA:
         data = await port.read()
         if not data and http.their_state is h11.SEND_RESPONSE:
             raise ConnectionResetError("it closed the connection without a response")
         http.receive_data(data)
-    # One piece from the port may hold thousands of small chunks.
+    # Yield to the event loop, because one read may hold thousands of small chunks.
     await asyncio.sleep(0)
     return event
 

@@ -1,4 +1,10 @@
-"""The service Insight for both doors: the leader answers, and the others forward and copy its history."""
+"""The gRPC service Insight, which supplies the dashboard's overview, explanations and history.
+
+The gRPC and REST APIs both call this class. Only the leading master computes the answers, in
+`control/insight`, so a follower forwards each request. A follower also keeps a copy of the history, so that
+it survives a change of leader. The history consists of samples of resource usage, and of marks, which are
+entries on a timeline such as an Event or a user's change of an object.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -30,19 +36,20 @@ _RETRY_SECONDS: Final = 1.0
 
 
 class Insight:
-    """Its methods with capitals are those of the service. A request of the REST API has no context."""
+    """The capitalized methods are the service's RPCs. Their `context` is None for a REST request."""
 
     def __init__(self, objects: ObjectStore, forwarding: Forwarding) -> None:
         self._objects = objects
         self._forwarding = forwarding
         self.history = History(self._now())
+        # The object that answers requests while this master leads, and None while it does not.
         self._term: Term | None = None
 
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
     async def lead(self, term: "Term", interval_seconds: float) -> None:
-        """Answers and records until it is cancelled at the end of this master's term."""
+        """Serves requests and records history with `term`, until this master stops leading and cancels it."""
         self._term = term
         try:
             await term.run(interval_seconds)
@@ -56,7 +63,7 @@ class Insight:
             await first_of(self._copy(), leader_changed())
 
     async def _copy(self) -> None:
-        # The last leader may have been in the middle of a round.
+        # Repeat the last two sampling intervals, which the previous leader may not have completed.
         request = pb.CopyRequest(since=max(0, self.history.shelf.newest - 2 * STEP_SECONDS))
         try:
             async with aclosing(self._stream("CopyHistory", request, None)) as parts:
@@ -67,14 +74,14 @@ class Insight:
         await asyncio.sleep(_RETRY_SECONDS)
 
     async def tell(self, marks: pb.HistoryPart) -> None:
-        """Gives the leader marks in this master's name. Raises: ApiError."""
+        """Sends marks to the leader, as this master and not as a user. Raises: ApiError."""
         CALLER.set(AsMaster())
         await self.AddMarks(marks)
 
     async def Overview(
         self, request: pb.OverviewRequest, context: Context | None = None
     ) -> AsyncGenerator[bytes, None]:
-        """Yields encoded updates. Raises: ApiError."""
+        """Yields encoded updates of the cluster's overview. Raises: ApiError."""
         if self._term is None:
             async with aclosing(self._stream("Overview", request, context)) as forwarded:
                 async for encoded in forwarded:
@@ -85,13 +92,13 @@ class Insight:
                 yield update.SerializeToString(deterministic=True)
 
     async def Why(self, request: pb.Ref, context: Context | None = None) -> pb.Explanation:
-        """Explains an object. Raises: ApiError."""
+        """Explains the state of an object. Raises: ApiError."""
         if self._term is None:
             return pb.Explanation.FromString(await self._forward("Why", request, context))
         return await self._term.why(request)
 
     async def WhyUrl(self, request: pb.UrlRequest, context: Context | None = None) -> pb.Explanation:
-        """Explains the rules for a URL. Raises: ApiError."""
+        """Explains how the cluster's routing rules handle a URL. Raises: ApiError."""
         if self._term is None:
             return pb.Explanation.FromString(await self._forward("WhyUrl", request, context))
         return await self._term.why_url(request.url)
@@ -103,7 +110,7 @@ class Insight:
         return await self._term.look_back(request, self._now())
 
     async def CopyHistory(self, request: pb.CopyRequest, context: Context) -> AsyncGenerator[Any, None]:
-        """Sends this master's history to another one, which ends the call when the leader changes."""
+        """Streams the leader's history to a follower, which ends the call when the leader changes."""
         _require_master()
         if self._term is None:
             raise Unavailable("this master does not lead", retry_after_ms=1000, not_done=True)
@@ -112,7 +119,7 @@ class Insight:
                 yield part
 
     async def AddMarks(self, request: pb.HistoryPart, context: Context | None = None) -> pb.AddMarksResponse:
-        """Takes the marks of another master. Raises: ApiError."""
+        """Adds another master's marks to the history. Raises: ApiError."""
         _require_master()
         if self._term is None:
             await self._forward("AddMarks", request, context)
@@ -131,9 +138,10 @@ class Insight:
 
 
 def _require_master() -> None:
-    """Refuses all but a master that calls for itself: no user writes the history of who has changed what."""
+    """Raises Forbidden unless a master calls on its own behalf. Users must not forge the history."""
     actor = CALLER.get().actor
     user = CALLER.get().user
+    # In a cluster without access control, every caller is UNSECURED, including the masters.
     is_master = actor == UNSECURED or actor.name.startswith(MASTER_PREFIX)
     if not is_master or user.name != API_SERVER.name:
         raise Forbidden("only masters may call this")

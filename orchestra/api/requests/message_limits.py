@@ -1,7 +1,8 @@
-"""Refuses a gRPC request with too many values before it is parsed. The API's port and etcd's port use it.
+"""Rejects a gRPC request with too many values before it is parsed, in Orchestra's API and in etcd's API.
 
-Two bytes encode a whole message, which takes hundreds of bytes once it is parsed. So parsing a request of
-4 MiB could take a gigabyte, and pause the event loop for most of a second.
+A value is one field or list element, at any depth. Two bytes can encode an empty message, which takes
+hundreds of bytes once it is parsed. So parsing a request of 4 MiB could take a gigabyte, and pause the event
+loop for most of a second.
 """
 
 from dataclasses import replace
@@ -17,16 +18,18 @@ from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec.wire import count_values
 
-# Above the limits of every kind, so that an object is refused with the limit of its own kind.
+# This is above the limit of every kind, so that a large object gets the error for its own kind's limit.
 OBJECT_VALUES_MAX: Final = 300_000
 # A transaction of etcd's API that is not nested has fewer than 4,000 values.
 ETCD_VALUES_MAX: Final = 10_000
 # A shorter request is parsed in a few milliseconds, whatever it holds.
 _SHORT_BYTES: Final = 32 << 10
+# Counting up to this many values is fast enough for the event loop.
 _FEW_VALUES: Final = 1000
 # The messages of a stream are counted on the event loop, so they have a lower limit.
 _STREAMED_VALUES_MAX: Final = 10_000
-# Agents send batches of statuses, and other masters relay them. Both are authorized before the first is read.
+# The services whose streams have no limit. Agents send large batches of statuses, and other masters relay
+# them. Both are authorized before their first message is read.
 _UNLIMITED_STREAMS: Final = ("Agents",)
 
 
@@ -44,7 +47,7 @@ def with_value_limit(
 ) -> Method:
     """Wraps a method so that it parses only requests of at most `values_max` values.
 
-    refusal: the status for one with more, in place of the API's own error.
+    `refusal` is the status code and message for a larger request, in place of the default error.
     """
     if method.streams_requests and descriptor.containing_service.name in _UNLIMITED_STREAMS:
         return method
@@ -84,6 +87,7 @@ def with_value_limit(
 
 
 async def _has_more_values_aside(message: Descriptor, data: bytes, limit: int) -> bool:
+    """Like `_has_more_values`, but counts in a thread if there are many values."""
     # Most long requests are a few long strings, and need no thread.
     if not _has_more_values(message, data, _FEW_VALUES):
         return False
@@ -94,5 +98,5 @@ def _has_more_values(message: Descriptor, data: bytes, limit: int) -> bool:
     try:
         return count_values(message, data, limit) > limit
     except ValueError:
-        # The parser stops at the same mistake, and reports it.
+        # The data is malformed. The parser stops at the same position, and reports the error.
         return False

@@ -1,4 +1,8 @@
-"""Selectors, versions, page sizes and watch limits of requests, and what a delete may show of an object."""
+"""The parts of list, watch and delete requests that a master's APIs share.
+
+This module parses selectors and resource versions, limits the size of pages and the number of watches, and
+keeps callers from reading old revisions or deleted objects that their roles do not cover.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -23,22 +27,22 @@ from orchestra.store.objects.lists.lister import EncodedPage
 LIST_ITEMS_DEFAULT: Final = 500
 LIST_ITEMS_MAX: Final = 5000
 WATCHES_MAX: Final = 8192
-# A watch ends when its kind's definition changes or goes. Until then it can send the last deletions.
+# A watch of a custom kind ends this long after its CustomResourceDefinition changes or is deleted. The delay
+# lets it deliver the last deletions.
 _DRAIN_SECONDS: Final = 1.0
 
 
 def selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | None, FieldSelector | None]:
     """Parses the selectors of a request. The store checks the fields of a custom kind. Raises: BadRequest."""
-    return (
-        parse_label_selector(labels) if labels else None,
-        parse_field_selector(fields, cast(Any, kind.message if kind.is_built_in else None))
-        if fields
-        else None,
-    )
+    label_selector = parse_label_selector(labels) if labels else None
+    if not fields:
+        return label_selector, None
+    message = cast(Any, kind.message if kind.is_built_in else None)
+    return label_selector, parse_field_selector(fields, message)
 
 
 def revision_of(resource_version: str) -> int:
-    """Returns the revision that a request names, 0 for none. Raises: BadRequest."""
+    """Returns the store revision for a resource version, or 0 for an empty one. Raises: BadRequest."""
     text = resource_version
     if text and not (text.isascii() and text.isdigit() and len(text) < 20):
         raise BadRequest(f'resource version "{text[:32]}" is not valid: use one that the server gave')
@@ -46,10 +50,10 @@ def revision_of(resource_version: str) -> int:
 
 
 async def namespace_begins_after(store: Store, asked: Attributes, revision: int) -> int:
-    """Returns the revision that created the namespace, if the caller may not read `revision`, or else 0.
+    """Returns 0 if the caller may read `revision`, and otherwise the revision that created the namespace.
 
-    The store keeps old revisions for as long as little is written. They may hold the objects of an earlier
-    namespace of the same name, which a role in the present one must not show.
+    The store may keep old revisions for a long time. They can hold the objects of a deleted namespace with
+    the same name, which a role in the present namespace must not reveal.
     """
     caller = CALLER.get()
     if revision <= 0 or not asked.namespace or caller.user.is_superuser:
@@ -62,7 +66,7 @@ async def namespace_begins_after(store: Store, asked: Attributes, revision: int)
 
 
 async def check_past_read(objects: ObjectStore, verb: str, kind: Kind, namespace: str, revision: int) -> None:
-    """Raises Expired if `revision`, the first that a list or a watch reads, is before the namespace."""
+    """Raises Expired if a list or a watch would read a revision from before the namespace was created."""
     asked = Attributes(verb, kind.group, kind.plural, namespace if kind.namespaced else "")
     if created := await namespace_begins_after(objects.store, asked, revision):
         raise Expired(
@@ -71,7 +75,7 @@ async def check_past_read(objects: ObjectStore, verb: str, kind: Kind, namespace
 
 
 async def check_continue(objects: ObjectStore, kind: Kind, namespace: str, token: str) -> None:
-    """check_past_read() for the revision in a continue token, which a caller can make up."""
+    """Calls `check_revision_readable` for the revision in a continue token, which a caller can forge."""
     if token and namespace and kind.namespaced:
         await check_past_read(objects, "list", kind, namespace, revision_in(token))
 
@@ -85,10 +89,10 @@ async def page_within(
     convert: Callable[[Sequence[bytes]], Awaitable[Sequence[bytes]]] | None = None,
     **selection: Any,
 ) -> EncodedPage:
-    """Reads a page for a door that sends it as one message. A limit of 0 asks for the default size.
+    """Lists one page that fits into a response of `bytes_max`. A `limit` of 0 asks for the default size.
 
-    `convert` turns stored objects into the items of the response, which may be larger.
-    Raises: BadRequest, and what `ObjectStore.list_encoded` raises, which gets `selection`.
+    `convert` turns stored objects into the items of the response, which may be larger. `selection` is passed
+    to `ObjectStore.list_encoded`. Raises: BadRequest, and the errors of that method.
     """
     if limit < 0:
         raise BadRequest(f"limit must not be negative: {limit}")
@@ -101,8 +105,8 @@ async def page_within(
             fitting = await _fitting(await convert(fitting), bytes_max)
         if len(fitting) == len(page.items):
             return replace(page, items=fitting)
-        # Rare: large objects, of which fewer fit. List again, for a continue token that matches the last one
-        # sent.
+        # Not all objects fit, which is rare. List again with a lower limit, to get the continue token that
+        # matches the last object sent.
         limit = len(fitting)
 
 
@@ -121,7 +125,7 @@ async def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
 
 
 async def shown_if_readable(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
-    """Returns the object, or only its names and uid to a caller that may not read it."""
+    """Returns the object if the caller may read it, and otherwise only its name, namespace and UID."""
     metadata = obj.metadata
     if await CALLER.get().may(Attributes("get", kind.group, kind.plural, metadata.namespace, metadata.name)):
         return obj
@@ -132,12 +136,12 @@ async def shown_if_readable(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
 
 
 async def shown_after_delete(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
-    """Returns what a caller sees of an object that it has deleted. That right does not show a Secret."""
+    """Returns a deleted object for the response. The permission to delete must not reveal a Secret's data."""
     return await shown_if_readable(kind, obj) if kind is SECRET else obj
 
 
 class Watches:
-    """Opens the watches of a master's callers, at all doors together. Bound: `watches_max` at a time."""
+    """Opens the watches of a master's callers, and limits their total number across its APIs."""
 
     def __init__(self, objects: ObjectStore, watches_max: int = WATCHES_MAX) -> None:
         self._objects = objects
@@ -145,14 +149,17 @@ class Watches:
         self.count = 0
 
     async def check_start(self, kind: Kind, namespace: str, revision: int) -> None:
-        """Raises Expired if the caller may not see the changes after a revision. 0 stands for the newest."""
+        """Raises Expired if the caller may not see the changes after a revision. 0 means the newest."""
         if revision:
             await check_past_read(self._objects, "watch", kind, namespace, revision + 1)
 
     @contextmanager
     def open(self, kind: Kind, namespace: str, **selection: Any) -> Iterator[ObjectWatch]:
-        """Yields a watch as `ObjectStore.watch` makes it. Raises: TooManyRequests, BadRequest."""
-        # The last eighth is kept for the cluster's owners.
+        """Opens a watch with `ObjectStore.watch`, and closes it afterwards.
+
+        Raises: TooManyRequests, BadRequest.
+        """
+        # The last eighth is reserved for superusers.
         limit = self._watches_max if CALLER.get().user.is_superuser else self._watches_max * 7 // 8
         if self.count >= limit:
             raise TooManyRequests(

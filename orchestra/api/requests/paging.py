@@ -1,7 +1,7 @@
 """Paging of gRPC responses, so that each fits into the 4 MiB that gRPC libraries accept by default.
 
-Objects.List always pages. The other methods that return lists page only if the request has a `limit`, because
-programs that were written before they could page expect the whole list.
+The method Objects.List always pages. The other methods that return lists page only if the request has a
+`limit`, because clients of earlier releases expect the whole list.
 """
 
 import zlib
@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from orchestra.aio.rpc.limits import GRPC_DEFAULT_RESPONSE_BYTES_MAX
 from orchestra.base.errors import BadRequest, Expired
 
-# What the items of one page may take. The rest is for the continue token and the page's other fields.
+# The total size of a page's items. The remainder is for the continue token and the page's other fields.
 PAGE_BYTES_MAX: Final = GRPC_DEFAULT_RESPONSE_BYTES_MAX - 4096
 # The most that protobuf adds to an item of a page: tags and lengths.
 ITEM_OVERHEAD_BYTES: Final = 16
@@ -56,7 +56,7 @@ def page_of(items: Sequence[Item], request: PageRequest) -> tuple[Sequence[Item]
 
 
 def _token(items: Sequence[Message], position: int) -> str:
-    """A position in the list, with a checksum of the item before it."""
+    """Returns a continue token: a position in the list, with a checksum of the item before it."""
     return f"{position}-{zlib.crc32(items[position - 1].SerializeToString(deterministic=True)):08x}"
 
 

@@ -1,4 +1,13 @@
-"""Logs, commands and ports of pods, for both doors: finds the pod, and opens a stream to its agent."""
+"""Opens the streams for logs, exec, attach and port forwarding, for both the gRPC and the REST API.
+
+Masters never connect to nodes. Each node's agent keeps one stream, its session, open to the leading master,
+whose `AgentHub` holds all sessions. To open a stream, the leader creates a relay and sends its ID through the
+session. The agent then calls back with that ID, and the relay joins that call to the client's. A follower
+forwards the whole request to the leader.
+
+A request with the field `use` connects to nothing. It keeps a Service from being scaled to zero while it is
+open. A port request with `for_master` is a master's own connection to a webhook or an aggregated server.
+"""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractContextManager, aclosing, nullcontext
@@ -25,13 +34,14 @@ if TYPE_CHECKING:
 PORT_MAX: Final = 65535
 _READ: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
 _OPEN: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
+# The pod subresource that authorizes each type of StreamRequest.
 _SUBRESOURCES: Final = {"exec": "exec", "attach": "attach", "port": "portforward", "use": "portforward"}
 
 
 class PodStreams:
-    """Opens streams to agents. The leading master has their sessions, and the others forward to it.
+    """Opens streams to agents. The APIs authorize the caller before they use this class.
 
-    `hub` returns the sessions while this master leads. The doors check the caller's rights.
+    `hub` returns the AgentHub while this master leads, and otherwise None.
     """
 
     def __init__(
@@ -50,7 +60,7 @@ class PodStreams:
     def open(
         self, request: streams.StreamRequest, inputs: AsyncIterator[bytes], context: Context | None = None
     ) -> AsyncGenerator[bytes, None]:
-        """Passes encoded StreamInputs on, and yields encoded StreamOutputs. Raises: ApiError."""
+        """Sends encoded StreamInputs to the agent, and yields its encoded StreamOutputs. Raises: ApiError."""
         if (hub := self._hub()) is None:
             return self._forwarding.both(_OPEN, _opening(request, inputs), context)
         if request.HasField("use"):
@@ -68,7 +78,7 @@ class PodStreams:
         options.container = choose_container(pod, options.container)
         _check(options)
         if (session := hub.session(pod.spec.nodeName)) is not None:
-            # The node's clock stamps the log's lines.
+            # The log's timestamps come from the node's clock, so convert the times in the options to it.
             session.clock.translate_to_send(options)
 
         def order(id_: str) -> agent.MasterMessage:
@@ -104,14 +114,19 @@ class PodStreams:
                 if not session.serves_node_logs:
                     raise BadRequest(f'the agent of node "{node}" is too old to serve its logs: upgrade it')
             elif node:
-                uid, what = "", f'port {_port(request)} of node "{node}"'
+                uid = ""
+                what = f'port {_port(request)} of node "{node}"'
                 session = session_of(hub, node)
             else:
                 pod = await find_pod(self._objects, request.namespace, request.pod)
-                uid, what, node = pod.metadata.uid, complete(request, pod), pod.spec.nodeName
+                uid = pod.metadata.uid
+                what = complete(request, pod)
+                node = pod.spec.nodeName
                 session = session_of_pod(hub, pod)
-                # A master keeps its own connections open between two calls, and tells of each call instead.
-                using = using if for_master else hub.service_use.using_pod(pod)
+                # An open stream keeps the pod from being scaled to zero. A master's own connection does not,
+                # because it stays open while idle. The master reports each call with `use` instead.
+                if not for_master:
+                    using = hub.service_use.using_pod(pod)
             with using:
                 async with aclosing(
                     open_stream(hub, session, what, order, inputs, for_master=for_master)
@@ -119,16 +134,16 @@ class PodStreams:
                     async for message in outputs:
                         yield message
         except Unavailable as error:
-            # A master's call waits for an agent that restarts, because the pod still runs.
+            # `not_done` makes the master retry its own call while the agent restarts, as the pod still runs.
             error.not_done |= for_master and hub.is_about_to_reconnect(node)
             raise
 
 
 def right_to_open(request: streams.StreamRequest) -> Attributes:
-    """Returns the right that the caller needs for a stream.
+    """Returns the permission that the caller needs for a stream. Raises: BadRequest.
 
-    Only a master may say that a connection carries one request of a proxy. Others could send anything on it.
-    Raises: BadRequest.
+    With `port.proxy`, the stream is authorized as one request to the REST API's proxy subresource. Only a
+    master may claim that, because any other caller could send arbitrary traffic over the connection.
     """
     port = request.port
     is_master = CALLER.get().actor.is_superuser
@@ -169,11 +184,7 @@ async def open_pod_stream(
     order: Callable[[str], agent.MasterMessage],
     inputs: AsyncIterator[bytes] | None = None,
 ) -> AsyncGenerator[bytes, None]:
-    """Orders the pod's agent to dial back, and yields the messages that it sends, encoded.
-
-    what: names the stream in errors, as in `log of pod "web"`. order: makes the order, given the relay's id.
-    Raises: BadRequest, Unavailable, TooManyRequests.
-    """
+    """Calls `open_stream` for the agent of a pod. Raises: BadRequest, Unavailable, TooManyRequests."""
     async with aclosing(open_stream(hub, session_of_pod(hub, pod), what, order, inputs)) as messages:
         async for message in messages:
             yield message
@@ -204,7 +215,11 @@ async def open_stream(
     *,
     for_master: bool = False,
 ) -> AsyncGenerator[bytes, None]:
-    """`open_pod_stream` for an agent that is connected."""
+    """Asks an agent to call back, and yields the encoded messages that it sends.
+
+    `description` names the stream in errors, as in `log of pod "web"`. `make_open_message` returns the
+    message for the agent, given the relay's ID. `inputs` are passed on to the agent.
+    """
     relay = hub.relays.open(session.node, f"the {what}", inputs, for_master=for_master)
     try:
         session.outbox.send(order(relay.id))
@@ -223,7 +238,7 @@ async def find_pod(objects: ObjectStore, namespace: str, name: str) -> "core.Pod
 
 
 def choose_container(pod: "core.Pod", asked: str) -> str:
-    """The container asked for; without a name, the pod's only one.
+    """Returns the requested container's name, or the pod's only container if the request names none.
 
     Raises: BadRequest, which lists the pod's containers.
     """
@@ -248,7 +263,7 @@ def choose_container(pod: "core.Pod", asked: str) -> str:
 
 
 def complete(request: streams.StreamRequest, pod: "core.Pod") -> str:
-    """Checks the request and fills in the container. Returns what to call the stream in errors.
+    """Checks the request and fills in its container. Returns the description of the stream for errors.
 
     Raises: BadRequest.
     """

@@ -1,4 +1,4 @@
-"""Questions about what users may do."""
+"""The parts of SubjectAccessReviews and SelfSubjectRulesReviews that the gRPC and REST APIs share."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -13,14 +13,17 @@ _GROUPS_MAX: Final = 256
 
 
 def reviewed_user(name: str, groups: Sequence[str]) -> User:
-    """Returns the user that a review asks about. It gets no group that is not named. Raises: BadRequest."""
+    """Returns the user that a review asks about, with only the groups that it names. Raises: BadRequest."""
     if not (name or groups) or len(groups) > _GROUPS_MAX:
         raise BadRequest(f"a review names a user or a group, and at most {_GROUPS_MAX} groups")
     return User(name, tuple(groups))
 
 
 async def own_rules(gate: Gate, namespace: str) -> list[rbac.PolicyRule]:
-    """Returns the rules of the caller's roles in a namespace, as of now. Raises: ApiError."""
+    """Returns the current RBAC rules of the caller in a namespace. Raises: ApiError.
+
+    `gate` is the master's access control.
+    """
     gate.policy.cache_roles()
     await gate.policy.catch_up()
     return list(gate.policy.rules_of(CALLER.get().user, namespace))

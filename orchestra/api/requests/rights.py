@@ -1,4 +1,4 @@
-"""The rights that requests about objects need."""
+"""Computes the authorization attributes of requests for API objects, for the gRPC and REST APIs."""
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects.field_selectors import parse_field_selector
@@ -7,7 +7,7 @@ from orchestra.security.auth.model import Attributes
 
 
 def about(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "") -> Attributes:
-    """Returns the right to act on one object, or on a collection if `name` is empty."""
+    """Returns the attributes of a request for one object, or for a collection if `name` is empty."""
     if not kind.namespaced:
         # As in Kubernetes, the roles within a namespace count for the Namespace itself.
         namespace = name if kind is NAMESPACE and verb not in ("list", "watch") else ""
@@ -15,8 +15,9 @@ def about(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "
 
 
 def about_selected(verb: str, kind: Kind, namespace: str, field_selector: str) -> Attributes:
-    """Returns the right to act on what a selector chooses. One name, or one node's pods, needs less than all.
+    """Returns the attributes of a request for a collection, with the name and the node that it selects.
 
+    A caller may be allowed to list one name, or one node's pods, without being allowed to list everything.
     Raises: BadRequest for a malformed selector.
     """
     if not field_selector:
@@ -28,7 +29,7 @@ def about_selected(verb: str, kind: Kind, namespace: str, field_selector: str) -
 
 
 def selected_name(field_selector: str) -> str:
-    """Returns the one name that a selector chooses. It is "" for none, and for a malformed selector."""
+    """Returns the metadata.name that a field selector requires, or "" if there is none or it is malformed."""
     try:
         return parse_field_selector(field_selector).exact("metadata.name") or ""
     except BadRequest:

@@ -1,4 +1,9 @@
-"""Wakes the pods of a Service, and keeps them awake, for a request that this master passes on."""
+"""Wakes a Service that was scaled to zero, and keeps it awake during a request that this master sends to it.
+
+Orchestra can scale an idle workload to zero, and scales it up again when its Service is used. The REST API's
+proxy and the calls to webhooks go directly to pods, so they report their use to the leading master: they keep
+a `use` stream open, on which the leader sends a message once an endpoint is ready.
+"""
 
 import asyncio
 import contextvars
@@ -28,7 +33,8 @@ async def in_use(
 ) -> AsyncIterator[None]:
     """Waits until the Service has a ready endpoint, and keeps its pods awake while the block runs.
 
-    The caller bounds the wait. The block also begins if the leader refuses, and then finds no endpoint.
+    The caller must set a timeout. If the leader rejects the request, the block runs anyway, and finds no
+    endpoint. `leader_changed` returns when another master becomes the leader.
     """
     request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=service))
     ready = asyncio.Event()
@@ -43,7 +49,10 @@ async def in_use(
         try:
             while True:
                 with suppress(Unavailable):
-                    await first_of(hold(), *([leader_changed()] if leader_changed else ()))
+                    if leader_changed is None:
+                        await first_of(hold())
+                    else:
+                        await first_of(hold(), leader_changed())
                 await asyncio.sleep(_RETRY_SECONDS)
         except (ApiError, StoreUnavailable) as error:
             log.info("cannot keep a Service awake", service=f"{namespace}/{service}", why=error)

@@ -1,4 +1,8 @@
-"""Makes the tokens of ServiceAccounts, for users and for the pods of nodes."""
+"""Issues ServiceAccount tokens, for TokenRequests in the gRPC and REST APIs and for the pods of nodes.
+
+The signing keys come from the `Gate`, which is the master's access control. A token can be bound to an
+object, and is then valid only while that object exists.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -18,10 +22,10 @@ from orchestra.store.objects.admission.attributes import ObjectType
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
 TOKEN_SECONDS_MAX: Final = 1 << 32
-# As in Kubernetes, a mounted token is renewed often and lasts long: programs may read it only once, and a
-# master's clock may jump. It ends with its pod in any case.
+# The lifetime of a token that is mounted in a pod. As in Kubernetes, it is renewed often but lasts long,
+# because programs may read it only once, and a master's clock may jump. It is bound to its pod in any case.
 MOUNTED_SECONDS: Final = 365 * 86400
-# A token can end with an object of these kinds.
+# The kinds that a token can be bound to.
 BOUND_KINDS: Final = (POD, SECRET, NODE)
 _AUDIENCES_CHARS_MAX: Final = 4096
 _TOKEN_REQUEST: Final = ObjectType("authentication.k8s.io/v1", "TokenRequest")
@@ -36,7 +40,7 @@ def check_terms(audiences: Sequence[str], seconds: int) -> None:
 
 
 def check_node_token(node: str, bound: ApiObject | None, request: authentication.TokenRequestSpec) -> None:
-    """Raises Forbidden unless a node asks for a token that a volume of one of its pods has."""
+    """Raises Forbidden unless a node's request matches a projected token volume of one of its own pods."""
     audiences = list(request.audiences) or [""]
     if not isinstance(bound, POD.message):
         raise Forbidden("node requested token not bound to a pod")
@@ -59,11 +63,12 @@ async def reviewed_request(
     dry_run: bool = False,
     write_options: WriteOptions = DEFAULT_OPTIONS,
 ) -> authentication.TokenRequest:
-    """Returns a request for an account's token as webhooks have left it. Raises: ApiError."""
+    """Runs admission on a TokenRequest, and returns it with the webhooks' changes. Raises: ApiError."""
     metadata = request.metadata
     metadata.namespace = metadata.namespace or namespace
     metadata.name = metadata.name or account
-    # A node asks its leader, whose copy is as new as the binding of the pod.
+    # For a node, admission may use this master's cache without waiting. A node calls the leader, whose cache
+    # is at least as new as the binding of the node's pod.
     is_node = bool(CALLER.get().user.node)
     reviewed: authentication.TokenRequest = await objects.review_dispatcher.review_subresource(
         SERVICE_ACCOUNT, "token", namespace, account, _TOKEN_REQUEST, request,
@@ -82,19 +87,25 @@ def signed_token(
     node: core.Node | None = None,
     holder: str = "",
 ) -> tuple[str, Claims]:
-    """Returns a new token of an account, and what it says. The master's keys have to be ready.
+    """Returns a new token for a ServiceAccount, and its claims. Await `gate.keys.wait_ready()` first.
 
-    The token ends with the object `bound`, and with the credential `holder` of the node that asks for it.
-    `node` is the Node of a bound pod, if that exists.
+    The token is bound to the object `bound`. `node` is the Node of a bound pod, if it exists. `holder` is the
+    ID of the requesting node's credential, whose revocation also revokes the token.
     """
     keys = gate.keys
     now = gate.records.now_seconds()
-    own = account.metadata
+    # A token signing key has the ID of the certificate authority that it was created with.
     key = keys.trust.authorities[-1].id
     claims = Claims(
-        key, own.namespace, own.name, own.uid, tuple(audiences) or DEFAULT_AUDIENCES, now, now + seconds,
+        key=key,
+        namespace=account.metadata.namespace,
+        account=account.metadata.name,
+        account_uid=account.metadata.uid,
+        audiences=tuple(audiences) or DEFAULT_AUDIENCES,
+        issued_seconds=now,
+        expires_seconds=now + seconds,
         holder=holder,
-    )  # fmt: skip
+    )
     if bound is not None:
         kind = kind_of(bound)
         name = bound.metadata.name
@@ -110,15 +121,15 @@ def signed_token(
 
 
 def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -> PodTokenSigner:
-    """Returns what signs the tokens that go to the calling node with its new pods, which saves a call each.
+    """Returns a function that signs the first token of each new pod on the calling node.
 
-    It signs what CreateToken would answer. Where that takes a read, a wait or a webhook, it signs nothing,
-    and the agent calls.
+    The leader sends that token along with the pod, which saves the agent a CreateToken call. The function
+    returns b"" if the token would need a store read, a wait or a webhook, and the agent then makes the call.
     """
     caller = CALLER.get()
     node = caller.user.node
     author = authors.node_author(caller.user.node)
-    # A session that another master relays does not show the node's credential.
+    # If another master relays the agent's stream, the call has no node credential, so look it up by name.
     holders = (caller.credential,) if caller.credential else gate.records.by_node.get(node, ())
     if not node or len(holders) != 1:
         return no_token
@@ -131,7 +142,9 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
         is_new = spec.automountServiceAccountToken and not pod.status.HasField("startTime")
         if not is_new or spec.nodeName != node or mirrored_hash(pod) or not gate.keys.has_keyring:
             return b""
-        account, host = accounts.get(namespace, name := account_of(pod)), nodes.get("", node)
+        name = account_of(pod)
+        account = accounts.get(namespace, name)
+        host = nodes.get("", node)
         if account is None or host is None:
             return b""
         if objects.review_dispatcher.wants_subresource(SERVICE_ACCOUNT, "token", namespace, name, author):

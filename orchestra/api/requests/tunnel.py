@@ -1,4 +1,8 @@
-"""A TCP connection that a node's agent makes for this master, with or without TLS inside."""
+"""A master's TCP connection to a pod or a node, tunneled through the node's agent, with optional TLS inside.
+
+A master may have no route to the pod network, so the agent connects and relays the bytes (see
+`pod_streams.py`). Port forwarding, the REST API's proxy and the calls to webhooks use these tunnels.
+"""
 
 import ssl
 from collections.abc import AsyncIterator
@@ -12,19 +16,23 @@ from orchestra.pb import streams_v1_pb2 as streams
 
 
 class Connection(Protocol):
-    """Bytes in both directions. One task may read while another writes."""
+    """A bidirectional stream of bytes. One task may read while another writes."""
 
     async def read(self) -> bytes:
         """Returns the next bytes, and b"" at their end. Raises: ApiError, OSError."""
         ...
 
     async def write(self, data: bytes) -> None:
-        """Sends bytes, and waits while the other end is slow."""
+        """Sends bytes, and waits while the peer is slow."""
         ...
 
 
 class Tunnel:
-    """A Connection to a port. What is put into `outbox` is sent, and its end closes the sending side."""
+    """A `ByteStream` through an agent.
+
+    `outputs` are the agent's encoded StreamOutputs. Data that is put into `outbox` is sent, and ending
+    `outbox` half-closes the connection.
+    """
 
     def __init__(self, outputs: AsyncIterator[bytes], outbox: Pipe) -> None:
         self._outputs = outputs
@@ -32,7 +40,7 @@ class Tunnel:
         self._has_ended = False
 
     async def read(self) -> bytes:
-        """Returns the next bytes, and b"" once the port has closed its sending side. Raises: ApiError."""
+        """Returns the next bytes, and b"" once the server has closed its sending side. Raises: ApiError."""
         while not self._has_ended:
             message = await anext(self._outputs, None)
             output = streams.StreamOutput.FromString(message or b"")
@@ -42,7 +50,7 @@ class Tunnel:
         return b""
 
     async def write(self, data: bytes) -> None:
-        """Sends bytes, and waits while the port is slow."""
+        """Sends bytes, and waits while the server is slow."""
         self.outbox.put(data)
         await self.outbox.wait_for_room()
 
@@ -56,7 +64,7 @@ class Tunnel:
 async def tunnel_to(
     pod_streams: PodStreams, asked: streams.StreamRequest, outbox: Pipe
 ) -> AsyncIterator[Tunnel]:
-    """Connects to a port for as long as the block runs. Raises: ApiError."""
+    """Opens a tunnel to the port in `request`, for as long as the block runs. Raises: ApiError."""
 
     async def inputs() -> AsyncIterator[bytes]:
         while data := await outbox.read():
@@ -65,7 +73,7 @@ async def tunnel_to(
 
     try:
         async with aclosing(pod_streams.open(asked, inputs())) as outputs:
-            # The agent's first message says that it has connected.
+            # The agent's first message confirms that it has connected.
             await anext(outputs, None)
             yield Tunnel(outputs, outbox)
     finally:
@@ -73,9 +81,9 @@ async def tunnel_to(
 
 
 class TlsTunnel:
-    """A Connection that speaks TLS inside another. Call `handshake` first.
+    """A TLS client on top of another `ByteStream`. Call `handshake` first.
 
-    Without a context it takes any certificate. `host` is the name that it asks for.
+    Without a `context` it accepts any certificate. `host` is the server name for SNI and verification.
     """
 
     def __init__(self, tunnel: Connection, context: ssl.SSLContext | None = None, host: str = "") -> None:
@@ -92,13 +100,13 @@ class TlsTunnel:
         return not self._incoming.pending and not self._tls.pending()
 
     def certificates(self) -> list[bytes]:
-        """Returns the certificates that the server has shown, as PEM, its own first."""
+        """Returns the server's certificate chain, leaf first, as PEM."""
         # SSLObject has this method only from Python 3.13 on.
         shown = self._tls._sslobj.get_unverified_chain()  # type: ignore[attr-defined]
         return [each.public_bytes().encode() for each in shown or ()]
 
     async def handshake(self) -> None:
-        """Begins the session. Raises: ApiError, OSError."""
+        """Performs the TLS handshake. Raises: ApiError, OSError."""
         while True:
             try:
                 return self._tls.do_handshake()
@@ -118,11 +126,12 @@ class TlsTunnel:
                     return b""
 
     async def write(self, data: bytes) -> None:
-        """Sends bytes, and waits while the port is slow. Raises: OSError."""
+        """Sends bytes, and waits while the server is slow. Raises: OSError."""
         self._tls.write(data)
         await self._tunnel.write(self._outgoing.read())
 
     async def _fetch(self) -> bool:
+        """Sends any pending TLS records, and feeds the next received bytes to TLS. Returns False at EOF."""
         if self._outgoing.pending:
             await self._tunnel.write(self._outgoing.read())
         return bool(self._incoming.write(await self._tunnel.read()))
@@ -130,7 +139,8 @@ class TlsTunnel:
 
 @cache
 def _any_certificate() -> ssl.SSLContext:
-    # As in Kubernetes: no authority vouches for pods. The tunnel itself is authenticated up to the node.
+    # As in Kubernetes' proxy, a pod's certificate is not verified, because no known CA has signed it. The
+    # tunnel itself is authenticated up to the node.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

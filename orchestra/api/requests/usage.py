@@ -1,4 +1,9 @@
-"""What nodes and pods use, as their agents measure it, for both doors."""
+"""The gRPC service Metrics: the resource usage of nodes and pods, as the nodes' agents measure it.
+
+The gRPC API and the REST API's monitoring endpoints both call this class. Each agent keeps one stream, its
+session, open to the leading master, whose `AgentHub` holds all sessions. So a follower forwards each request
+to the leader.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -25,14 +30,14 @@ if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
 
 _SERVICE: Final = metrics.DESCRIPTOR.services_by_name["Metrics"].full_name
-# So many agents are asked for their pods at once. Each may take a second to measure.
+# How many agents are queried concurrently. Each may take a second to measure its pods.
 _ASKED_AT_ONCE: Final = 500
 
 
 class Usage:
-    """Asks the agents. The leading master has their sessions, and the others forward to it.
+    """The capitalized methods are the service's RPCs. Their `context` is None for a REST request.
 
-    `hub` returns the sessions while this master leads. The methods are those of the service Metrics.
+    `hub` returns the AgentHub while this master leads, and otherwise None.
     """
 
     def __init__(
@@ -45,7 +50,7 @@ class Usage:
     async def Nodes(
         self, request: metrics.NodesRequest, context: Context | None = None
     ) -> metrics.NodesResponse:
-        """Returns what nodes use. Raises: ApiError."""
+        """Returns the usage of nodes, from their latest heartbeats. Raises: ApiError."""
         hub = self._hub()
         if hub is None:
             return metrics.NodesResponse.FromString(await self._forward("Nodes", request, context))
@@ -56,19 +61,22 @@ class Usage:
     async def Pods(
         self, request: metrics.PodsRequest, context: Context | None = None
     ) -> metrics.PodsResponse:
-        """Returns what running pods use. Raises: ApiError."""
+        """Returns the usage of running pods, which it requests from their agents. Raises: ApiError."""
         hub = self._hub()
         if hub is None:
             return metrics.PodsResponse.FromString(await self._forward("Pods", request, context))
         pods, token = await self._find(POD, request, request.namespace, request.field_selector)
-        # The names and labels of each running pod, as an encoded PodUsage. Decoded pods are too large.
+        # By UID, the name, namespace and labels of each running pod, as an encoded PodUsage. Keeping the
+        # decoded pods would take too much memory.
         running: dict[str, bytes] = {}
         hosts: set[str] = set()
         async for pod in _decoded(POD, pods):
             if pod.status.phase == "Running":
-                its = pod.metadata
-                named = metrics.PodUsage(namespace=its.namespace, name=its.name, labels=its.labels)
-                running[its.uid] = named.SerializeToString()
+                metadata = pod.metadata
+                named = metrics.PodUsage(
+                    namespace=metadata.namespace, name=metadata.name, labels=metadata.labels
+                )
+                running[metadata.uid] = named.SerializeToString()
                 hosts.add(pod.spec.nodeName)
         nodes = sorted(hosts)
         sessions = {node: session for node in nodes if (session := hub.session(node)) is not None}
@@ -78,11 +86,14 @@ class Usage:
         report_of = dict(zip(sessions, reports, strict=True))
         response = metrics.PodsResponse(silent_nodes=[node for node in nodes if report_of.get(node) is None])
         response.continue_token = token
-        for usage in (usage for report in reports if report is not None for usage in report.pods):
-            await yield_if_due(for_response=True)
-            if usage.uid in running:
-                response.pods.append(usage)
-                response.pods[-1].MergeFromString(running[usage.uid])
+        for report in reports:
+            if report is None:
+                continue
+            for usage in report.pods:
+                await yield_if_due(for_response=True)
+                if usage.uid in running:
+                    response.pods.append(usage)
+                    response.pods[-1].MergeFromString(running[usage.uid])
         return response
 
     async def Stats(self, request: metrics.StatsRequest, context: Context | None = None) -> metrics.NodeStats:
@@ -92,6 +103,7 @@ class Usage:
         if hub is None:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         session = session_of(hub, node)
+        # HEALTH only checks that the agent is connected, and READINGS is reserved for the leader's history.
         if (
             request.detail in (metrics.HEALTH, metrics.READINGS)
             or request.detail not in metrics.Detail.values()
@@ -102,6 +114,7 @@ class Usage:
             raise Unavailable(f'the agent of node "{node}" has not sent its measurements in time')
         stats = metrics.NodeStats(counters=report.counters, pods=report.pods, exposition=report.exposition)
         if (heartbeat := hub.usage(node)) is not None:
+            # The entry without a pod's UID or a network interface is for the node as a whole.
             own = next((each for each in stats.counters if not each.uid and not each.interface), None)
             values = (stats.counters.add() if own is None else own).values
             values["cpu_millis"] = heartbeat.cpu_millis
@@ -123,7 +136,7 @@ class Usage:
             return [(await self._objects.get(kind, namespace, request.name)).SerializeToString()], ""
         by_labels, by_fields = selectors(kind, request.label_selector, fields)
         if wants_pages(request):
-            # The usage of a node or a pod is smaller than the object, so it fits wherever that does.
+            # A usage entry is smaller than its Node or Pod, so a page of objects that fits is small enough.
             page = await page_within(
                 self._objects,
                 kind,

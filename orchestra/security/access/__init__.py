@@ -1,12 +1,13 @@
-"""Access control of a master: who a caller is, what it may do, and the keys and credentials behind that.
+"""A master's access control: authentication, authorization, and the keys and credentials that they use.
 
-Every port passes its calls through the one Gate. This package knows no gRPC service and no Raft: each server
-declares the rights that its requests need. Each row imports only the rows below it:
+All ports of a master pass their calls through one `Gate`, which authenticates, limits, authorizes and audits
+them. Start with `filters/guard.py`. This package knows no gRPC service and no Raft: each server declares the
+permissions that its requests need. Each row imports only the rows below it:
 
     admission/, backup_keys.py   admission plugins that check the caller; the key file of a backup
     filters/                     the Gate, flow control and the audit log
     authn/                       authentication, and the stored credentials
     authz/, encryption/          authorization by roles; encryption of Secrets in the store
-    keyring/                     the cluster's authorities and keys
-    calls.py                     what servers and handlers see: rules, and `CALLER`
+    keyring/                     the cluster's certificate authorities and secret keys
+    calls.py                     the interface for servers and handlers: access rules, and `CALLER`
 """

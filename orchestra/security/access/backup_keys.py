@@ -1,4 +1,10 @@
-"""The key file beside a backup, without which the backup shows no Secret. All functions block."""
+"""Saves and restores the key file that accompanies a backup. A backup's Secrets are unreadable without it.
+
+The file holds the keyring: the private keys of the cluster's certificate authorities (CAs), and the keys that
+sign tokens and encrypt Secrets. The backup itself holds the Trust record, which has the CAs' certificates and
+the keyring's version. An open cluster, which enforces no access control, has neither. The `snapshot` commands
+and the masters' trial restores of backups call this module. All functions do blocking I/O.
+"""
 
 from pathlib import Path
 
@@ -16,45 +22,44 @@ _ANOTHER = "name another --key-file"
 
 
 def save_keyring(path: Path, keyring: pb.Keyring, *, is_shared: bool, remedy: str = _ANOTHER) -> None:
-    """Writes a key file without any master's own key. is_shared: other backups may need its keys.
+    """Writes a key file that has only the keyring, and no master's private key. Raises: OrchestraError.
 
-    Raises: OrchestraError.
+    `is_shared` means that other backups use the same file, so none of its keys may be lost. `remedy` is the
+    advice at the end of an error message.
     """
     before = load_keys(path, remedy) or pb.MasterKeys()
     if before.private_key:
         raise OrchestraError(f"{path}: is a master's own key file, and is not overwritten: {remedy}")
-    old = before.keyring
-    if is_shared and {*old.secret_keys, *old.authority_keys} - {
-        *keyring.secret_keys,
-        *keyring.authority_keys,
-    }:
+    old_keys = {*before.keyring.secret_keys, *before.keyring.authority_keys}
+    new_keys = {*keyring.secret_keys, *keyring.authority_keys}
+    if is_shared and old_keys - new_keys:
         raise OrchestraError(f"{path}: has keys that this master lacks, and earlier backups need: {remedy}")
     save_keys(path, pb.MasterKeys(keyring=keyring))
 
 
 def keyring_in(data_dir: Path) -> pb.Keyring:
-    """Of a master that does not run; empty if it has none there. Raises: OrchestraError."""
+    """Reads the keyring of a stopped master; it is empty if there is no key file. Raises: OrchestraError."""
     stored = load_keys(data_dir / NAME) or pb.MasterKeys()
     return exported(stored.trust, stored.keyring)
 
 
 def needing_keys(trust: pb.Trust) -> tuple[bytes, ...]:
-    """The prefixes of all in a backup that is useless without the keyring."""
+    """Returns the prefixes of the store keys in a backup whose values are useless without the keyring."""
     return (*encrypted_resources.prefixes(trust), store_layout.TRUST, store_layout.CREDENTIALS)
 
 
-def new_keys() -> pb.MasterKeys:
-    """For a master that is restored without its keys: it makes a new authority when it starts."""
+def keys_without_keyring() -> pb.MasterKeys:
+    """Returns the keys of a master that is restored without a key file. It creates a new CA at its start."""
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 
 def trust_in(store: KvStateMachine) -> pb.Trust | None:
-    """None for an open cluster's store."""
+    """Returns the Trust record in a store, or None for an open cluster."""
     return next((pb.Trust.FromString(kv.value) for kv in store.range(Range(store_layout.TRUST)).kvs), None)
 
 
 def restored_keys(store: KvStateMachine, path: Path | None) -> pb.MasterKeys | None:
-    """The keys of a master that is restored from a backup; None for an open cluster's.
+    """Returns the keys of a master that is restored from a backup, or None for an open cluster.
 
     Raises: OrchestraError unless the file at `path` has the backup's keyring, or a later one.
     """
@@ -73,7 +78,8 @@ def restored_keys(store: KvStateMachine, path: Path | None) -> pb.MasterKeys | N
             f"--no-keys restores everything but {', '.join(('Secrets', *trust.encrypted))} and credentials"
         )
     if keyring.version > trust.keyring_version > 0:
-        # Nodes may trust only a later authority, and one that was retired stays so.
+        # The keyring is newer than the backup, so its list of CAs is used: nodes may trust only a later CA,
+        # and a CA that was retired since the backup must stay retired.
         trust = pb.Trust(
             version=trust.version + 1,
             stage=trust.stage,

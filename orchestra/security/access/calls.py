@@ -1,4 +1,9 @@
-"""What servers and their handlers see of access control."""
+"""The interface between access control and a master's servers and handlers.
+
+A server gives each of its methods an `AccessRule`, which returns the rights that a request needs. A right is
+a permission such as "get this pod", expressed as `Attributes`. The Gate (`filters/gate.py`) checks those
+rights before the handler runs. The handler then finds its caller in the context variable `CALLER`.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
@@ -8,10 +13,10 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import ApiError, Forbidden
 from orchestra.security.auth.model import API_SERVER, ORCHESTRA_GROUP, UNSECURED, Attributes, User
 
-# What a request asks for. It gets the request as the method does: decoded, encoded, or a stream, which it
-# must not read. It raises an ApiError for a request that makes no sense.
+# Returns the rights that a request needs. It gets the same argument as the method's handler: a decoded or an
+# encoded request, or a stream, which it must not read. It raises an ApiError for an invalid request.
 Describe = Callable[[Any], Sequence[Attributes]]
-# Ends a call with Unauthorized, Forbidden, TooManyRequests or another ApiError, in the port's own words.
+# Ends a call with an ApiError, such as Unauthorized, in the error format of the server's protocol.
 Refuse = Callable[[Context, ApiError], Awaitable[NoReturn]]
 
 
@@ -20,66 +25,72 @@ class Denied(Forbidden):
 
 
 def always(asked: Attributes) -> Describe:
-    """The rule of a method whose requests all need the same right."""
+    """Returns the rule for a method whose requests all need the same right."""
     return lambda request: (asked,)
 
 
 def needs(verb: str, resource: str) -> Describe:
-    """`always`, for a resource that only Orchestra has."""
+    """Like `requires_right`, for a resource in Orchestra's own API group."""
     return always(Attributes(verb, ORCHESTRA_GROUP, resource))
 
 
 def any_user(request: object) -> Sequence[Attributes]:
-    """The rule of a method that every known caller may call, or whose handler calls `Caller.require`."""
+    """The rule for a method that any authenticated user may call, or whose handler calls `Caller.require`."""
     return ()
 
 
 def no_credentials(request: object) -> Sequence[Attributes]:
-    """The rule of a method that takes unknown callers: health, and logging in."""
+    """The rule for a method that needs no authentication, such as a health check or a login."""
     return ()
 
 
 class Caller:
-    """The caller of the call that the current task serves. This base class may do everything."""
+    """The caller of the call that the current task serves.
+
+    This base class may do everything and records nothing. `filters/guard.py` has the subclass for real calls.
+    """
 
     __slots__ = ()
 
     @property
     def user(self) -> User:
-        """The user that it acts as."""
+        """The effective user, which is the impersonated user if there is one."""
         return UNSECURED
 
     @property
     def actor(self) -> User:
-        """The user that has shown its credentials. For a forwarded call that is a master."""
+        """The authenticated user, before impersonation. For a forwarded call it is the forwarding master."""
         return UNSECURED
 
     @property
     def credential(self) -> str:
-        """The id of the stored credential that it has shown; "" for none."""
+        """The ID of the stored credential that authenticated `user`, or "" if there is none."""
         return ""
 
     @property
     def verb(self) -> str:
-        """The verb of the first right that its request needs; "" if it needs none."""
+        """The verb of the first right that the request needs, or "" if it needs none."""
         return ""
 
     async def may(self, asked: Attributes) -> bool:
-        """Whether it has a right."""
+        """Whether the caller has a right."""
         return True
 
     async def require(self, asked: Attributes) -> None:
-        """Checks and audits one more right. A stream ends when its caller loses the right.
+        """Checks and audits an additional right. A stream ends when its caller loses the right.
 
         Raises: Denied.
         """
 
     def hold(self) -> Callable[[], None]:
-        """Counts one more watch within this call; returns what ends it. Raises: TooManyRequests."""
+        """Counts a watch or a stream within this call against the caller's limit. Raises: TooManyRequests.
+
+        Returns the function to call when that stream ends.
+        """
         return lambda: None
 
     def seconds_left(self) -> float | None:
-        """How long it still waits for the response; None if it has named no deadline."""
+        """Returns the time until the call's deadline, or None if it has no deadline."""
         return None
 
     def warn(self, text: str) -> None:
@@ -92,18 +103,18 @@ class Caller:
         """Adds one of the `annotations` of the call's record in the audit log."""
 
     def name_object(self, name: str) -> None:
-        """Tells the audit log the name of an object that the request's path does not name."""
+        """Sets the object's name in the audit record, for a request whose path does not have the name."""
 
 
 class AsMaster(Caller):
-    """A follower asks the leader for a stream in this name, whichever user's write needs it."""
+    """The caller of a master's own background work. Calls that it forwards to the leader use this user."""
 
     @property
     def user(self) -> User:
         return API_SERVER
 
 
-# The gate sets it in the task of each call. A server without a gate has the default.
+# The current caller. It is set in the task of each call, and keeps its default on a server without a Gate.
 CALLER: Final[ContextVar[Caller]] = ContextVar("caller", default=Caller())  # noqa: B039 - it has no state
-# The caller's address, in calls that need no credentials.
+# The caller's network address. It is set only in calls with the rule `no_credentials`.
 SOURCE: Final[ContextVar[str]] = ContextVar("source", default="")

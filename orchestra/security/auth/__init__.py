@@ -1,5 +1,5 @@
-"""Who may do what: users, requests, roles, limits and the forms of tokens, as pure functions.
+"""The rules of access control as pure functions: users, RBAC, rate limits, and the syntax of tokens.
 
-It knows no connection, no store and no clock. `orchestra.security.access` finds the facts and acts on the
-decisions.
+Start with `model.py`, which defines a user and the attributes of a request. This package uses no connection,
+store or clock. `orchestra.security.access` supplies its input and enforces its decisions.
 """

@@ -1,7 +1,9 @@
-"""What Kubernetes' roles allow its controllers, for the `authorizer` of policies and match conditions.
+"""The permissions of Kubernetes' built-in controllers, for the CEL variable `authorizer`.
 
-Orchestra's controllers have those users' names and need no rights. No such role is stored, so a token of a
-ServiceAccount with such a name has none of these rights at a door.
+Orchestra's controllers write under the user names of Kubernetes' controllers, but bypass authorization, so
+the cluster stores no roles for them. An admission policy or a webhook's match condition may still ask what
+such a user may do. `access/admission/validating_policies.py` answers from the table below. The table grants
+nothing to API requests, even with the token of a ServiceAccount that has a controller's name.
 """
 
 from collections.abc import Mapping
@@ -16,10 +18,12 @@ _PODS: Final = {"pods": "create delete list patch watch"}
 
 
 def _owner(resource: str, verbs: str = "update") -> dict[str, str]:
+    """Returns the permissions of a controller on the resource that it reconciles."""
     return {resource: f"{_READ} {verbs}", f"{resource}/status {resource}/finalizers": "update"}
 
 
-# By controller, the verbs for resources. A resource is followed by its group, as in `jobs.batch/status`.
+# Maps a controller's ServiceAccount to {resources: verbs}, where both are lists separated by spaces. A
+# resource has the form RESOURCE[.GROUP][/SUBRESOURCE], as in `jobs.batch/status`.
 _RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
     "certificate-controller": {
         "certificatesigningrequests.certificates.k8s.io": f"{_READ} delete",
@@ -94,10 +98,11 @@ _RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
 
 
 def allows_controller(user: User, asked: Attributes) -> bool:
-    """Whether the user is one of Kubernetes' controllers, and has this right there."""
+    """Whether the user is one of Kubernetes' controllers, and its role in Kubernetes allows the request."""
     if asked.path or not user.name.startswith(_ACCOUNT):
         return False
     resource = ".".join(filter(None, (asked.resource, asked.group)))
+    # The entries of the table that would match the request.
     wanted = {"*", *(f"{each}/{asked.subresource}".rstrip("/") for each in (resource, "*"))}
     return any(
         asked.verb in verbs.split() and not wanted.isdisjoint(resources.split())

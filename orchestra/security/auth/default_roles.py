@@ -1,7 +1,10 @@
-"""The roles and bindings that every cluster has.
+"""The default RBAC roles and bindings, which the controller in `control/controllers/auth` keeps in the store.
 
-They also name Kubernetes' kinds that Orchestra lacks, so that an `admin` can grant the roles of ordinary
-manifests. Source: Kubernetes, "Using RBAC Authorization", "Default roles and role bindings".
+The rules also name Kubernetes resources that Orchestra does not serve. A user can grant only permissions that
+they hold, so without these rules an `admin` could not create the roles in common manifests.
+Source: Kubernetes, "Using RBAC Authorization", "Default roles and role bindings".
+
+Verbs and resources are written as strings separated by spaces.
 """
 
 from typing import Final
@@ -16,10 +19,10 @@ from orchestra.security.auth.model import (
     UNAUTHENTICATED,
 )
 
-# "false" on a default role or binding: the master leaves it as it is.
+# If this annotation is "false" on a default role or binding, the controller does not reset the object.
 AUTO_UPDATE: Final = "rbac.authorization.kubernetes.io/autoupdate"
 SYSTEM_NAMESPACE: Final = "kube-system"
-# The ConfigMap there from which extension servers, such as metrics-server, learn whom to trust.
+# The ConfigMap in kube-system that tells extension servers, such as metrics-server, which CAs to trust.
 EXTENSION_SETTINGS: Final = "extension-apiserver-authentication"
 _GROUP: Final = "rbac.authorization.k8s.io"
 _DISCOVERY: Final = (
@@ -30,7 +33,7 @@ _ISSUER_DISCOVERY: Final = "system:service-account-issuer-discovery"
 _READ: Final = "get list watch"
 _WRITE: Final = "create delete deletecollection patch update"
 _REACHING: Final = "pods/attach pods/exec pods/portforward pods/proxy services/proxy"
-# By API group: what `edit` writes, and `view` reads together with its status.
+# By API group, the resources that `edit` may write, and that `view` may read including their /status.
 _WORKLOADS: Final = {
     "": "persistentvolumeclaims pods replicationcontrollers services",
     "apps": "daemonsets deployments replicasets statefulsets",
@@ -40,13 +43,14 @@ _WORKLOADS: Final = {
     "policy": "poddisruptionbudgets",
     "resource.k8s.io": "resourceclaims",
 }
+# The same, for resources without a status subresource.
 _WITHOUT_STATUS: Final = {
     "": "configmaps events replicationcontrollers/scale serviceaccounts",
     "apps": "deployments/scale replicasets/scale statefulsets/scale",
     "networking.k8s.io": "networkpolicies",
     "resource.k8s.io": "resourceclaimtemplates",
 }
-# Old manifests grant these beside their successors, and an `admin` can grant only what it holds.
+# The resources of the removed API group `extensions`. Old manifests still grant them.
 _EXTENSIONS: Final = (
     "daemonsets deployments deployments/scale ingresses networkpolicies replicasets replicasets/scale "
     "replicationcontrollers/scale"
@@ -71,7 +75,10 @@ def _metadata(name: str) -> meta.ObjectMeta:
 
 
 def _role(name: str, *rules: rbac.PolicyRule, part_of: str = "") -> rbac.ClusterRole:
-    """Without rules, it collects those of the roles that are part of it."""
+    """Returns a ClusterRole. `part_of` names the aggregated role that includes it.
+
+    A role without rules is itself an aggregated role.
+    """
     role = rbac.ClusterRole(metadata=_metadata(name), rules=rules)
     if part_of:
         role.metadata.labels[f"{_GROUP}/aggregate-to-{part_of}"] = "true"
@@ -81,7 +88,7 @@ def _role(name: str, *rules: rbac.PolicyRule, part_of: str = "") -> rbac.Cluster
 
 
 def default_roles() -> list[rbac.ClusterRole]:
-    """Parts come before the roles that collect them."""
+    """Returns the default ClusterRoles. Each comes before the aggregated role that includes it."""
     edited = (*_WORKLOADS.items(), *_WITHOUT_STATUS.items())
     return [
         _role("cluster-admin", _rule("*", "*", "*"), rbac.PolicyRule(verbs=["*"], nonResourceURLs=["*"])),
@@ -99,7 +106,7 @@ def default_roles() -> list[rbac.ClusterRole]:
             "system:aggregate-to-view",
             *(_rule(_READ, group, resources) for group, resources in edited),
             *(
-                _rule(_READ, group, f"{names} ".replace(" ", "/status "))
+                _rule(_READ, group, " ".join(f"{name}/status" for name in names.split()))
                 for group, names in _WORKLOADS.items()
             ),
             _rule(_READ, "", "endpoints limitranges namespaces namespaces/status pods/log resourcequotas"),
@@ -141,7 +148,7 @@ def default_roles() -> list[rbac.ClusterRole]:
 
 
 def _roles_of_programs() -> list[rbac.ClusterRole]:
-    """The roles to which charts bind monitors, proxies, provisioners and further schedulers."""
+    """Returns the roles that Helm charts bind to monitoring, proxies, provisioners and extra schedulers."""
     reviews = (
         _rule("create", "authentication.k8s.io", "tokenreviews"),
         _rule("create", "authorization.k8s.io", "subjectaccessreviews"),
@@ -236,7 +243,7 @@ def _roles_of_programs() -> list[rbac.ClusterRole]:
 
 
 def _roles_of_components() -> list[rbac.ClusterRole]:
-    """The roles of Kubernetes' kubelet and controller manager. Virtual kubelets bind the first."""
+    """Returns the roles of the kubelet, which virtual kubelets use, and of kube-controller-manager."""
     leases = "coordination.k8s.io"
     own_object = "create delete get patch update"
     reviews = _rule("create", "authentication.k8s.io", "tokenreviews")
@@ -285,14 +292,14 @@ def _roles_of_components() -> list[rbac.ClusterRole]:
 
 
 def system_roles() -> list[rbac.Role]:
-    """The Roles of the namespace kube-system."""
+    """Returns the default Roles of the namespace kube-system."""
     metadata = _metadata(f"{EXTENSION_SETTINGS}-reader")
     metadata.namespace = SYSTEM_NAMESPACE
     return [rbac.Role(metadata=metadata, rules=[_rule(_READ, "", "configmaps", EXTENSION_SETTINGS)])]
 
 
 def default_bindings() -> list[rbac.ClusterRoleBinding]:
-    """Each has the name of its role."""
+    """Returns the default ClusterRoleBindings. Each has the name of the role that it binds."""
     return [
         rbac.ClusterRoleBinding(
             metadata=_metadata(role),

@@ -1,4 +1,9 @@
-"""Bounds on each caller, so that one cannot starve the others."""
+"""Per-caller limits on the request rate and on open streams, so that one caller cannot starve the others.
+
+`access/filters/gate.py` counts every call here. Calls are counted against budgets. Each user has a budget
+under its name, and the ServiceAccounts of a namespace also share one. A master may run as several processes,
+which exchange their counts as `Charges`.
+"""
 
 import math
 from collections import Counter
@@ -8,33 +13,34 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import TooManyRequests
 from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, User
 
-# A caller may save up the requests of this many seconds.
+# A burst may have as many requests as the rate allows in this time.
 BURST_SECONDS: Final = 2
-# An agent makes a call for each log, command and token of its pods.
+# The lowest limit for a node, whose agent makes a call for each log, command and token of its pods.
 _NODE_CALLS: Final = 4096
-# Anyone with `edit` can make ServiceAccounts. Those of a namespace together count as this many callers.
+# The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without it,
+# a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
 _ACCOUNTS: Final = 4
+# Idle budgets are removed only when there are more budgets than this.
 _CALLERS_MIN: Final = 1024
 
 
 class CallerLimits(NamedTuple):
-    """For each caller, at each master; 0 for no limit. Superusers have none.
-
-    streams: watches, logs and commands at a time. objects: of one kind in one namespace, and replicas.
-    """
+    """The limits for each caller at each master. 0 means no limit. Superusers are exempt."""
 
     requests_per_second: int = 200
+    # Concurrent watches, logs and commands.
     streams: int = 512
+    # Objects of one kind in one namespace, and replicas of one workload.
     objects: int = 5000
 
 
 class Charges:
-    """What callers have used at some processes of a master, by the names of their budgets."""
+    """The usage that one process of a master reports to the other processes, by the name of the budget."""
 
     def __init__(self) -> None:
-        # The time that it takes to pay their requests off.
+        # The cost of the requests. Each request costs 1 / rate seconds.
         self.seconds: dict[str, float] = {}
-        # The streams that they have opened, less those that they have closed.
+        # The number of streams opened, minus the number closed.
         self.streams: dict[str, int] = {}
 
     def add(self, other: "Charges") -> None:
@@ -44,36 +50,44 @@ class Charges:
         self.add_streams(other.streams)
 
     def add_streams(self, streams: Mapping[str, int], sign: int = 1) -> None:
-        """Adds streams, or takes them away if `sign` is -1."""
+        """Adds stream counts, or subtracts them if `sign` is -1."""
         _add_counts(self.streams, streams, sign)
 
 
 def _add_counts(counts: dict[str, int], more: Mapping[str, int], sign: int = 1) -> None:
+    """Adds `sign` times `more` to `counts`, and removes the entries that become 0."""
     for name, count in more.items():
         if total := counts.pop(name, 0) + sign * count:
             counts[name] = total
 
 
 class Usage:
-    """Counts each caller's requests and streams. Bound: about twice the callers of the last seconds."""
+    """Counts each caller's requests and streams, and enforces the limits.
+
+    The rate limit is the generic cell rate algorithm (GCRA), which behaves like a token bucket. The class
+    keeps at most about twice as many entries as there were callers in the last few seconds.
+    """
 
     def __init__(self, limits: CallerLimits) -> None:
         self.limits = limits
-        # When each caller's requests so far are paid off.
+        # By budget, the time at which its token bucket is full again. Each request adds 1 / rate seconds.
         self._paid_at: dict[str, float] = {}
+        # The size of `_refilled_at` above which the full buckets are removed.
         self._sweep_at = _CALLERS_MIN
+        # The open streams, by budget.
         self.streams: Counter[str] = Counter()
-        # In a master of several processes: what has been counted here, until the others are told.
+        # The usage that has not been reported to the master's other processes. None if there are no others.
         self.unshared: Charges | None = None
 
     def request(self, user: User, now: float) -> None:
-        """Counts a request. now: monotonic seconds. Raises: TooManyRequests."""
+        """Counts a request. `now` is in monotonic seconds. Raises: TooManyRequests."""
         for name, rate in _budgets(user, self.limits.requests_per_second):
             self._charge(name, rate, now)
 
     def _charge(self, name: str, rate: int, now: float) -> None:
         paid_at = max(self._paid_at.get(name, now), now) + 1 / rate
-        if (early := paid_at - now - BURST_SECONDS) > 0:
+        early = paid_at - now - BURST_SECONDS
+        if early > 0:
             raise TooManyRequests(
                 f'"{name}" makes more than {rate} requests a second: slow down, or raise the '
                 "master's --caller-requests",
@@ -91,7 +105,7 @@ class Usage:
             self._sweep_at = max(_CALLERS_MIN, 2 * len(self._paid_at))
 
     def opened(self, user: User) -> None:
-        """Counts a stream, until `closed`. Raises: TooManyRequests."""
+        """Counts a stream as open until `close_stream` is called. Raises: TooManyRequests."""
         for name, limit in _budgets(user, self.limits.streams):
             if self.streams[name] >= limit:
                 raise TooManyRequests(
@@ -102,7 +116,7 @@ class Usage:
         self._count_streams(user, 1)
 
     def closed(self, user: User) -> None:
-        """A stream has ended."""
+        """Stops counting a stream that has ended."""
         self._count_streams(user, -1)
 
     def _count_streams(self, user: User, change: int) -> None:
@@ -112,24 +126,27 @@ class Usage:
             self.unshared.add_streams(changes)
 
     def take_unshared(self) -> Charges:
-        """Returns what has been counted here since the last call."""
+        """Returns the usage that this process has counted since the last call."""
         charges, self.unshared = self.unshared or Charges(), Charges()
         return charges
 
     def add(self, charges: Charges, now: float) -> None:
-        """Counts what other processes have let pass."""
+        """Adds the usage that the master's other processes have reported."""
         for name, seconds in charges.seconds.items():
             self._owe(name, max(self._paid_at.get(name, now), now) + seconds, now)
         _add_counts(self.streams, charges.streams)
 
 
 def _accounts(user: User) -> list[str]:
-    """The names of a user's budgets. Streams count without a limit too: a reload may set one."""
+    """Returns the names of a user's budgets.
+
+    Streams are counted even while there is no limit, because a reload of the configuration may set one.
+    """
     return [name for name, _ in _budgets(user, 1)]
 
 
 def _budgets(user: User, limit: int) -> tuple[tuple[str, int], ...]:
-    """What a user's calls count against: names, with their limits."""
+    """Returns the name and the limit of each budget that a user's calls count against."""
     if not limit or user.is_superuser:
         return ()
     if user.name.startswith(SERVICE_ACCOUNT_PREFIX):

@@ -1,4 +1,8 @@
-"""A caller, and what it asks to do, in the terms of Kubernetes' authorization."""
+"""The input of authorization: the `User` that calls, and the `Attributes` of its request.
+
+Both follow Kubernetes' `user.Info` and `authorizer.Attributes`. The module also has the well-known user and
+group names, and the message for a denied request.
+"""
 
 from typing import Final, NamedTuple
 
@@ -12,31 +16,34 @@ ANONYMOUS: Final = "system:anonymous"
 NODES: Final = "system:nodes"
 SERVICE_ACCOUNTS: Final = "system:serviceaccounts"
 
+# User names begin with these prefixes. A local user is root or the master's own Unix user, calling without
+# credentials from the master's machine.
 NODE_PREFIX: Final = "system:node:"
 MASTER_PREFIX: Final = "system:master:"
 LOCAL_PREFIX: Final = "system:local:"
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 
-# The API group, in roles, of what only Orchestra has: members, snapshots, credentials, keys of etcd's API.
+# The API group under which roles name Orchestra's own resources: Raft members, snapshots, credentials, and
+# the keys of etcd's API.
 ORCHESTRA_GROUP: Final = "orchestra.dev"
 READ_VERBS: Final = frozenset(("get", "list", "watch"))
-# Where the masters publish what verifies the tokens of ServiceAccounts.
+# The paths at which masters publish the public keys that verify ServiceAccount tokens.
 KEY_SET_PATH: Final = "/openid/v1/jwks"
 ISSUER_PATHS: Final = ("/.well-known/openid-configuration", KEY_SET_PATH)
 
 
 class User(NamedTuple):
-    """An authenticated caller. No right depends on its uid or its extras."""
+    """An authenticated caller. Authorization ignores `uid` and `extra`."""
 
     name: str
     groups: tuple[str, ...] = ()
     uid: str = ""
-    # Kubernetes' further attributes, such as the name of its pod. A key stands once for each of its values.
+    # Kubernetes' extra attributes, such as the name of the caller's pod, as (key, value). Keys may repeat.
     extra: tuple[tuple[str, str], ...] = ()
 
     @property
     def extras(self) -> dict[str, list[str]]:
-        """The values of each further attribute."""
+        """The values in `extra`, grouped by key."""
         found: dict[str, list[str]] = {}
         for key, value in self.extra:
             found.setdefault(key, []).append(value)
@@ -44,19 +51,20 @@ class User(NamedTuple):
 
     @property
     def is_superuser(self) -> bool:
-        """Whether it may do everything."""
+        """Whether the user may do everything."""
         return SUPERUSERS in self.groups
 
     @property
     def node(self) -> str:
-        """The name of the node that it is; "" for other callers."""
+        """The node's name if the user is a node's agent, and otherwise ""."""
         is_node = NODES in self.groups and self.name.startswith(NODE_PREFIX)
         return self.name.removeprefix(NODE_PREFIX) if is_node else ""
 
 
-# Every caller without credentials while a cluster is open.
+# The user of every caller without credentials in an open cluster, which is one that enforces no access
+# control.
 UNSECURED: Final = User("system:unsecured", (SUPERUSERS, AUTHENTICATED))
-# The masters, when they call a webhook or an aggregated server for themselves.
+# The user of a master's own calls, such as those to a webhook or an aggregated server.
 API_SERVER: Final = User("system:apiserver", (SUPERUSERS, AUTHENTICATED))
 
 
@@ -72,21 +80,24 @@ def service_account_user(namespace: str, name: str) -> User:
 
 
 class Attributes(NamedTuple):
-    """One thing that a caller asks to do.
+    """The action that a request asks for. Orchestra also calls it a right: what a caller needs to hold.
 
-    namespace: "" for all namespaces, and for cluster-scoped resources. name: "" for a collection; set for a
-    list or a watch that selects one metadata.name. node: the spec.nodeName that a list or a watch selects.
-    path: in place of a resource, such as /version. key: of etcd's API, for the audit log.
+    The first three fields identify the type of action, so `[:3]` compares two actions without their objects.
     """
 
     verb: str
     group: str = ""
     resource: str = ""
+    # "" for all namespaces, and for cluster-scoped resources.
     namespace: str = ""
+    # "" for a collection. It is also set for a list or a watch that selects one metadata.name.
     name: str = ""
     subresource: str = ""
+    # The spec.nodeName that the field selector of a list or a watch requires.
     node: str = ""
+    # A non-resource URL, such as /version. If it is set, the fields about resources are ignored.
     path: str = ""
+    # The key in a request to etcd's API. Only the audit log uses it.
     key: str = ""
 
 
@@ -95,10 +106,11 @@ EVERYTHING: Final = Attributes("*", "*", "*")
 
 
 def denial(user: User, asked: Attributes) -> str:
-    """Kubernetes' sentence for a request that the user's roles do not allow."""
+    """Returns Kubernetes' error message for a request that the user's roles do not allow."""
     if asked.path:
         return f'forbidden: User "{user.name}" cannot {asked.verb} path "{asked.path}"'
     if not {AUTHENTICATED, UNAUTHENTICATED}.intersection(user.groups):
+        # Only a caller with a join token, with which a new machine joins the cluster, is in neither group.
         role = "master" if asked.resource == "members" else "agent"
         return (
             f"this join token is not for that: `orchestra token create --role {role}` makes one for {role}s"

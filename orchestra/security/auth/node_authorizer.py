@@ -1,8 +1,9 @@
-"""What nodes and the holders of join tokens may do. No role is needed for it, and none takes it away.
+"""The fixed permissions of nodes and of join tokens. They need no role, and no role can remove them.
 
-A node has the rights that Kubernetes' Node authorizer gives a kubelet. Many of them cover every object of a
-kind, and admission (`security/access/authz/node_restriction.py`) then confines the node to its own objects.
-`Policy` calls this. Source: Kubernetes, "Using Node Authorization".
+A node has the permissions that Kubernetes' Node authorizer gives a kubelet. Many of them cover every object
+of a kind, and admission (`security/access/authz/node_restriction.py`) then confines the node to its own
+objects. A join token only lets a new machine join the cluster, as an agent or as a master.
+`security/access/authz/authorizer.py` calls this module. Source: Kubernetes, "Using Node Authorization".
 """
 
 from collections.abc import Callable, Mapping
@@ -10,13 +11,15 @@ from typing import Final
 
 from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes, User
 
+# The groups of callers that authenticate with a join token.
 AGENT_JOINERS: Final = "system:bootstrappers:agents"
 MASTER_JOINERS: Final = "system:bootstrappers:masters"
 
 JOIN_AGENT: Final = Attributes("join", ORCHESTRA_GROUP, "agents")
 JOIN_MASTER: Final = Attributes("join", ORCHESTRA_GROUP, "members")
-# With a name: to speak for that node.
+# The right to open an agent's session. With a `name`, it is the right to act as that node's agent.
 CONNECT_AGENT: Final = Attributes("connect", ORCHESTRA_GROUP, "agents")
+# The right to make the calls that masters make to each other.
 CONNECT_PEER: Final = Attributes("connect", ORCHESTRA_GROUP, "members")
 
 NODE_LEASE_NAMESPACE: Final = "kube-node-lease"
@@ -42,18 +45,18 @@ _ANY_OBJECT: Final = {
     ("storage.k8s.io", "csidrivers"): _READ,
     ("storage.k8s.io", "csinodes"): "create",
 }
-# Those for the object that has the node's name.
+# The verbs for the object that has the node's name.
 _OWN_NAME: Final = {
     ("", "nodes"): _READ,
     ("coordination.k8s.io", "leases"): _OWN_OBJECT,
     ("storage.k8s.io", "csinodes"): _OWN_OBJECT,
 }
-# Those for a collection whose field selector names the node.
+# The verbs for a collection whose field selector names the node.
 _OWN_SELECTION: Final = {
     ("", "pods"): "list watch",
     ("resource.k8s.io", "resourceslices"): "deletecollection list watch",
 }
-# Those for an object that is bound to the node, or that one of the node's pods uses.
+# The verbs for an object that is bound to the node, or that one of the node's pods uses.
 _RELATED: Final = {
     ("", "configmaps"): _READ,
     ("", "persistentvolumeclaims"): "get",
@@ -70,16 +73,17 @@ _RELATED: Final = {
 
 
 def image_right(verb: str, repository: str = "") -> Attributes:
-    """A right in the masters' registry: get pulls, create pushes."""
+    """Returns a right in the masters' image registry. The verb `get` pulls, and `create` pushes."""
     return Attributes(verb, ORCHESTRA_GROUP, "images", name=repository)
 
 
 def allows_machine(user: User, asked: Attributes, is_bound: Callable[[str, Attributes], bool]) -> bool:
-    """Whether a node, or the holder of a join token, may do what is asked.
+    """Whether a request is allowed because the user is a node or has a join token.
 
-    `is_bound` says whether the object is bound to that node, or is used by one of its pods.
+    `is_bound(node, attributes)` returns whether the object is bound to the node, or used by one of its pods.
     """
     node = user.node
+    # `[:3]` is the verb, the API group and the resource.
     if not node:
         return (asked[:3] == JOIN_AGENT[:3] and AGENT_JOINERS in user.groups) or (
             asked[:3] == JOIN_MASTER[:3] and MASTER_JOINERS in user.groups
@@ -94,7 +98,7 @@ def allows_machine(user: User, asked: Attributes, is_bound: Callable[[str, Attri
         return asked.verb in table.get((asked.group, resource), "").split()
 
     if resource == "leases":
-        # A create has no name in its path, so admission checks that.
+        # A create request has no name in its path, so admission checks the name.
         is_own = asked.namespace == NODE_LEASE_NAMESPACE and (asked.name == node or asked.verb == "create")
         return is_own and is_in(_OWN_NAME)
     return (

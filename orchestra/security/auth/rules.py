@@ -1,4 +1,9 @@
-"""What the rules of roles allow. Source: Kubernetes, "Using RBAC Authorization"."""
+"""Matches requests against RBAC rules, and computes the keys by which bindings are indexed.
+
+`security/access/authz/authorizer.py` uses it to authorize requests, and the admission plugin `NoEscalation`
+to compare roles. A right is one verb on one resource or path, expressed as `Attributes`.
+Source: Kubernetes, "Using RBAC Authorization".
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
@@ -8,12 +13,15 @@ from orchestra.security.auth.model import Attributes, User, service_account_user
 
 
 def allows(rules: Iterable[rbac.PolicyRule], asked: Attributes) -> bool:
-    """Whether any rule allows it. A * in the request is only matched by a * in the rule."""
+    """Whether any rule allows the request. A * in the request is only matched by a * in the rule."""
     return any(_allows(rule, asked) for rule in rules)
 
 
 def covers(rules: Iterable[rbac.PolicyRule], right: Attributes) -> bool:
-    """Whether the rules hold a right of `rights_of`. There, no name stands for every name."""
+    """Whether the rules grant a right from `expand_rules`.
+
+    A right without a name applies to all objects, so a rule with `resourceNames` does not grant it.
+    """
     return any(_allows(rule, right) for rule in rules if right.name or right.path or not rule.resourceNames)
 
 
@@ -40,18 +48,18 @@ def _has(values: Sequence[str], wanted: str) -> bool:
 
 
 def rights_of(rules: Iterable[rbac.PolicyRule]) -> Iterator[Attributes]:
-    """Each single right that the rules grant. There can be very many."""
+    """Yields each single right that the rules grant. There can be very many."""
     for rule in rules:
         for verb, path in product(rule.verbs, rule.nonResourceURLs):
             yield Attributes(verb, path=path)
         names = rule.resourceNames or ("",)
         for group, resource, verb, name in product(rule.apiGroups, rule.resources, rule.verbs, names):
-            whole, _, part = resource.partition("/")
-            yield Attributes(verb, group, whole, name=name, subresource=part)
+            plural, _, subresource = resource.partition("/")
+            yield Attributes(verb, group, plural, name=name, subresource=subresource)
 
 
 def subjects_of(binding: rbac.RoleBinding | rbac.ClusterRoleBinding) -> list[str]:
-    """The keys under which to index a binding. `subject_keys` gives those of a user."""
+    """Returns an index key, NAMESPACE/KIND/NAME, for each subject of a binding."""
     namespace = binding.metadata.namespace
     keys = []
     for subject in binding.subjects:
@@ -65,5 +73,5 @@ def subjects_of(binding: rbac.RoleBinding | rbac.ClusterRoleBinding) -> list[str
 
 
 def subject_keys(user: User, namespace: str) -> list[str]:
-    """The keys of a user's RoleBindings in a namespace; with "", of its ClusterRoleBindings."""
+    """Returns the index keys of a user's RoleBindings in a namespace, or with "" its ClusterRoleBindings."""
     return [f"{namespace}/User/{user.name}", *(f"{namespace}/Group/{group}" for group in user.groups)]

@@ -1,10 +1,12 @@
-"""The forms of bearer tokens and of join strings.
+"""Formats and parses Orchestra's bearer tokens and join strings, for masters, agents and the command line.
 
     token         ID.SECRET
     join string   orc1.ID.SECRET.PIN@HOST:PORT,HOST:PORT
 
-The pin is the public key of the cluster's authority. All parts are lower case letters and digits, so that no
-shell and no chat program changes them.
+A join string is what a user gives to a new machine so that it can join the cluster. It has a token, a pin and
+the masters' addresses. The pin is the public key of the cluster's certificate authority, with which the
+machine verifies the masters. The ID, the secret and the pin are lower-case base32, so that no shell or chat
+program alters them.
 """
 
 import base64
@@ -15,9 +17,9 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import UsageError
 from orchestra.base.lazy_patterns import lazy_pattern
 
-# 5 for the id, 20 for the secret.
+# 5 bytes for the ID, and 20 for the secret.
 TOKEN_RANDOM_BYTES: Final = 25
-# Gives a master or an agent its join string without showing it in the list of processes.
+# The environment variable for the join string. Unlike a flag, it does not appear in the process list.
 JOIN_VARIABLE: Final = "ORCHESTRA_JOIN"
 _PREFIX: Final = "orc1."
 _TOKEN: Final = lazy_pattern(r"([a-z2-7]{8})\.[a-z2-7]{32}")
@@ -25,36 +27,38 @@ _JOIN: Final = lazy_pattern(
     rf"orc1\.(?P<token>{_TOKEN.pattern})\.(?P<pin>[a-z2-7]{{53}})(?:@(?P<masters>\S+))?"
 )
 _ADDRESS: Final = lazy_pattern(r"[^/,]+:[0-9]{1,5}")
-# What editors, terminals and quoting leave around a string.
+# The characters that editors, terminals and quoting leave around a pasted string.
 _PADDING: Final = " \t\r\n\ufeff\"'"
 
 
 def new_token(random_bytes: bytes) -> str:
-    """A token, from TOKEN_RANDOM_BYTES of a secure generator."""
+    """Formats a token. `random_bytes` are TOKEN_RANDOM_BYTES bytes from a secure generator."""
     text = _base32(random_bytes)
     return f"{text[:8]}.{text[8:]}"
 
 
 def token_id(token: str) -> str:
-    """The public part of a token; "" if the text is no token of this form."""
+    """Returns the ID, which is the public part of a token, or "" if the text is not such a token."""
     found = _TOKEN.fullmatch(token)
     return found[1] if found else ""
 
 
 def token_hash(token: str) -> bytes:
-    """What the cluster stores. The secret has 160 random bits, so a fast hash is enough."""
+    """Returns the hash that the cluster stores. The secret has 160 random bits, so a fast hash is enough."""
     return hashlib.sha256(token.encode()).digest()
 
 
 class JoinString(NamedTuple):
-    """All that a new machine needs. pin: the authority's public key. masters: API addresses."""
+    """A parsed join string."""
 
     token: str
+    # The public key of the cluster's certificate authority.
     pin: bytes
+    # The masters' API addresses, as HOST:PORT.
     masters: tuple[str, ...] = ()
 
     def text(self) -> str:
-        """As the user copies it."""
+        """Returns the join string as the user copies it, including the secret."""
         masters = f"@{','.join(self.masters)}" if self.masters else ""
         return f"{_PREFIX}{self.token}.{_base32(self.pin)}{masters}"
 
@@ -63,13 +67,16 @@ class JoinString(NamedTuple):
 
 
 def is_join_string(text: str) -> bool:
-    """Whether the text is meant as one, even if it is damaged. A master's host may be named orc1, too."""
+    """Whether the text is meant as a join string, even a damaged one.
+
+    A master's address such as `orc1.example.com:443` has the same prefix, and is not a join string.
+    """
     text = text.strip(_PADDING)
     return text.startswith(_PREFIX) and ("@" in text or ":" not in text)
 
 
 def without_join_strings(message: str) -> str:
-    """A message that quotes a user's text, without the join strings in it, even damaged ones."""
+    """Redacts all join strings, even damaged ones, from a message that quotes a user's input."""
     return re.sub(rf"{re.escape(_PREFIX)}[^\s\"']{{20,}}", f"{_PREFIX}…", message)
 
 

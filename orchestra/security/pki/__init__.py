@@ -1,5 +1,6 @@
-"""Keys, certificates and signed tokens, by the `cryptography` and `joserfc` packages.
+"""Creates and parses keys, certificates and signed tokens, with the packages `cryptography` and `joserfc`.
 
-It knows formats, and nothing of who is trusted. Those packages take megabytes, so agents and commands import
-these modules only to make a key.
+This package handles only formats; `security/access` decides which callers are trusted. The two libraries
+take megabytes of memory, so agents and commands import these modules only when they need them, such as to
+create a key.
 """

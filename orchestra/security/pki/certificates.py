@@ -1,8 +1,11 @@
-"""Makes and reads the cluster's certificates, as PEM.
+"""Issues and reads the X.509 certificates of the cluster's certificate authority (CA), masters and clients.
 
-They are valid from 1970 to 9999: no wrong clock and no time switched off locks a machine out. The masters'
-records say who is still let in. Only the certificate for a CertificateSigningRequest has real dates: no
-master or agent depends on it.
+Certificates and private keys are PEM, and public keys given as bytes are compressed P-256 points. A parameter
+named `signer` is the private key of the issuing CA.
+
+The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
+machine out. Instead, masters look each client up in the stored credentials, where it can be revoked. Only the
+certificate for a CertificateSigningRequest has real dates, because no master or agent depends on it.
 """
 
 import hashlib
@@ -32,30 +35,34 @@ _HOST_NAME: Final = lazy_pattern(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 
 
 class Subject(NamedTuple):
-    """The holder of a certificate. name: its first 64 bytes. is_server: only masters are."""
+    """The holder of a certificate."""
 
+    # The common name, which is cut to 64 bytes.
     name: str
+    # The key in the form of `lookup_key`.
     public_key: bytes
+    # Whether the certificate is valid for a TLS server. The cluster's CA issues those only to masters.
     is_server: bool
 
 
 def authority_certificate(public_key: bytes, signer: bytes) -> bytes:
-    """An authority's certificate. signer: its own private key, or that of the authority before it."""
+    """Returns a CA certificate. `signer` is the CA's own private key, or the previous CA's to cross-sign."""
     builder = base_certificate(_authority_name(public_key), load_public(public_key), is_authority=True)
     return _signed(builder, signer)
 
 
 def reproducible_authority(key: bytes) -> bytes:
-    """An authority's own certificate, which has the same bytes whenever it is made."""
+    """Returns the self-signed CA certificate for a private key. The same key always gives the same bytes."""
     public_key = load_private(key).public_key()
     builder = base_certificate(_authority_name(point_of(public_key)), public_key, is_authority=True, serial=1)
     return _signed(builder, key, is_reproducible=True)
 
 
 def pinned_authority(pin: bytes) -> bytes:
-    """What TLS needs to trust the authority of a join string. Raises: UsageError.
+    """Returns a CA certificate for `pin`, the CA's public key in a join string. Raises: UsageError.
 
-    An authority's name follows from its key, and TLS does not check the signature of a trusted certificate.
+    A joining machine verifies the masters with it. It is signed with a throwaway key, which works because a
+    CA's name is derived from its key, and TLS does not check the signature of a trusted certificate.
     """
     try:
         return authority_certificate(pin, new_key())
@@ -66,9 +73,9 @@ def pinned_authority(pin: bytes) -> bytes:
 
 
 def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()) -> bytes:
-    """A client's certificate; with `hosts`, also a server's for these names and addresses.
+    """Issues a client certificate. With `hosts`, it is also a server certificate for those names and IPs.
 
-    Raises: BadRequest for a key that is none.
+    Raises: BadRequest for an invalid key.
     """
     builder = base_certificate(_name(name), load_public(public_key), is_authority=False)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -79,7 +86,7 @@ def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()
 
 
 def self_signed(name: str, key: bytes, host: str) -> bytes:
-    """A server's certificate that nobody vouches for. key: its private key."""
+    """Returns a self-signed server certificate. `key` is its private key."""
     private = load_private(key)
     return (
         base_certificate(_name(name), private.public_key(), is_authority=False)
@@ -98,7 +105,11 @@ def issue_requested(
     validity: tuple[int, int],
     enciphers_keys: bool,
 ) -> bytes:
-    """A client's certificate that is valid between two Unix times. It takes no extension from a request."""
+    """Issues the client certificate for a CertificateSigningRequest, without the request's extensions.
+
+    `validity` has the first and the last valid moment, as Unix times. `enciphers_keys` adds the key usage
+    keyEncipherment.
+    """
     organizations = (x509.NameAttribute(NameOID.ORGANIZATION_NAME, group) for group in groups)
     subject = x509.Name([*organizations, *_name(name)])
     begin, end = (datetime.fromtimestamp(seconds, UTC) for seconds in validity)
@@ -110,14 +121,14 @@ def issue_requested(
 
 
 def lookup_key(key: CertificatePublicKeyTypes) -> bytes:
-    """A key as the masters' records have it: the point of a P-256 key, and a hash of any other."""
+    """Returns a key as credentials store it: a P-256 key's compressed point, or any other key's hash."""
     if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
         return point_of(key)
     der = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(der).digest()
 
 
-# Each revocation has a master look at all its callers again.
+# Cached, because a master authenticates all its callers again after each revocation.
 @lru_cache(maxsize=8192)
 def subject_of(der: bytes) -> Subject:
     """Reads a certificate; it does not check the signature. Raises: BadRequest."""
@@ -153,7 +164,7 @@ def _authority_name(public_key: bytes) -> x509.Name:
 
 
 def alternative_name(host: str) -> x509.GeneralName | None:
-    """A host as a certificate lists it; None if it is neither an IP address nor a DNS name."""
+    """Returns a host as a subject alternative name, or None if it is neither an IP address nor a DNS name."""
     try:
         return x509.IPAddress(ipaddress.ip_address(host.strip("[]")))
     except ValueError:
@@ -170,7 +181,10 @@ def base_certificate(
     serial: int = 0,
     enciphers_keys: bool = False,
 ) -> x509.CertificateBuilder:
-    """What every certificate has, but for its issuer."""
+    """Returns a builder with the fields that all certificates have, except the issuer.
+
+    A `serial` of 0 chooses a random serial number.
+    """
     usage = x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,

@@ -1,4 +1,8 @@
-"""Encrypts stored values with AES-256-GCM."""
+"""Encrypts stored values, such as Secrets, with AES-256-GCM.
+
+Masters use it for their store, and agents for their disk. An encrypted value is a random nonce followed by
+the ciphertext.
+"""
 
 import os
 from typing import Final
@@ -11,13 +15,16 @@ _NONCE_BYTES: Final = 12
 
 
 def seal(key: bytes, data: bytes, place: bytes) -> bytes:
-    """Encrypts data that will be stored at `place`. The result cannot be decrypted for any other place."""
+    """Encrypts data. `location` names where it will be stored, and is authenticated as associated data.
+
+    An encrypted value that is copied to another location therefore cannot be decrypted.
+    """
     nonce = os.urandom(_NONCE_BYTES)
     return nonce + AESGCM(key).encrypt(nonce, data, place)
 
 
 def unseal(key: bytes, sealed: bytes, place: bytes) -> bytes:
-    """Decrypts what `seal` has made. Raises: ValueError if it is damaged, or the key or place differs."""
+    """Decrypts the result of `seal`. Raises: ValueError if it is damaged, or the key or location differs."""
     try:
         return AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], place)
     except InvalidTag:

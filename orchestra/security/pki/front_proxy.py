@@ -1,7 +1,11 @@
-"""The front proxy's certificates, by which aggregated servers believe the masters about a caller.
+"""The front proxy certificates of Kubernetes' aggregation layer, for `access/keyring/master_keys.py`.
 
-They have an authority of their own, so that no user's certificate passes for the proxy. Its key follows from
-that of the cluster's authority. So nothing is stored, and both are replaced and restored together.
+A master passes requests on to aggregated API servers, and names the caller in HTTP headers. The server trusts
+those headers only from a client with a front proxy certificate. These certificates have their own certificate
+authority (CA), so that no user's certificate is accepted as the proxy's.
+
+That CA's key is derived from `cluster_key`, the private key of the cluster's CA. So nothing extra is stored,
+and both CAs are rotated and restored together.
 """
 
 import hmac
@@ -15,18 +19,19 @@ _PURPOSE: Final = b"orchestra front proxy"
 
 
 def _signer(cluster_key: bytes) -> bytes:
+    """Derives the private key of the front proxy's CA."""
     secret = load_private(cluster_key).private_numbers().private_value.to_bytes(32)
     return key_of_seed(hmac.digest(secret, _PURPOSE, "sha256"))
 
 
 @lru_cache(16)
 def front_proxy_authority(cluster_key: bytes) -> bytes:
-    """Returns the authority that belongs to one of the cluster's. Every master makes the same bytes."""
+    """Returns the certificate of the front proxy's CA. Every master computes the same bytes."""
     return reproducible_authority(_signer(cluster_key))
 
 
 @lru_cache(2)
 def front_proxy_client(name: str, cluster_key: bytes) -> tuple[bytes, bytes]:
-    """Returns a client's certificate under that authority, and its key, which only this process has."""
+    """Returns a front proxy client certificate and its new private key, which only this process has."""
     key = new_key()
     return issue(name, public_key_of(key), _signer(cluster_key)), key

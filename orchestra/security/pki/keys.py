@@ -1,4 +1,8 @@
-"""P-256 keys, which every TLS client accepts. Private ones are PEM, public ones compressed points."""
+"""Creates and parses the cluster's P-256 keys, and encrypts data for the holder of a key.
+
+P-256 is used because every TLS client accepts it. As bytes, a private key is PEM, and a public key is a
+compressed point of 33 bytes.
+"""
 
 import hashlib
 from functools import lru_cache
@@ -17,12 +21,12 @@ _PURPOSE: Final = b"orchestra keyring"
 
 
 def new_key() -> bytes:
-    """A random private key."""
+    """Returns a random private key."""
     return _pem(ec.generate_private_key(_CURVE))
 
 
 def derived_key(secret: str, salt: str) -> bytes:
-    """The private key that everyone with this secret derives. It is slow on purpose, against guessing."""
+    """Derives a private key from a shared secret. It is deliberately slow, to resist guessing."""
     seed = hashlib.scrypt(
         secret.encode(errors="surrogateescape"), salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=31
     )
@@ -30,8 +34,8 @@ def derived_key(secret: str, salt: str) -> bytes:
 
 
 def key_of_seed(seed: bytes) -> bytes:
-    """The private key that follows from at least 31 secret, random bytes."""
-    # 31 bytes are below the order of the curve.
+    """Derives a private key from at least 31 secret, random bytes."""
+    # A number of 31 bytes is always below the order of the curve. Adding 1 avoids the invalid key 0.
     return _pem(ec.derive_private_key(int.from_bytes(seed[:31]) + 1, _CURVE))
 
 
@@ -41,12 +45,12 @@ def public_key_of(private_key: bytes) -> bytes:
 
 
 def key_id(public_key: bytes) -> str:
-    """A name for a key: 32 hexadecimal digits."""
+    """Returns the ID of a public key, which is a hash of 32 hexadecimal digits."""
     return hashlib.sha256(public_key).hexdigest()[:32]
 
 
 def wrap(data: bytes, public_key: bytes) -> bytes:
-    """Encrypts for the holder of a key. Source: RFC 9180. Raises: BadRequest."""
+    """Encrypts data for the holder of a key, with HPKE (RFC 9180). Raises: BadRequest."""
     return _SUITE.encrypt(data, load_public(public_key), info=_PURPOSE)
 
 
@@ -71,7 +75,10 @@ def load_private(private_key: bytes) -> ec.EllipticCurvePrivateKey:
 
 
 def load_public(public_key: bytes) -> ec.EllipticCurvePublicKey:
-    """Takes only the compressed form, so that equal keys have equal bytes. Raises: BadRequest."""
+    """Parses a public key. Only the compressed form is accepted, so that equal keys have equal bytes.
+
+    Raises: BadRequest.
+    """
     wrong = BadRequest("the public key is not a compressed point of the curve P-256")
     if len(public_key) != _PUBLIC_KEY_BYTES:
         raise wrong
@@ -82,7 +89,7 @@ def load_public(public_key: bytes) -> ec.EllipticCurvePublicKey:
 
 
 def point_of(key: ec.EllipticCurvePublicKey) -> bytes:
-    """The opposite of `load_public`."""
+    """Serializes a public key. It is the inverse of `load_public`."""
     return key.public_bytes(serialization.Encoding.X962, serialization.PublicFormat.CompressedPoint)
 
 

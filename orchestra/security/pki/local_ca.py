@@ -1,7 +1,10 @@
-"""The cluster's authority for web sites with names at home, and the certificates that it issues.
+"""The cluster's certificate authority (CA) for HTTPS sites with private names, such as in a home network.
 
-People put its root into their browsers. So the root has name constraints: whatever its key signs for a name
-outside its domains, for an address, or for another purpose than a TLS server, clients refuse.
+`control/edge/certificates` issues the certificates of such sites from it. Users install its root certificate
+in their browsers, so the root has name constraints: clients reject anything that its key signs for a name
+outside its domains, for an IP address, or for a purpose other than a TLS server.
+
+Keys and certificates are PEM. A parameter named `key` is the CA's private key.
 """
 
 import ipaddress
@@ -17,9 +20,9 @@ from orchestra.base.errors import BadRequest
 from orchestra.security.pki.certificates import base_certificate
 from orchestra.security.pki.keys import key_id, load_private, public_key_of
 
-# Apple's systems refuse more than 825 days, also from a root that the user has added.
+# Apple's systems reject a lifetime of more than 825 days, even under a root that the user has added.
 LIFE_SECONDS: Final = 90 * 86400
-# A certificate begins this much earlier, for clients whose clocks are behind.
+# A certificate is valid from this long before it was issued, for clients whose clocks are behind.
 BACKDATE_SECONDS: Final = 86400
 _COMMON_NAME_MAX: Final = 64
 _FOR_SERVERS: Final = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
@@ -27,6 +30,7 @@ _ALL_ADDRESSES: Final = [x509.IPAddress(ipaddress.ip_network(each)) for each in 
 
 
 def _name(common_name: str) -> x509.Name:
+    """Returns a distinguished name. A common name that is too long for X.509 is left out."""
     parts = ((NameOID.ORGANIZATION_NAME, "Orchestra"), (NameOID.COMMON_NAME, common_name))
     return x509.Name(x509.NameAttribute(oid, text) for oid, text in parts if len(text) <= _COMMON_NAME_MAX)
 
@@ -49,10 +53,11 @@ def _signed(builder: x509.CertificateBuilder, key: bytes) -> bytes:
 
 
 def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
-    """The root for a key, as PEM. It never expires.
+    """Returns the CA's root certificate, constrained to these domains. It never expires.
 
-    All roots of one key have one name, so a client with an earlier one still accepts that one's domains.
-    Raises: BadRequest for a key that is none.
+    All roots for the same key have the same subject. So when the domains change, a client that has the
+    earlier root still accepts new certificates for the earlier domains.
+    Raises: BadRequest for an invalid key.
     """
     builder = base_certificate(_root_name(key), load_private(key).public_key(), is_authority=True)
     constraints = x509.NameConstraints(list(map(x509.DNSName, dict.fromkeys(domains))), _ALL_ADDRESSES)
@@ -60,7 +65,7 @@ def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
 
 
 def permitted_domains(root: bytes, key: bytes) -> list[str]:
-    """The domains of a root. Raises: BadRequest unless `root_certificate` has made it of this key."""
+    """Returns a root's domains. Raises: BadRequest unless `root_certificate` created it for this key."""
     try:
         certificate = x509.load_pem_x509_certificate(root)
         permitted = certificate.extensions.get_extension_for_class(x509.NameConstraints).value
@@ -72,7 +77,7 @@ def permitted_domains(root: bytes, key: bytes) -> list[str]:
 
 
 def site_certificate(hosts: Sequence[str], site_key: bytes, key: bytes, now: int) -> bytes:
-    """A server's certificate for DNS names, as PEM. `key` is the authority's, and `now` a Unix time."""
+    """Issues a server certificate for DNS names. `site_key` is the server's key, and `now` a Unix time."""
     begins = max(now - BACKDATE_SECONDS, 0)
     builder = base_certificate(
         _name(hosts[0]),

@@ -22,7 +22,7 @@ _RSA_BITS_MAX: Final = 8192
 
 
 def verify_server(shown: Sequence[bytes], trusted: Sequence[Certificate], host: str, now: datetime) -> None:
-    """Checks that `trusted` vouches for the first of the `shown` PEM certificates, as `host`.
+    """Verifies a server's certificate chain, leaf first and in PEM, for `host` against `trusted`.
 
     A trusted certificate may be a root, an intermediate or the server's own. Raises: Untrusted.
     """

@@ -1,6 +1,7 @@
-"""Signs and reads the tokens of ServiceAccounts: JSON Web Tokens with Kubernetes' claims.
+"""Signs and verifies ServiceAccount tokens, which are JSON Web Tokens with Kubernetes' claims.
 
-joserfc is imported where it is used, because many masters never read a token, and it has 55 modules.
+`api/requests/tokens.py` issues tokens, and `access/authn/authenticator.py` checks them. The library joserfc
+is imported lazily, because it has 55 modules and many masters never verify a token.
 """
 
 import base64
@@ -21,11 +22,11 @@ from orchestra.security.auth.model import service_account_user
 from orchestra.security.pki.keys import load_private
 
 if TYPE_CHECKING:
-    from joserfc.jwk import ECKey
+    from joserfc.jwk import ECKey, GuestProtocol
 
-# The issuer. It is also an audience of the cluster's own API, and the only one that release 0.4.0 knows.
+# The tokens' issuer. It is also an audience of the cluster's API, and the only one that release 0.4.0 knows.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
-# The audiences of a token for which none are named. Programs expect the first, which is kubeadm's.
+# The audiences of a token whose request names none. Programs expect the first, which is kubeadm's default.
 DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDIENCE)
 # A token for any of these is for the cluster's own API.
 API_AUDIENCES: Final = (*DEFAULT_AUDIENCES, "https://kubernetes.default.svc")
@@ -33,31 +34,33 @@ _ALGORITHM: Final = "ES256"
 
 
 class Claims(NamedTuple):
-    """What a token says.
+    """The claims of a token. A token that names a pod or a Secret is valid only while that object exists."""
 
-    key: the id of the signing key. holder: the credential of the node that asked for it. node: that of its
-    pod, or else the one with which it ends. id: `sign` makes one up if it is empty.
-    """
-
+    # The ID of the signing key.
     key: str
     namespace: str
+    # The name of the ServiceAccount.
     account: str
     account_uid: str
     audiences: tuple[str, ...]
+    # Unix times.
     issued_seconds: int
     expires_seconds: int
     pod: str = ""
     pod_uid: str = ""
+    # The ID of the credential of the node that requested the token. Revoking the node revokes the token.
     holder: str = ""
     secret: str = ""
     secret_uid: str = ""
+    # With `pod`, the pod's node, for information only. Without `pod`, the Node that the token is bound to.
     node: str = ""
     node_uid: str = ""
+    # The claim `jti`. If it is empty, `sign` generates one.
     id: str = ""
 
 
 def sign(claims: Claims, private_key: bytes) -> str:
-    """The token."""
+    """Returns the signed token for these claims."""
     bound: dict[str, Any] = {
         "namespace": claims.namespace,
         "serviceaccount": {"name": claims.account, "uid": claims.account_uid},
@@ -79,7 +82,8 @@ def sign(claims: Claims, private_key: bytes) -> str:
         "kubernetes.io": bound,
         "orchestra.dev/holder": claims.holder,
     }
-    # A master signs one for each pod that starts, and joserfc takes longer for its checks than for signing.
+    # This does not use joserfc, whose checks take longer than the signing: a master signs a token for each
+    # pod that starts.
     # Source: RFC 7515 §7.1, RFC 7518 §3.4.
     signed = _header(claims.key) + b"." + _part(json.dumps(content).encode())
     r, s = decode_dss_signature(load_private(private_key).sign(signed, ec.ECDSA(hashes.SHA256())))
@@ -96,25 +100,40 @@ def _part(data: bytes) -> bytes:
 
 
 def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
-    """Checks the signature, and nothing else. keys: by id. Raises: Unauthorized."""
+    """Verifies only a token's signature, and returns its claims. Raises: Unauthorized.
+
+    `keys` maps the ID of each signing key to the private key.
+    """
     from joserfc import jwt
     from joserfc.errors import JoseError
 
-    def key_of(signed: Any) -> "ECKey":
-        # Not `keys[…]`: a protobuf map would add the key.
+    def key_of(signed: "GuestProtocol") -> "ECKey":
+        # `keys[…]` would insert a missing entry into a protobuf map.
         return _key(keys.get(signed.headers()["kid"], b""))
 
     try:
-        found = jwt.decode(token, key_of, algorithms=[_ALGORITHM])
-        content, bound = found.claims, found.claims["kubernetes.io"]
+        decoded = jwt.decode(token, key_of, algorithms=[_ALGORITHM])
+        content = decoded.claims
+        bound = content["kubernetes.io"]
         account = bound["serviceaccount"]
         pod, secret, node = (bound.get(each, {}) for each in ("pod", "secret", "node"))
         return Claims(
-            found.header["kid"], bound["namespace"], account["name"], account["uid"], tuple(content["aud"]),
-            content["iat"], content["exp"], pod.get("name", ""), pod.get("uid", ""),
-            content["orchestra.dev/holder"], secret.get("name", ""), secret.get("uid", ""),
-            node.get("name", ""), node.get("uid", ""), content.get("jti", ""),
-        )  # fmt: skip
+            key=decoded.header["kid"],
+            namespace=bound["namespace"],
+            account=account["name"],
+            account_uid=account["uid"],
+            audiences=tuple(content["aud"]),
+            issued_seconds=content["iat"],
+            expires_seconds=content["exp"],
+            pod=pod.get("name", ""),
+            pod_uid=pod.get("uid", ""),
+            holder=content["orchestra.dev/holder"],
+            secret=secret.get("name", ""),
+            secret_uid=secret.get("uid", ""),
+            node=node.get("name", ""),
+            node_uid=node.get("uid", ""),
+            id=content.get("jti", ""),
+        )
     except (JoseError, ValueError, KeyError, TypeError, AttributeError):
         raise Unauthorized(
             "the token is damaged, or not from this cluster: get one with `orchestra user create NAME` or "
@@ -123,9 +142,9 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
 
 
 def claimed_secret(token: bytes) -> tuple[str, str] | None:
-    """Returns the signing key's id and the Secret's uid, if Orchestra has made the token for a Secret.
+    """Returns the signing key's ID and the Secret's UID if this is Orchestra's token for a Secret, or None.
 
-    It checks no signature, so the result must not give anybody a right.
+    The signature is not verified, so the result must not be used to grant access.
     """
     try:
         header, content = (
@@ -138,7 +157,7 @@ def claimed_secret(token: bytes) -> tuple[str, str] | None:
 
 
 def issuer_configuration(key_set_url: str) -> dict[str, Any]:
-    """The document of OpenID discovery."""
+    """Returns the OpenID discovery document of the token issuer."""
     return {
         "issuer": AUDIENCE,
         "jwks_uri": key_set_url,
@@ -149,7 +168,7 @@ def issuer_configuration(key_set_url: str) -> dict[str, Any]:
 
 
 def key_set(keys: Mapping[str, bytes]) -> dict[str, Any]:
-    """The public halves of the keys, as a JSON Web Key Set. keys: by id."""
+    """Returns the public keys of the signing keys, which are given by ID, as a JSON Web Key Set."""
     return {
         "keys": [
             _key(keys[id_]).as_dict(private=False, kid=id_, alg=_ALGORITHM, use="sig") for id_ in sorted(keys)

@@ -1,7 +1,8 @@
-"""A master's own calls to webhooks and aggregated servers, by URL or by Service.
+"""A master's HTTPS client for webhooks and aggregated API servers, which are addressed by URL or by Service.
 
-`resolver.py` finds where a Service leads, `dialer.py` connects there, `http_connection.py` speaks TLS and
-HTTP/1.1, and `pools.py` keeps the connections. They load with the first call.
+`resolver.py` resolves a Service to its endpoints, and `dialer.py` connects to one, directly or through a
+node's agent. `tls.py` and `http_connection.py` speak TLS and HTTP/1.1, and `pools.py` reuses the connections.
+These modules are imported at the first call, because many clusters have no such servers.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Outbound:
-    """The Transport of a master. `leader_changed` returns when another master leads."""
+    """A master's `ExtensionTransport`. `leader_changed` returns when another master becomes the leader."""
 
     def __init__(
         self,
@@ -27,13 +28,14 @@ class Outbound:
         pod_streams: PodStreams,
         leader_changed: Callable[[], Awaitable[None]] | None,
     ) -> None:
+        # The first arguments of `ConnectionPools`.
         self._parts = objects, pod_streams, leader_changed
         self._pools: Pools | None = None
-        # Returns the certificate for aggregated servers. A master with keys sets it before it serves.
+        # Returns the client certificate for aggregated servers. A master with keys sets it before it serves.
         self.front_proxy: Callable[[], Tls | None] = lambda: None
 
     async def pools(self) -> "Pools":
-        """Returns the master's connections."""
+        """Returns the connection pools, and creates them at the first call."""
         if self._pools is None:
             module = await import_in_thread("orchestra.api.requests.outbound.pools")
             self._pools = self._pools or module.Pools(*self._parts, self.front_proxy)
@@ -50,18 +52,18 @@ class Outbound:
         seconds: float,
         limit: int,
     ) -> ExtensionResponse:
-        """Sends a request and returns its whole answer, as Transport.send says."""
+        """Sends a request and returns its whole response. See `ExtensionTransport.send`."""
         return await (await self.pools()).send(server, method, target, headers, body, seconds, limit)
 
     async def lines(
         self, server: ExtensionServer, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """Yields the lines of a streamed answer, as Transport.lines says."""
+        """Yields the lines of a streamed response. See `ExtensionTransport.lines`."""
         async with aclosing((await self.pools()).lines(server, target, headers, seconds)) as lines:
             async for line in lines:
                 yield line
 
     async def close(self) -> None:
-        """Ends all connections."""
+        """Closes all connections."""
         if self._pools is not None:
             await self._pools.close()

@@ -1,4 +1,8 @@
-"""A master's TCP connection to a server, direct or through an agent, which outlasts the call that made it."""
+"""The TCP connections from a master to webhooks and aggregated servers, which `pools.py` keeps for reuse.
+
+`dial` connects directly. A connection to a pod is instead a tunnel through its node's agent, which the
+leading master relays. `BackgroundConnection` keeps either type open beyond the request that created it.
+"""
 
 import asyncio
 import contextvars
@@ -15,20 +19,24 @@ from orchestra.base.errors import ApiError, Unavailable
 from orchestra.security.access.calls import CALLER, AsMaster
 from orchestra.store.kv.contract import StoreUnavailable
 
+# Connects when it is entered, and disconnects when it is left.
 Dialling = AbstractAsyncContextManager[Connection]
 
 
 class Line:
-    """A Connection with a task of its own, which notices its end also while no call uses it.
+    """A `ByteStream` with its own reading task, so that it notices a disconnect even while it is idle.
 
-    It ends when `leader_changed` returns: the earlier leader may never close it.
+    It fails when `leader_changed` returns, because the previous leader may never close a tunnel.
     """
 
     def __init__(self, dialling: Dialling, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
+        # The received bytes that have not been read.
         self._inbox = Pipe()
         self._connection: Connection | None = None
+        # Set once the attempt to connect has succeeded or failed.
         self._settled = asyncio.Event()
         self._failure: Exception | None = None
+        # The task has an empty context, so that it does not run as the caller of the first request.
         self.task = asyncio.create_task(
             self._run(dialling, leader_changed), name="outbound", context=contextvars.Context()
         )
@@ -36,7 +44,7 @@ class Line:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether it is open, and the server has sent nothing that is unread."""
+        """Whether the connection is open and has no unread data."""
         return self._inbox.read_would_block
 
     async def connected(self) -> None:
@@ -53,7 +61,7 @@ class Line:
         return data
 
     async def write(self, data: bytes) -> None:
-        """Sends bytes, and waits while the server is slow. Only `read` tells of a broken connection.
+        """Sends bytes, and waits while the server is slow. Only `read` reports a broken connection.
 
         A server may answer and close before it has read the whole request.
         """
@@ -62,7 +70,7 @@ class Line:
                 await self._connection.write(data)
 
     def close(self) -> None:
-        """Ends the connection."""
+        """Closes the connection."""
         self._inbox.discard()
         self.task.cancel()
 
@@ -73,9 +81,10 @@ class Line:
     async def _run(self, dialling: Dialling, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
         CALLER.set(AsMaster())
         try:
-            await first_of(
-                self._receive(dialling), *([_fail_after(leader_changed)] if leader_changed else ())
-            )
+            if leader_changed is None:
+                await first_of(self._receive(dialling))
+            else:
+                await first_of(self._receive(dialling), _fail_after(leader_changed))
         except (ApiError, OSError) as error:
             self._failure = error
 
@@ -95,7 +104,7 @@ async def _fail_after(leader_changed: Callable[[], Awaitable[None]]) -> None:
 
 
 class _Socket:
-    """A Connection of the master's own machine."""
+    """A `ByteStream` over a direct TCP connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -128,6 +137,7 @@ async def dial(host: str, port: int) -> AsyncIterator[Connection]:
     async def discard(late: _Socket) -> None:
         late.close()
 
-    attempts = [partial(connect, str(each[4][0])) for each in found]
-    with closing((await first_to_succeed(attempts, (OSError,), discard))[1]) as connection:
+    attempts = [partial(connect, str(socket_address[0])) for *_, socket_address in found]
+    _, connection = await first_to_succeed(attempts, (OSError,), discard)
+    with closing(connection):
         yield connection

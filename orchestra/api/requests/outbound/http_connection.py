@@ -1,4 +1,7 @@
-"""HTTP/1.1 on one connection to a server, a request at a time."""
+"""An HTTP/1.1 client connection to a webhook or an aggregated server, for one request at a time.
+
+`pools.py` creates these connections and reuses them.
+"""
 
 import asyncio
 import zlib
@@ -16,27 +19,32 @@ from orchestra.objects.network.proxy_targets import Place
 from orchestra.store.objects.extension_client import FailureCause, Headers, RemoteError
 
 _HEAD_BYTES_MAX: Final = 256 << 10
+# A response body beyond this size is large, and only a few of those are read concurrently.
 _LARGE_BYTES: Final = 256 << 10
+# How much is decompressed before yielding to the event loop.
 _UNPACKED_PIECE_BYTES: Final = 1 << 20
-# Beyond this size a body is sent beside the wait for the response, which may come first.
+# A larger request body is sent by a separate task, because the server may respond before it has read it all.
 _SMALL_BYTES: Final = 128 << 10
 
 
 class Sending(NamedTuple):
-    """A request. Its headers name neither the host nor, unless `more` is set, the body's length."""
+    """A request. Its headers must not include Host, and may include Content-Length only with `read_body`."""
 
     method: str
     target: str
     headers: Headers
     body: bytes = b""
-    # Returns further pieces of the body, and b"" at its end.
+    # For a streamed body: returns the next piece, and b"" at the end.
     more: Callable[[], Awaitable[bytes]] | None = None
-    # Whether it does no harm if the server gets it twice.
+    # Whether the request may be retried, because it does no harm if the server gets it twice.
     is_repeatable: bool = True
 
 
 class Link:
-    """One connection. After `ask`, it has the status and the headers of the response."""
+    """One connection. After `send_request`, `status` and `headers` are those of the response.
+
+    `place` is the server's address and port, and `tls` is the TLS session on top of `transport`.
+    """
 
     def __init__(self, place: Place, line: Line, tls: TlsTunnel) -> None:
         self.place = place
@@ -44,14 +52,14 @@ class Link:
         self.tls = tls
         self.status = 0
         self.headers: Headers = ()
-        # When its last response ended, by the loop's clock. None while it has carried none.
+        # When its last response ended, by the event loop's clock. None before the first response.
         self.idle_since: float | None = None
         self._http = h11.Connection(h11.CLIENT, _HEAD_BYTES_MAX)
         self._sender: asyncio.Task[None] | None = None
 
     @property
     def early_bytes(self) -> bytes:
-        """What has arrived behind the response, as after a switch of protocols."""
+        """The bytes that were received after the response, such as after 101 Switching Protocols."""
         return self._http.trailing_data[0]
 
     async def ask(self, host: str, sending: Sending) -> None:
@@ -75,8 +83,10 @@ class Link:
         while True:
             event = await next_event(http, self.tls)
             assert isinstance(event, h11.Response | h11.InformationalResponse)
+            # Skip informational responses, except for 101 Switching Protocols.
             if event.status_code > 199 or event.status_code == 101:
-                self.status, self.headers = event.status_code, headers_of(event)
+                self.status = event.status_code
+                self.headers = headers_of(event)
                 return
 
     async def _send(self, head: bytes, sending: Sending) -> None:
@@ -84,23 +94,24 @@ class Link:
             await self.tls.write(head)
             for at in range(0, len(sending.body), _SMALL_BYTES):
                 await self.tls.write(self._http.send(h11.Data(sending.body[at : at + _SMALL_BYTES])))
-            while sending.more is not None and (data := await sending.more()):
-                await self.tls.write(self._http.send(h11.Data(data)))
+            if sending.more is not None:
+                while data := await sending.more():
+                    await self.tls.write(self._http.send(h11.Data(data)))
             if end := self._http.send(h11.EndOfMessage()):
                 await self.tls.write(end)
         except (OSError, h11.ProtocolError):
-            # The body has broken off. The end of the connection tells the server and the reader.
+            # The body is incomplete. Closing the connection reports that to the server and to the reader.
             self.line.close()
 
     async def read(self) -> bytes:
-        """Returns the next piece of the response's body, and b"" at its end. Raises: as `ask`."""
+        """Returns the next piece of the body, and b"" at its end. It raises like `send_request`."""
         event = await next_event(self._http, self.tls)
         return bytes(event.data) if isinstance(event, h11.Data) else b""
 
     async def read_all(self, limit: int, room: asyncio.Semaphore) -> bytes:
-        """Returns the whole body, unpacked. A large one is read on only when it has a place in `room`.
+        """Returns the whole body, decompressed. A large body is read only while holding `large_reads`.
 
-        Raises: as `ask`, zlib.error, and RemoteError beyond `limit`.
+        Raises: the errors of `send_request`, zlib.error, and RemoteError beyond `limit` bytes.
         """
         body = bytearray()
         async with aclosing(self._pieces(limit)) as pieces:
@@ -114,29 +125,35 @@ class Link:
                                 body += rest
                             return bytes(body)
                         finally:
-                            # An error's traceback would keep it.
+                            # An error's traceback would otherwise keep the data in memory.
                             body.clear()
         return bytes(body)
 
     async def _pieces(self, limit: int) -> AsyncGenerator[bytes, None]:
-        found = dict(self.headers)
+        """Yields the decompressed body. `limit` applies to both the received and the decompressed size."""
+        headers = dict(self.headers)
         received = 0
         unpacked = 0
-        packing = PACKED.get(found.get("content-encoding", "").lower())
-        unpacker = zlib.decompressobj(packing) if packing else None
+        wbits = PACKED.get(headers.get("content-encoding", "").lower())
+        unpacker = zlib.decompressobj(wbits) if wbits else None
 
         def check(size: int) -> None:
             if size > limit:
                 raise RemoteError(FailureCause.BAD_ANSWER, f"the response has more than {limit} bytes")
 
-        check(int(found.get("content-length", 0)))
+        check(int(headers.get("content-length", 0)))
         while data := await self.read():
-            check(received := received + len(data))
+            received += len(data)
+            check(received)
             if unpacker is None:
                 yield data
                 continue
-            while not unpacker.eof and (piece := unpacker.decompress(data, _UNPACKED_PIECE_BYTES)):
-                check(unpacked := unpacked + len(piece))
+            while not unpacker.eof:
+                piece = unpacker.decompress(data, _UNPACKED_PIECE_BYTES)
+                if not piece:
+                    break
+                unpacked += len(piece)
+                check(unpacked)
                 yield piece
                 data = unpacker.unconsumed_tail
                 await asyncio.sleep(0)
@@ -151,7 +168,7 @@ class Link:
         return False
 
     def close(self) -> None:
-        """Ends the connection."""
+        """Closes the connection."""
         if self._sender is not None:
             self._sender.cancel()
         self.line.close()

@@ -1,4 +1,12 @@
-"""Keeps connections to servers alive, and chooses one for each request."""
+"""The connection pools for a master's calls to webhooks and aggregated API servers.
+
+There is one pool for each server. It resolves the server to its endpoints (each a `Place`: address, port and
+pod), balances requests over them round-robin, retries where that is safe, and keeps idle connections.
+
+A connection to a pod is a tunnel through the leading master and the agent of the pod's node. A server's pods
+may be asleep, which means scaled to zero while idle. A call then wakes them and waits, unless it is routine
+(`IS_ROUTINE`), such as a periodic availability check.
+"""
 
 import asyncio
 import errno
@@ -38,45 +46,54 @@ from orchestra.store.objects.extension_client import (
     failure_message,
 )
 
-# For each server at each master. Further calls wait for their turn, and further streams are refused.
+# The concurrent calls and streams to one server, at each master. Further calls wait, and further streams are
+# rejected.
 CALLS_MAX: Final = 128
 STREAMS_MAX: Final = 512
+# The idle connections of one pool.
 IDLE_MAX: Final = 32
-# So many large answers of a server are read at once.
+# How many large responses of one server are read concurrently.
 LARGE_MAX: Final = 8
+# An idle connection is closed after this time.
 IDLE_SECONDS: Final = 90.0
-# What breaks a connection or its response.
+# The errors of a broken connection or a malformed response.
 BROKEN: Final = (ApiError, OSError, h11.ProtocolError, zlib.error)
 
-# A Service is read again after this time, and whenever a call finds no way.
+# A Service is resolved again after this time, and whenever a call cannot connect to any endpoint.
 _PLACES_SECONDS: Final = 0.5
-# No server closes a connection that has been idle for so short a time.
+# A request that cannot be retried reuses a connection only if it has been idle for less than this. No server
+# closes a connection so soon.
 _FRESH_SECONDS: Final = 0.5
-# A place that has failed is tried last for this long.
+# An endpoint that has failed is tried last for this long.
 _SHUNNED_SECONDS: Final = 5.0
 _PLACES_TRIED_MAX: Final = 8
 _RETRY_SECONDS: Final = 0.05
-# While an agent is away, a master tries for this long to reach its pod without it.
+# While an agent is disconnected, a master tries for this long to connect to its pod directly.
 _DIRECT_SECONDS: Final = 0.5
 _LINE_BYTES_MAX: Final = 4 << 20
 
 
 class _Key(NamedTuple):
-    """Connections are shared by the calls that have all this in common."""
+    """The key of a pool. Only calls with equal keys share connections."""
 
     server: ExtensionServer
-    # The certificate that the master shows.
+    # The client certificate that the master presents, if any.
     own: Tls | None
-    # Users' requests to an aggregated server count apart, so that they cannot hold up its checks.
+    # Users' requests to an aggregated server have their own pool, so that they cannot delay the master's
+    # availability checks.
     for_user: bool
 
 
 class _NotYet(RemoteError):
-    """The leader changes or an agent restarts, so that the same attempt will soon work."""
+    """A failure that should pass soon, such as a leader change or an agent's restart. The call retries."""
 
 
 class Pools:
-    """All connections of a master. A server without calls and connections is forgotten."""
+    """All pools of a master. A pool is removed when it has no calls and no idle connections.
+
+    `leader_changed` returns when another master becomes the leader. `front_proxy` returns the client
+    certificate for aggregated servers.
+    """
 
     def __init__(
         self,
@@ -90,7 +107,9 @@ class Pools:
         self._pod_streams = pod_streams
         self._leader_changed = leader_changed
         self._pools: dict[_Key, _Pool] = {}
+        # All open connections, whether idle or in use.
         self._lines: set[Line] = set()
+        # By server, the semaphore that limits the concurrent reads of large responses.
         self._rooms: WeakValueDictionary[ExtensionServer, asyncio.Semaphore] = WeakValueDictionary()
 
     async def send(
@@ -103,7 +122,7 @@ class Pools:
         seconds: float,
         limit: int,
     ) -> ExtensionResponse:
-        """Sends a request and returns its whole answer, as Transport.send says."""
+        """Sends a request and returns its whole response. See `ExtensionTransport.send`."""
         agent = "kube-aggregator" if server.is_aggregated else "kube-apiserver-admission"
         sending = Sending(method, target, (("user-agent", agent), *headers), body)
         async with self.exchange(server, sending, seconds, is_stream=False) as link:
@@ -117,7 +136,7 @@ class Pools:
     async def lines(
         self, server: ExtensionServer, target: str, headers: Headers, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """Yields the lines of a streamed answer, as Transport.lines says."""
+        """Yields the lines of a streamed response. See `ExtensionTransport.lines`."""
         until = asyncio.get_running_loop().time() + seconds
         held = bytearray()
         async with self.exchange(server, Sending("GET", target, headers), seconds, is_stream=True) as link:
@@ -157,9 +176,10 @@ class Pools:
         is_stream: bool,
         for_user: bool = False,
     ) -> AsyncIterator[Link]:
-        """Sends a request. The block gets the connection, on which the head of the response has arrived.
+        """Sends a request, and yields the connection once the head of the response has arrived.
 
-        `seconds` bounds the block too, unless it `is_stream`. Raises: RemoteError, TooManyRequests.
+        The timeout `seconds` also covers the block, unless `is_stream` is set.
+        Raises: RemoteError, TooManyRequests.
         """
         key = _Key(server, self._front_proxy() if server.is_aggregated else None, for_user)
         pool = self._pools.get(key) or self._pools.setdefault(key, _Pool(key, self._forget))
@@ -190,7 +210,7 @@ class Pools:
             self._forget(pool)
 
     async def close(self) -> None:
-        """Ends all connections."""
+        """Closes all connections."""
         lines = tuple(self._lines)
         for line in lines:
             line.close()
@@ -206,7 +226,11 @@ class Pools:
     async def _ask(
         self, pool: "_Pool", sending: Sending, delays: list[RemoteError], uses: AsyncExitStack
     ) -> Link:
-        """Sends a request until a response begins. `delays` holds the reason while it waits for a way."""
+        """Sends a request, with retries, and returns the connection on which the response has begun.
+
+        While it waits, `wait_reasons` holds one error with the reason, for the message of a timeout. The
+        context that keeps a sleeping Service awake is added to `exit_stack`.
+        """
         server = pool.server
         idle_seconds = IDLE_SECONDS if sending.is_repeatable else _FRESH_SECONDS
         is_in_use = False
@@ -234,15 +258,20 @@ class Pools:
                 pool.shun(link.place)
                 if not isinstance(error, BROKEN):
                     raise
+                # The server may have closed a reused connection while it was idle.
                 is_stale = link.idle_since is not None and isinstance(error, OSError)
                 if not sending.is_repeatable or not (is_stale or isinstance(error, Unavailable)):
                     raise _failure(error, link.place) from None
+                # Retry on a new connection.
                 idle_seconds = 0
             else:
                 return link
 
     async def _link(self, pool: "_Pool", idle_seconds: float) -> Link:
-        """Returns a connection to the place whose turn it is, or else to the next one that takes it."""
+        """Returns a connection to the next endpoint in round-robin order, or else to one that accepts.
+
+        It reuses a connection that has been idle for less than `idle_seconds`.
+        """
         known = pool.places
         places = pool.in_turn()
         if not places:
@@ -256,18 +285,20 @@ class Pools:
                 return pool.take(place, idle_seconds) or await self._connect(pool, place)
             except BaseException as error:
                 pool.shun(place)
-                failures.extend([error] if isinstance(error, RemoteError) else ())
+                if isinstance(error, RemoteError):
+                    failures.append(error)
                 raise
 
         async def discard(late: Link) -> None:
             late.close()
 
         try:
-            return (
-                await first_to_succeed([partial(attempt, each) for each in places], (RemoteError,), discard)
-            )[1]
+            attempts = [partial(attempt, each) for each in places]
+            _, link = await first_to_succeed(attempts, (RemoteError,), discard)
+            return link
         except RemoteError:
-            # The Service may have changed, and then tells more than the failure does.
+            # The Service may have changed. Resolving it again then raises a more useful error, or finds new
+            # endpoints to retry with.
             await self._find_places(pool)
             if not pool.places or not set(pool.places) <= set(known):
                 raise _NotYet(failures[0].why, str(failures[0])) from None
@@ -291,8 +322,9 @@ class Pools:
                 tunnel = tunnel_to(self._pod_streams, asked, Pipe())
                 return await self._secure(pool, place, Line(tunnel, self._leader_changed))
             except Unavailable as error:
-                # The pod runs on without its agent. Where the master has no route to it, another machine may
-                # have its address, and only the certificate tells them apart.
+                # The pod keeps running while its agent is disconnected, so try it directly. If the master has
+                # no route to the pod network, another machine may have the same address, so this is safe only
+                # if the certificate is verified.
                 if error.kind == "nodes" and not pool.server.skips_verification:
                     with suppress(RemoteError, *BROKEN):
                         async with asyncio.timeout(_DIRECT_SECONDS):
@@ -316,7 +348,7 @@ class Pools:
 
 
 class _Pool:
-    """The places and the idle connections of one server. `emptied` is called when it may be forgotten."""
+    """The endpoints and the idle connections of one server. It calls `on_drop` after closing an idle one."""
 
     def __init__(self, key: _Key, emptied: Callable[["_Pool"], None]) -> None:
         self.key = key
@@ -324,20 +356,27 @@ class _Pool:
         self.tls = Securing(key.server, key.own)
         self.calls = asyncio.Semaphore(CALLS_MAX)
         self.streams = asyncio.Semaphore(STREAMS_MAX)
+        # The number of calls that use the pool or wait for it.
         self.users = 0
         self.places: list[Place] = []
-        # Whether the server's pods may sleep.
+        # Whether the server's pods can be scaled to zero.
         self.wakes = False
-        # Each with the timer that closes it, the newest last.
+        # The idle connections, the newest last, each with the timer that closes it.
         self.idle: dict[Link, asyncio.TimerHandle] = {}
         self._emptied = emptied
         self._loop = asyncio.get_running_loop()
+        # When a call last began to resolve the server.
         self._read_at = 0.0
+        # The round-robin counter.
         self._turn = -1
+        # The endpoints that failed recently, each with the time until which it is tried last.
         self._shunned_until: dict[Place, float] = {}
 
     def knows_places(self) -> bool:
-        """Whether a call may use `places`. One call reads them again, and the others go on meanwhile."""
+        """Whether `endpoints` is recent enough. If not, the caller must resolve the server again.
+
+        A False result restarts the interval, so that concurrent calls keep using the old endpoints meanwhile.
+        """
         if self.places and self._loop.time() - self._read_at < _PLACES_SECONDS:
             return True
         self._read_at = self._loop.time()
@@ -351,7 +390,7 @@ class _Pool:
             self.drop(link)
 
     def in_turn(self) -> list[Place]:
-        """Returns the places in the order in which the next call tries them."""
+        """Returns the endpoints in the order in which the next call tries them."""
         now = self._loop.time()
         self._turn = self._turn + 1
         shunned = [each for each, until in self._shunned_until.items() if until > now]
@@ -361,12 +400,12 @@ class _Pool:
 
     def shun(self, place: Place) -> None:
         if place in self.places:
-            # The place that has failed last stands last.
+            # Reinsert it, so that the most recently failed endpoint is tried last.
             self._shunned_until.pop(place, None)
             self._shunned_until[place] = self._loop.time() + _SHUNNED_SECONDS
 
     def take(self, place: Place, idle_seconds: float) -> Link | None:
-        """Returns a connection to a place that has been idle for less than this time."""
+        """Takes a connection to an endpoint that has been idle for less than this time, if there is one."""
         since = self._loop.time() - idle_seconds
         for link in reversed(self.idle):
             if link.place == place and (link.idle_since or 0) > since and link.line.is_quiet:
@@ -393,6 +432,7 @@ class _Pool:
 
 
 def _not_awake(server: ExtensionServer) -> RemoteError:
+    """Returns the error for a server whose pods are asleep or still starting."""
     none = f'no endpoints available for service "{server.host.partition(".")[0]}"'
     if IS_ROUTINE.get():
         return RemoteError(FailureCause.ASLEEP, f"{none}: its pods sleep")
@@ -400,19 +440,20 @@ def _not_awake(server: ExtensionServer) -> RemoteError:
 
 
 def _failure(error: Exception, place: Place, doing: str = "read tcp") -> RemoteError:
-    """Returns the error for a broken connection or response, which begins as Go's does."""
+    """Returns the error for a broken connection or response, worded like the errors of Go's HTTP client."""
     where = f"{doing} {host_port(place.address, place.port)}"
     match error:
         case BadRequest():
-            # The agent's text names the pod, and ends with the system's.
+            # The agent could not connect. Its message names the pod, and ends with the system's error text.
             cause, _, reason = error.message.rpartition(": ")
-            return RemoteError(
-                FailureCause.REFUSED, f"{where}: connect: {reason}" + f" ({cause})" * bool(cause)
-            )
+            suffix = f" ({cause})" if cause else ""
+            return RemoteError(FailureCause.REFUSED, f"{where}: connect: {reason}{suffix}")
         case NotFound():
             return RemoteError(FailureCause.NO_ENDPOINTS, f"{where}: {error}")
         case ApiError():
-            return (_NotYet if error.not_done else RemoteError)(FailureCause.NO_AGENT, f"{where}: {error}")
+            # `not_done` means that the request has not reached the server, so it can be retried.
+            error_type = _NotYet if error.not_done else RemoteError
+            return error_type(FailureCause.NO_AGENT, f"{where}: {error}")
         case ssl.SSLError():
             return tls_failure(error)
         case socket.gaierror():

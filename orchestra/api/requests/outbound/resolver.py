@@ -1,4 +1,9 @@
-"""Finds where a server listens, and through which agent a master gets there."""
+"""Resolves a webhook or an aggregated server to its endpoints, and finds the node through which to reach one.
+
+`pools.py` calls it. A `Place` is one endpoint: an address, a port and possibly a pod. A master may have no
+route to the pod network, so it reaches a pod through a tunnel that the agent of the pod's node opens. A
+Service's pods may sleep, which means that they are scaled to zero while idle and started again on demand.
+"""
 
 from orchestra.base.errors import NotFound
 from orchestra.objects.field_selectors import parse_field_selector
@@ -16,7 +21,7 @@ from orchestra.store.objects.extension_client import ExtensionServer, FailureCau
 
 
 async def places_of(objects: ObjectStore, server: ExtensionServer) -> tuple[list[Place], bool]:
-    """Returns the ready places of a server, and whether its pods may sleep. Only then may it have none.
+    """Returns a server's ready endpoints, and whether its pods may sleep. Only then can the list be empty.
 
     Raises: RemoteError, ApiError.
     """
@@ -46,11 +51,12 @@ async def places_of(objects: ObjectStore, server: ExtensionServer) -> tuple[list
 
 
 async def way_to(objects: ObjectStore, server: ExtensionServer, place: Place) -> streams.StreamRequest | None:
-    """Returns the stream that leads to a place, or None if the master dials it. Raises: ApiError."""
+    """Returns the request for a tunnel to an endpoint, or None to connect directly. Raises: ApiError."""
     if server.service is None:
         return None
     namespace, name = server.service
-    # With the right of a proxy, an agent does not connect to what listens on a pod's loopback alone.
+    # This marks the tunnel as a Service proxy, so the agent does not connect to a port that listens only on
+    # the pod's loopback interface, as it would for port forwarding.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
     port = streams.PortRequest(port=place.port, proxy=right, for_master=True)
     if place.pod:
@@ -69,11 +75,12 @@ async def way_to(objects: ObjectStore, server: ExtensionServer, place: Place) ->
 
 
 def _owns_address(pod: core.Pod) -> bool:
+    """Whether a pod has its own IP address now: it has not finished, and is not on the host network."""
     return pod.status.phase not in FINISHED and pod.status.podIP != pod.status.hostIP
 
 
 async def _node_at(objects: ObjectStore, address: str) -> str:
-    """Returns the ready node whose agent knows itself by this address, or ""."""
+    """Returns the name of the ready node whose first InternalIP is this address, or ""."""
     for node in (await objects.list(NODE)).items:
         own = next((each.address for each in node.status.addresses if each.type == "InternalIP"), "")
         if own == address and is_ready(node):

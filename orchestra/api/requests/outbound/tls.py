@@ -1,4 +1,8 @@
-"""Secures a master's calls with TLS: it checks the server's certificate, and may show its own."""
+"""TLS for a master's calls to webhooks and aggregated servers. `pools.py` calls it for each new connection.
+
+A server with a caBundle is verified after the handshake by Go's rules, so that Orchestra accepts the same
+certificates as kube-apiserver. Without a caBundle, OpenSSL verifies it against the system's CAs.
+"""
 
 import asyncio
 import ssl
@@ -16,15 +20,16 @@ from orchestra.store.objects.extension_client import ExtensionServer, FailureCau
 
 
 class Securing:
-    """Secures the connections to one server. `own` is the certificate that the master shows."""
+    """The TLS client for one server. `client_certificate` is the certificate that the master presents."""
 
     def __init__(self, server: ExtensionServer, own: Tls | None) -> None:
         self._own = own
         self._server = server
+        # The parsed caBundle. It is empty until the first connection.
         self._trusted: Sequence[Certificate] = ()
 
     async def secure(self, line: Connection) -> TlsTunnel:
-        """Shakes hands, and checks the server. Raises: RemoteError, ApiError, OSError."""
+        """Performs the handshake, and verifies the server. Raises: RemoteError, ApiError, OSError."""
         server = self._server
         is_checked_here = bool(server.ca_bundle) and not server.skips_verification
         if is_checked_here and not self._trusted:
@@ -39,7 +44,8 @@ class Securing:
             secured = TlsTunnel(line, context, server.host.removesuffix("."))
             await secured.handshake()
             if is_checked_here:
-                shown, now = secured.certificates(), datetime.now(UTC)
+                shown = secured.certificates()
+                now = datetime.now(UTC)
                 await asyncio.to_thread(verify_server, shown, self._trusted, server.host, now)
         except Untrusted as error:
             raise RemoteError(
@@ -73,7 +79,7 @@ def _said_by_go(error: ssl.SSLCertVerificationError) -> str:
 @lru_cache(8)
 def _context(trusts_system: bool, own: Tls | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # Go takes RSA keys of 1024 bits, and Python's default level does not.
+    # Go accepts RSA keys of 1024 bits, and Python's default security level does not.
     context.set_ciphers("@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES")
     context.set_alpn_protocols(["http/1.1"])
     if own is not None:

@@ -1,4 +1,8 @@
-"""Authorizes writes to CertificateSigningRequests, and lets the masters sign the approved ones."""
+"""Authorizes writes to CertificateSigningRequests, and signs certificates and tokens for the controllers.
+
+The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. The leading master gives
+a `MasterAuthority` to the controllers in `control/controllers/auth`, which sign through it.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -22,9 +26,9 @@ from orchestra.security.pki.certificates import issue_requested, lookup_key
 from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Claims, sign
 
 _SECONDS_MAX: Final = 365 * 86400
-# As in Kubernetes, a certificate begins this much earlier, for verifiers whose clocks are behind.
+# As in Kubernetes, a certificate is valid from this long before it was issued, for clocks that are behind.
 _BACKDATE_SECONDS: Final = 300
-# From this duration on it also ends that much earlier, so that it lasts exactly as long as was asked.
+# A certificate of at least this lifetime also ends that much earlier, so that it has the requested lifetime.
 _LONG_SECONDS: Final = 8 * 3600
 
 
@@ -72,7 +76,7 @@ async def require_for_signer(verb: str, signer: str) -> None:
 
 
 class MasterAuthority:
-    """The masters' certificate authority, in the form that the controllers use (their Authority)."""
+    """The cluster's certificate authority and token signer. It implements the controllers' `Authority`."""
 
     def __init__(self, records: Records) -> None:
         self._records = records
@@ -82,7 +86,8 @@ class MasterAuthority:
     def notify(self, method: Callable[[], None]) -> None:
         """Adds a method to call when the keys change.
 
-        It is held weakly, so that the caches of a leader's term are freed when the term ends.
+        The reference is weak, so that the controllers and their caches are freed when this master stops
+        leading.
         """
         self._listeners = [*(each for each in self._listeners if each()), WeakMethod(method)]
 
@@ -97,24 +102,38 @@ class MasterAuthority:
         return self._records.keys.trust.authorities[-1].id
 
     def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
-        """Signs a token of the account that ends with the Secret."""
-        its = account.metadata
+        """Signs the token for a ServiceAccount token Secret. It is valid while that Secret exists.
+
+        `key` is the result of `token_key`.
+        """
         now = self._records.now_seconds()
-        claims = Claims(key, its.namespace, its.name, its.uid, DEFAULT_AUDIENCES, now, now + TTL_SECONDS_MAX)
+        claims = Claims(
+            key=key,
+            namespace=account.metadata.namespace,
+            account=account.metadata.name,
+            account_uid=account.metadata.uid,
+            audiences=DEFAULT_AUDIENCES,
+            issued_seconds=now,
+            expires_seconds=now + TTL_SECONDS_MAX,
+        )
         bound = claims._replace(secret=secret.metadata.name, secret_uid=secret.metadata.uid)
         return sign(bound, self._records.keys.keyring.token_keys[key])
 
     def certificates(self) -> bytes:
-        """Returns the CA certificates that clients trust, as PEM. An open cluster has none."""
+        """Returns the CA certificates that clients trust, as PEM, or b"" if the cluster has no keys."""
         keys = self._records.keys
         return keys.certificate().authorities if keys.trust.keyring_version else b""
 
     def front_proxy_certificates(self) -> bytes:
-        """Returns the CA certificates by which aggregated servers know the masters, as PEM."""
+        """Returns the CA certificates with which aggregated servers verify the masters, as PEM."""
         return self._records.keys.front_proxy_authorities()
 
     async def sign(self, request: CertificateSigningRequest) -> bytes:
-        """Records the user, so that it can be revoked, and returns its certificate. Raises: ApiError."""
+        """Returns the certificate for an approved request. Raises: ApiError.
+
+        It also stores a credential for the key. The masters accept the certificate only while that exists, so
+        it can be revoked.
+        """
         try:
             applicant = parse_certificate_request(request.spec.request)
         except ValueError as problem:

@@ -1,4 +1,9 @@
-"""The plugins of admission that depend on the caller: no escalation, bounded counts, and warnings."""
+"""The admission plugins that depend on the caller: node restriction, RBAC escalation, limits and warnings.
+
+`master/security.py` installs them in the `ObjectStore` that serves the APIs. They find the caller in the
+context variable `CALLER`. The `Gate` is the master's access control, and provides its authorizer, limits and
+audit log. A right is one verb on one resource, expressed as `Attributes`.
+"""
 
 import asyncio
 from collections.abc import Collection, Sequence
@@ -54,14 +59,16 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleLike
     from orchestra.pb import certificates, core
 
-# The single rights that one role of somebody who is no cluster-admin may have. `admin` has about 400.
+# How many single rights `NoEscalation` checks in one role. The role `admin` has about 400.
 _RIGHTS_MAX: Final = 5000
+# How many missing rights its error lists.
 _SHOWN_MAX: Final = 10
+# How long it computes before it yields to the event loop.
 _TURN_SECONDS: Final = 0.002
 
 
 def caller_plugins(gate: Gate, store: SealedStore) -> tuple[Plugin[Any], ...]:
-    """The plugins that the API's ObjectStore has beside the built-in ones, in their order."""
+    """Returns the plugins that the API's ObjectStore runs after the built-in ones, in their order."""
     return (
         AuditedObject(gate, store),
         NodeRestriction(gate, store),
@@ -81,6 +88,7 @@ def calling_author(gate: Gate, store: SealedStore) -> Author:
     caller = CALLER.get()
 
     def annotate(key: str, value: str, quoted: Kind | None) -> None:
+        # `quoted_kind` is set if the value may contain data from an object of that kind.
         if quoted is None or _audits_objects(gate, store, quoted):
             caller.add_annotation(key, value)
 
@@ -103,7 +111,7 @@ class _CallerPlugin(Plugin[Any]):
 
 
 class AuditedObject(_CallerPlugin):
-    """Adds a written object to the call's record, if the audit log wants requests, unless it is encrypted."""
+    """Adds the written object to the audit record at the level `request`, unless its kind is encrypted."""
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         is_routine = subresource == "status" and kind is not CERTIFICATE_SIGNING_REQUEST
@@ -123,7 +131,10 @@ class NodeRestriction(_CallerPlugin):
     subresources = None
 
     async def mutate(self, request: Request) -> None:
-        """Checks early, because a write that changes nothing skips `admit` and returns the object."""
+        """Checks in the mutating phase, because a write that changes nothing skips `admit`.
+
+        Such a write would still return the object to the node.
+        """
         node = CALLER.get().user.node
         if not node:
             return
@@ -143,19 +154,21 @@ class NodeRestriction(_CallerPlugin):
                 raise request.forbidden(f"node {node} UID mismatch: expected {expected} got {given}")
 
     async def mutate_again(self, request: Request) -> None:
-        """What a webhook has added is not the node's doing."""
+        """Does nothing when mutation is repeated after webhooks: the node did not make their changes."""
 
 
 class RightToCreate(_CallerPlugin):
-    """Demands the right to create, which an apply or an update that creates has not asked for.
+    """Requires the right to create when an apply or an update creates the object.
 
-    Their path has the name, so a rule with `resourceNames` is enough for them, as in Kubernetes.
+    Such a request was authorized only for `patch` or `update`. Its path has the object's name, so a rule with
+    `resourceNames` is enough, as in Kubernetes.
     """
 
     operations = (CREATE,)
 
     async def admit(self, request: Request) -> None:
         caller = CALLER.get()
+        # A request may use another API version or group of the stored kind, and is authorized for that one.
         form = request.write_options.view or request.kind
         if not caller.user.is_superuser:
             await caller.require(
@@ -164,7 +177,7 @@ class RightToCreate(_CallerPlugin):
 
 
 class CallerObjects(_CallerPlugin):
-    """Holds callers who are no cluster-admin to the master's --caller-objects."""
+    """Enforces --caller-objects, the limit on objects and replicas, for callers other than cluster-admins."""
 
     subresources = ("", "scale")
 
@@ -185,7 +198,8 @@ class CallerObjects(_CallerPlugin):
                 Range(prefix, prefix_end(prefix), count_only=True, serializable=True)
             )
             if found.count >= limit:
-                wrong = f"there are already {limit} {kind.plural}{' in this namespace' * kind.namespaced}"
+                scope = " in this namespace" if kind.namespaced else ""
+                wrong = f"there are already {limit} {kind.plural}{scope}"
         if wrong and not await self._gate.allows(user, EVERYTHING):
             raise _forbidden(
                 kind, new, f"exceeded quota: {wrong}, the limit of the master's --caller-objects"
@@ -223,13 +237,14 @@ class NoEscalation(_CallerPlugin):
         new = request.obj
         roles: Kind[Any] = BY_NAME[new.roleRef.kind]
         name = new.roleRef.name
-        # A denial also brings the caches up to date, for the role below.
+        # If this returns False, it has also brought the caches up to date, for the lookup of the role below.
         if await self._gate.allows(
             user, Attributes("bind", roles.group, roles.plural, new.metadata.namespace, name)
         ):
             return
         role = self._gate.policy.role_of(new)
         if role is None and request.dry_run:
+            # The same dry run may also create the role, which is then not stored.
             role = request.write_options.planned_object(
                 roles, new.metadata.namespace if roles.namespaced else "", name
             )
@@ -240,8 +255,10 @@ class NoEscalation(_CallerPlugin):
     async def _check_held(
         self, user: User, kind: Kind, new: ApiObject, rules: Sequence[rbac.PolicyRule]
     ) -> None:
+        """Raises Forbidden unless the user holds every right that `rules` grant."""
         held = list(self._gate.policy.rules_of(user, new.metadata.namespace))
-        # With many operators, `admin` has more single rights than the limit. Its holders have the same rules.
+        # Skip the rules that the user holds verbatim. Operators add rules to the role `admin`, which can then
+        # exceed _RIGHTS_MAX, and its holders must still be able to bind it.
         same_rules = {rule.SerializeToString() for rule in held}
         others = (rule for rule in rules if rule.SerializeToString() not in same_rules)
         granted = list(islice(rights_of(others), _RIGHTS_MAX + 1))
@@ -254,11 +271,14 @@ class NoEscalation(_CallerPlugin):
                 missing.append(_words(right))
             if len(missing) > _SHOWN_MAX:
                 break
-            if (now := perf_counter()) > turn_ends:
+            now = perf_counter()
+            if now > turn_ends:
                 turn_ends = now + _TURN_SECONDS
                 await asyncio.sleep(0)
         if missing:
-            shown = ", ".join(missing[:_SHOWN_MAX]) + ", …" * (len(missing) > _SHOWN_MAX)
+            shown = ", ".join(missing[:_SHOWN_MAX])
+            if len(missing) > _SHOWN_MAX:
+                shown += ", …"
             groups = " ".join(f'"{each}"' for each in user.groups)
             who = f'user "{user.name}" (groups=[{groups}])'
             raise _forbidden(
@@ -267,7 +287,7 @@ class NoEscalation(_CallerPlugin):
 
 
 def _changes_only_ownership(new: ApiObject, old: ApiObject | None) -> bool:
-    """Whether an update changes only finalizers and owners, as a controller does that cleans up."""
+    """Whether an update changes only finalizers and owner references, as garbage collection does."""
     if old is None:
         return False
     new = copy_of(new)
@@ -275,11 +295,12 @@ def _changes_only_ownership(new: ApiObject, old: ApiObject | None) -> bool:
     for obj in (new, old):
         for field in ("finalizers", "ownerReferences", "managedFields"):
             obj.metadata.ClearField(field)
+    # `public` converts the objects from their stored form to the form that the API serves.
     return bool(public(new) == public(old))
 
 
 class TrustBundleAttest(_CallerPlugin):
-    """Demands the right to attest for the signer that a ClusterTrustBundle names."""
+    """Requires the right to attest for the signer that a ClusterTrustBundle names."""
 
     kinds = (CLUSTER_TRUST_BUNDLE,)
 
@@ -289,7 +310,7 @@ class TrustBundleAttest(_CallerPlugin):
 
 
 class SigningRequests(_CallerPlugin):
-    """Records who asks for a certificate, and demands the rights to approve and to sign."""
+    """Records the requester in a CertificateSigningRequest, and requires the rights to approve and sign."""
 
     kinds = (CERTIFICATE_SIGNING_REQUEST,)
     subresources = None
@@ -300,7 +321,7 @@ class SigningRequests(_CallerPlugin):
 
 
 class PodSecurityWarnings(_CallerPlugin):
-    """Warns and audits where a pod or a template violates the levels `warn` and `audit` of its namespace."""
+    """Applies the Pod Security modes `warn` and `audit` of a namespace to pods and pod templates."""
 
     subresources = ("", "ephemeralcontainers")
 
@@ -316,14 +337,19 @@ class PodSecurityWarnings(_CallerPlugin):
         if pod is None or (kind is POD and old is not None and old.spec == new.spec):
             return
         namespaces = self._gate.policy.cache(NAMESPACE)
+        # Waits until the cache has been filled.
         await namespaces.wait_revision(1)
         if (namespace := namespaces.get("", new.metadata.namespace)) is None:
             return
         warn, audit = (level_of(namespace.metadata.labels, mode) for mode in ("warn", "audit"))
-        if warn != PRIVILEGED and (wrong := await request.run_pure_step(lambda: violations(pod, warn))):
-            CALLER.get().warn(f"would violate {wrong}")
-        if audit != PRIVILEGED and (wrong := await request.run_pure_step(lambda: violations(pod, audit))):
-            CALLER.get().add_annotation(f"{LABEL_PREFIX}audit-violations", f"would violate {wrong}")
+        if warn != PRIVILEGED:
+            wrong = await request.run_pure_step(lambda: violations(pod, warn))
+            if wrong:
+                CALLER.get().warn(f"would violate {wrong}")
+        if audit != PRIVILEGED:
+            wrong = await request.run_pure_step(lambda: violations(pod, audit))
+            if wrong:
+                CALLER.get().add_annotation(f"{LABEL_PREFIX}audit-violations", f"would violate {wrong}")
 
 
 class ForeignAddressWarning(_CallerPlugin):
@@ -346,12 +372,10 @@ class ForeignAddressWarning(_CallerPlugin):
 
 
 def _words(right: Attributes) -> str:
+    """Describes a right for an error message, as in `update deployments.apps/scale web`."""
     resource = ".".join(filter(None, (right.resource, right.group)))
-    return " ".join(
-        filter(
-            None, (right.verb, right.path, "/".join(filter(None, (resource, right.subresource))), right.name)
-        )
-    )
+    resource = "/".join(filter(None, (resource, right.subresource)))
+    return " ".join(filter(None, (right.verb, right.path, resource, right.name)))
 
 
 def _forbidden(kind: Kind, obj: ApiObject, why: str) -> Forbidden:

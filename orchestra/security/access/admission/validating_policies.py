@@ -1,4 +1,9 @@
-"""Where admission policies meet roles: the variable `authorizer`, and who may hand parameters to a policy."""
+"""The authorization checks of ValidatingAdmissionPolicies.
+
+`authorize` implements the CEL variable `authorizer` of policies and of webhooks' match conditions.
+`ReadableParameters` checks that the author of a policy or a binding may read the parameters that it refers
+to. Both ask the `Gate`, which is the master's access control.
+"""
 
 from typing import TYPE_CHECKING, Any
 
@@ -21,7 +26,7 @@ if TYPE_CHECKING:
 
 
 async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "AccessDecision":
-    """Answers an expression's question by the roles. Raises: Unavailable."""
+    """Evaluates a CEL expression's `authorizer….check()` for the write's author. Raises: Unavailable."""
     from orchestra.objects.cel import AccessDecision
 
     account = check.service_account
@@ -45,7 +50,7 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
 
 
 class ReadableParameters(Plugin[Any]):
-    """Lets a caller name only parameters that it may read: a policy's messages could show them."""
+    """Requires read access to a policy's parameters, because the policy's messages could reveal them."""
 
     kinds = (VALIDATING_ADMISSION_POLICY, VALIDATING_ADMISSION_POLICY_BINDING)
     operations = (CREATE, UPDATE)
@@ -58,9 +63,10 @@ class ReadableParameters(Plugin[Any]):
         caller = CALLER.get()
         spec = request.obj.spec
         is_policy = request.kind is VALIDATING_ADMISSION_POLICY
-        field, *others = ("paramKind",) if is_policy else ("paramRef", "policyName")
+        field = "paramKind" if is_policy else "paramRef"
+        relevant_fields = (field,) if is_policy else (field, "policyName")
         is_same = request.old is not None and all(
-            getattr(spec, each) == getattr(request.old.spec, each) for each in (field, *others)
+            getattr(spec, each) == getattr(request.old.spec, each) for each in relevant_fields
         )
         if is_same or not spec.HasField(field) or caller.user.is_superuser:
             return
@@ -74,6 +80,7 @@ class ReadableParameters(Plugin[Any]):
     def _for_policy(
         self, policy: "admissionregistration.ValidatingAdmissionPolicy"
     ) -> tuple[Attributes, str]:
+        """Returns the permission that a policy's author needs, and the message for its absence."""
         kind = policy.spec.paramKind
         return Attributes("get", *_resource(self._gate.policy.kinds, policy), "*", "*"), (
             'must have "get" permission on all objects of the referenced paramKind '
@@ -83,6 +90,7 @@ class ReadableParameters(Plugin[Any]):
     async def _for_binding(
         self, spec: "admissionregistration.ValidatingAdmissionPolicyBindingSpec"
     ) -> tuple[Attributes, str]:
+        """Returns the permission that a binding's author needs, and the message for its absence."""
         reference = spec.paramRef
         policies = self._gate.policy.cache(VALIDATING_ADMISSION_POLICY)
         await self._gate.catch_up()

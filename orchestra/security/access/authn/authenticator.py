@@ -1,7 +1,12 @@
 """Authentication: finds the user behind a certificate, a token or a local connection.
 
-A signature proves nothing by itself. Each call looks its caller up in the masters' records, so a revoked
-credential stops working at once, and no certificate needs to expire.
+`filters/gate.py` calls it for each new caller. A valid signature is not enough for a user or a node: the
+caller must also have a stored credential (see `CredentialCache`). So a revoked credential stops working at
+once, and no certificate needs to expire.
+
+An authority is one of the cluster's certificate authorities. After a rotation, the old authority is retired.
+An open cluster enforces no access control until `orchestra cluster secure` closes it. A join token lets a new
+machine join the cluster, and a session is the credential of a browser that shows the dashboard.
 """
 
 import hashlib
@@ -44,27 +49,31 @@ _ROOT_UNSEEN: Final = " (this master is not root, so it cannot tell root from ro
 
 
 class Identity(NamedTuple):
-    """An authenticated user, and the credential that proved who it is."""
+    """An authenticated user, and the credential that proved the user's identity."""
 
     user: User
     # The id of the stored credential, or "" if there is none.
     credential: str = ""
     # The Unix time at which the credential expires, or 0 if it never does.
     expires_seconds: int = 0
-    # Those of the wanted audiences that its token is for.
+    # The audiences that were requested and that the token is valid for.
     audiences: tuple[str, ...] = ()
 
 
 class UnknownCredential(Unauthorized):
-    """The caches do not have it. They may be behind."""
+    """The credential is not in the caches. They may be stale, so a retry after they catch up can succeed."""
 
 
 class RetiredToken(Unauthorized):
-    """A ServiceAccount's token from before the authority was replaced. Its pod has a newer one."""
+    """A ServiceAccount token that was signed before the authority was rotated. Its pod has a newer token."""
 
 
 class Authenticator:
-    """Until `attach` it knows only masters and local callers: the peer port opens before the store."""
+    """Authenticates callers.
+
+    Before `attach`, it recognizes only masters and local callers. That is needed because the port for other
+    masters opens before the store does.
+    """
 
     def __init__(self, keys: MasterKeys, *, trusts_local: bool) -> None:
         self._keys = keys
@@ -73,7 +82,7 @@ class Authenticator:
         self._attached: tuple[Records, Policy] | None = None
 
     def attach(self, records: Records, policy: Policy) -> None:
-        """The store is open."""
+        """Connects the caches of credentials and roles, once the store is open."""
         self._attached = records, policy
 
     @property
@@ -84,7 +93,7 @@ class Authenticator:
         return self._attached
 
     async def identify(self, context: Context, token: str) -> Identity:
-        """The caller, whether or not its credential has expired. Raises: Unauthorized, Unavailable."""
+        """Authenticates a call, without checking for expiry. Raises: Unauthorized, Unavailable."""
         origin = context.origin()
         certificate = context.peer_certificate()
         if not self._keys.is_secure and not (origin.has_tls and (token or certificate)):
@@ -103,18 +112,19 @@ class Authenticator:
         except OSError as error:
             raise Unavailable(f"cannot tell where the call comes from: {error}", not_done=True) from error
         if user is None:
-            raise Unauthorized(_NOT_THE_OWNER + _ROOT_UNSEEN * bool(os.geteuid()))
+            hint = _ROOT_UNSEEN if os.geteuid() != 0 else ""
+            raise Unauthorized(_NOT_THE_OWNER + hint)
         return Identity(user)
 
     async def is_local(self, context: Context) -> bool:
-        """Whether the peer rule would let this caller in."""
+        """Whether the caller is a trusted local process, which needs no credentials (`local_callers.py`)."""
         origin = context.origin()
         return bool(
             self._local and origin.socket and is_local(origin.socket) and await self._local.user_of(origin)
         )
 
     def check_expiry(self, identity: Identity) -> None:
-        """Raises Unauthorized if an identity's credential has expired, and says how to get a new one."""
+        """Raises Unauthorized, with advice on how to get a new credential, if the credential has expired."""
         if not 0 < identity.expires_seconds <= self.caches[0].now_seconds():
             return
         when = f"{datetime.fromtimestamp(identity.expires_seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -143,8 +153,10 @@ class Authenticator:
         return _identity(found)._replace(audiences=_shared(API_AUDIENCES, audiences))
 
     def _of_certificate(self, certificate: bytes, signer: bytes) -> Identity:
+        """Authenticates a client certificate. `signer` is the CA certificate that TLS verified it with."""
         try:
-            subject, authority = subject_of(certificate), authority_id(signer)
+            subject = subject_of(certificate)
+            authority = authority_id(signer)
         except BadRequest as error:
             raise Unauthorized(f"{error}: {_HOW}") from None
         if self._keys.is_master(subject, authority):
@@ -176,7 +188,7 @@ class Authenticator:
         try:
             claims = self._verify(token)
         except Unauthorized as error:
-            # Its key may be a moment old.
+            # The signing key may be so new that this master has not received it yet.
             raise UnknownCredential(error.message) from None
         audiences = _shared(claims.audiences, wanted)
         if claims.key not in self._keys.unretired:
@@ -184,6 +196,7 @@ class Authenticator:
                 f"the token is from a retired authority: get a new one with "
                 f"`orchestra create token {claims.account}`"
             )
+        # The objects that must still exist for the token to be valid, as (cache, name, UID).
         bound: list[tuple[Informer, str, str]] = [
             (policy.cache(SERVICE_ACCOUNT), claims.account, claims.account_uid)
         ]
@@ -203,13 +216,17 @@ class Authenticator:
 
 
 def _shared(own: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:
-    """Returns the wanted audiences that a token has; by default, those of the API. Raises: Unauthorized."""
+    """Returns the `wanted` audiences that a token with the audiences `own` is valid for.
+
+    If `wanted` is empty, the API's audiences are wanted. Raises: Unauthorized if there is no match.
+    """
     is_for_api = any(each in API_AUDIENCES for each in own)
     if wanted:
         shared = tuple(each for each in wanted if each in own or (is_for_api and each in API_AUDIENCES))
     else:
         shared = tuple(each for each in own if each in API_AUDIENCES)
     if not shared:
+        # The caller chooses the audiences, so the message includes only the first few.
         named = '" or "'.join((wanted or API_AUDIENCES[:1])[:8])
         raise Unauthorized(f'the token is not for the audience "{named:.1000}"')
     return shared
@@ -217,7 +234,7 @@ def _shared(own: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:
 
 def _account_user(claims: Claims) -> User:
     extra = {
-        "credential-id": claims.id and f"JTI={claims.id}",
+        "credential-id": f"JTI={claims.id}" if claims.id else "",
         "node-name": claims.node,
         "node-uid": claims.node_uid,
         "pod-name": claims.pod,

@@ -1,7 +1,10 @@
-"""The sessions of browsers: a user gets a code that works once, and the browser trades it for a token.
+"""Login sessions of browsers for the dashboard.
 
-A session is a stored credential with its user's name and groups, so every master knows it, and it ends when
-the user is revoked. It never outlasts the credential with which it was asked for.
+`orchestra dashboard` asks for a single-use code and puts it into a link. The browser then exchanges the code
+for a bearer token. The code and the token have the same format and the same ID, but different secrets.
+
+A session is a stored credential with its user's name and groups, so every master accepts it, and it ends when
+the user is revoked. It never outlasts the credential that requested it.
 """
 
 import hmac
@@ -17,28 +20,38 @@ from orchestra.security.access.calls import Caller
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, UNSECURED
 from orchestra.security.auth.tokens import TOKEN_RANDOM_BYTES, new_token, token_hash, token_id
 
+# How long a code can be exchanged.
 CODE_SECONDS: Final = 15 * 60
+# The default and the longest lifetime of a session.
 DEFAULT_SECONDS: Final = 12 * 3600
 SECONDS_MAX: Final = 30 * 86400
-# A further session of a user ends the oldest one.
+# The sessions of one user. Beyond that, a new session replaces the oldest unused code, or else the oldest
+# session.
 SESSIONS_MAX: Final = 16
+# How many expired sessions, of any user, are deleted along with the creation of a session.
 _EXPIRED_MAX: Final = 50
+# A Unix time that is never reached.
+_NEVER: Final = 1 << 62
 _AGAIN: Final = "run `orchestra dashboard` for a new link"
 
 
 def _new_token(id_: str = "") -> str:
+    """Returns a token with a random secret, and with the given ID or else a random one."""
     token = new_token(os.urandom(TOKEN_RANDOM_BYTES))
     return id_ + token[len(id_) :]
 
 
 class Sessions:
-    """Every method raises ApiError."""
+    """Creates, starts and ends sessions. Every method may raise ApiError.
+
+    The nested functions named `plan` return (credentials to write, credentials to remove).
+    """
 
     def __init__(self, records: Records) -> None:
         self._records = records
 
     async def offer(self, caller: Caller, seconds: int) -> str:
-        """Stores a session that has not begun, and returns its code. 0 seconds stand for the default."""
+        """Stores a session that has not begun, and returns its code. 0 `seconds` means the default."""
         if not 0 <= seconds <= SECONDS_MAX:
             raise BadRequest(f"a session lasts at most {SECONDS_MAX // 86400} days")
         records = self._records
@@ -68,17 +81,20 @@ class Sessions:
         return code
 
     def _end_of(self, caller: Caller) -> int:
-        """Returns when the caller's own credential ends, if it is one that a person signs in with."""
+        """Returns the Unix time at which the caller's own credential expires.
+
+        Raises: Forbidden unless the caller is a person with a user credential, or needs no credential.
+        """
         user = caller.user
         own = self._records.by_id.get(caller.credential)
         if user == caller.actor and (user == UNSECURED or (not own and user.name.startswith(LOCAL_PREFIX))):
-            return 1 << 62
+            return _NEVER
         if own is None or own.type != Credential.USER or own.HasField("session"):
             raise Forbidden(
                 "only a person with credentials of its own gets a link: for a ServiceAccount, paste the "
                 "token of `orchestra create token` into the page"
             )
-        return own.expires_seconds or 1 << 62
+        return own.expires_seconds or _NEVER
 
     def _stored(self, token: str) -> Credential | None:
         found = self._records.by_id.get(token_id(token))
@@ -97,7 +113,7 @@ class Sessions:
         return self._stored(token)
 
     async def begin(self, code: str) -> str:
-        """Trades a code for the token of its session."""
+        """Exchanges a code for the token of its session."""
         token = _new_token(token_id(code))
 
         def plan() -> CredentialChange:
@@ -110,7 +126,8 @@ class Sessions:
             begun.session.has_begun = True
             return [begun], ()
 
-        # A stranger's wrong code must not wait in line with the writes of credentials.
+        # Check the code before taking the write lock, so that invalid codes from unauthenticated callers
+        # cannot delay the writes of credentials.
         await self._find(code)
         plan()
         await self._records.change_credentials(plan)
@@ -122,7 +139,7 @@ class Sessions:
         return found is not None and found.session.has_begun
 
     async def end(self, id_: str, user: str) -> None:
-        """Ends one of a user's sessions, if it has one with this id."""
+        """Ends the session with this ID, if it exists and belongs to the user."""
 
         def plan() -> CredentialChange:
             found = self._records.by_id.get(id_)
@@ -133,6 +150,6 @@ class Sessions:
         await self._records.change_credentials(plan)
 
     async def end_own(self, token: str) -> None:
-        """Ends the session of a token, if it has one."""
+        """Ends the session that a token belongs to, if there is one."""
         if (found := await self._find(token)) is not None:
             await self.end(found.id, found.name)

@@ -1,4 +1,13 @@
-"""The Trust record and the credentials in the store: every master follows and changes them."""
+"""Each master's cache of the stored credentials and of the Trust record, and all writes to them.
+
+A credential lets a user, a node or a joining machine authenticate. The Trust record has the cluster's
+certificate authorities, the stage of `orchestra cluster secure`, and for each master an encrypted copy of the
+keyring, which holds the cluster's secret keys. Both are defined in `trust_v1.proto`.
+
+Credentials are written by optimistic concurrency. A caller supplies a plan: a function that reads the cache
+and returns the credentials to write and to remove. The transaction succeeds only if no master has written
+since the cache was read, and otherwise the plan runs again.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
@@ -36,28 +45,31 @@ log = get_logger("access")
 
 _END: Final = prefix_end(store_layout.PREFIX)
 _RETRY_MS: Final = (50, 2000)
-# Each conflict means that another master has written.
+# The attempts for one write. Each conflict means that another master has written, so there is progress.
 _TRIES: Final = 64
 
 # The credentials to write, and those to remove.
 CredentialChange = tuple[Sequence[pb.Credential], Sequence[pb.Credential]]
-# A transaction has at most 128 operations, and one of them marks the change.
+# A transaction has at most 128 operations, and one of them writes the key `store_layout.CHANGES`.
 _CHANGED_MAX: Final = 127
 
 
 @dataclass(slots=True, eq=False)
 class _Wanted:
-    """A caller's plan, and what it has made of the cache. `is_settled` says that this outcome is final."""
+    """A caller's change that waits to be written."""
 
     plan: Callable[[], CredentialChange]
+    # What the plan returned or raised when it last ran.
     outcome: CredentialChange | OrchestraError = ((), ())
+    # Whether `outcome` is final, so that the plan must not run again.
     is_settled: bool = False
 
 
 class Records:
-    """A cache that reads this master's own copy of the store, so that it works without a majority.
+    """The cache. It reads this master's own copy of the store, so authentication works without a quorum.
 
-    members: the names of the masters; none on an external etcd cluster.
+    `members` returns the names of the masters in the Raft group, and nothing on an external etcd cluster.
+    Changes of the Trust record are passed on to `keys`.
     """
 
     def __init__(
@@ -65,25 +77,30 @@ class Records:
     ) -> None:
         self.keys = keys
         self.members = members
+        # The credentials by their ID, and those with a certificate also by their public key.
         self.by_id: dict[str, pb.Credential] = {}
         self.by_key: dict[bytes, pb.Credential] = {}
-        # The ids of each node's credentials. A node has one, unless two machines compete for its name.
+        # The IDs of each node's credentials. A node has one, unless two machines compete for its name.
         self.by_node: dict[str, tuple[str, ...]] = {}
-        # Called when a credential is gone.
+        # Called when a credential has been removed.
         self.on_removal: Callable[[], None] = lambda: None
         # Called instead when a browser's session ends. Any user can cause that, so it must not make the
         # master check every agent again.
         self.on_session_end: Callable[[], None] = lambda: None
         self._store = GuardedStore(store)
         self._clock = clock
+        # The store revision that the cache reflects.
         self._revision = 0
+        # Set and replaced whenever `_revision` advances.
         self._advanced = asyncio.Event()
         self._writing = asyncio.Lock()
+        # The changes that wait to be written, as an ordered set.
         self._wanted: dict[_Wanted, None] = {}
+        # Whether this process has registered the master's public key in the Trust record.
         self._is_registered = False
 
     def now_seconds(self) -> int:
-        """Unix time."""
+        """Returns the current Unix time."""
         return self._clock.wall_ns() // NS_PER_SECOND
 
     async def load(self) -> None:
@@ -96,7 +113,7 @@ class Records:
         self.on_removal()
 
     async def follow(self) -> None:
-        """Keeps the cache current after `load`. Endless."""
+        """Keeps the cache current after `load`. It runs until it is cancelled."""
         backoff = Backoff(*_RETRY_MS)
         is_loaded = True
         while True:
@@ -139,6 +156,7 @@ class Records:
             self.on_removal()
 
     def _set(self, id_: str, new: pb.Credential | None) -> None:
+        """Replaces a credential in all indexes, or removes it if `new` is None."""
         if (old := self.by_id.pop(id_, None)) is not None:
             self.by_key.pop(old.public_key, None)
             if others := tuple(each for each in self.by_node.pop(old.name, ()) if each != id_):
@@ -152,14 +170,17 @@ class Records:
             self.by_node[new.name] = (*self.by_node.get(new.name, ()), id_)
 
     async def catch_up(self) -> int:
-        """Waits for every change so far; returns the revision of the last. Raises: ApiError."""
+        """Waits until the cache has every change so far, and returns the last one's revision.
+
+        Raises: ApiError.
+        """
         last = await self._store.get(store_layout.CHANGES)
         revision = 0 if last is None else last.mod_revision
         await self._reach(revision)
         return revision
 
     async def ready(self) -> None:
-        """Waits until this master can issue credentials, by the newest record. Raises: ApiError."""
+        """Waits until this master has the newest keys, and so can issue credentials. Raises: ApiError."""
         await self.catch_up()
         await self.keys.ready()
 
@@ -168,9 +189,9 @@ class Records:
             await self._advanced.wait()
 
     async def change_credentials(self, plan: Callable[[], CredentialChange]) -> CredentialChange:
-        """Writes what `plan` makes of the cache, atomically, and returns it. Raises: ApiError.
+        """Runs `plan`, atomically writes the change that it returns, and returns it. Raises: ApiError.
 
-        Calls that wait for each other share a transaction, so that thousands of machines can join at once.
+        Concurrent calls share a transaction, so that thousands of machines can join at once.
         """
         wanted = _Wanted(plan)
         self._wanted[wanted] = None
@@ -189,7 +210,7 @@ class Records:
         return wanted.outcome
 
     async def _write_wanted(self) -> None:
-        """Tries once to write the oldest plans that wait."""
+        """Tries once to write the oldest pending changes in one transaction."""
         unchanged = Compare(
             store_layout.CHANGES, CompareTarget.MOD, CompareResult.EQUAL, await self.catch_up()
         )
@@ -202,7 +223,7 @@ class Records:
             if ops and not await self._commit(unchanged, ops):
                 return
         except BaseException:
-            # The transaction may have been applied, so no plan of it may run again.
+            # The transaction may have been applied, so none of its plans may run again.
             for each in planned:
                 each.outcome = Unavailable("the master cannot tell whether the credentials were stored")
             self._settle(planned)
@@ -215,7 +236,11 @@ class Records:
             self._wanted.pop(each, None)
 
     def _plan_together(self) -> tuple[list[_Wanted], dict[str, pb.Credential | None]]:
-        """Runs each plan on the cache as those before it would leave it, and then restores the cache."""
+        """Runs pending plans in order, each on the cache as the earlier plans would leave it.
+
+        Returns the changes that fit into one transaction, and the new credentials by ID (None to delete one).
+        The cache is restored afterwards.
+        """
         planned: list[_Wanted] = []
         changed: dict[str, pb.Credential | None] = {}
         before: dict[str, pb.Credential | None] = {}
@@ -245,15 +270,19 @@ class Records:
         return planned, changed
 
     async def change_trust(self, change: Callable[[pb.Trust, pb.Keyring], None]) -> None:
-        """Has `change` edit copies of the newest record and this master's keyring. Raises: ApiError."""
+        """Lets `change` edit copies of the newest Trust record and of the keyring, and stores the record.
+
+        `change` runs again after a conflict. Raises: ApiError.
+        """
         keys = self.keys
         for _ in range(_TRIES):
             kv = await self._store.get(store_layout.TRUST)
             stored = pb.Trust.FromString(kv.value if kv else b"")
             keys.adopt(stored)
-            # The master's own copy is the first record, and brings back one that was deleted.
+            # Start from this master's copy. It becomes the first stored record, and replaces a deleted one.
             trust = copy_of(keys.trust)
             if keys.path is None and not trust.keyring_version:
+                # A master without a key file cannot keep keys, so the record holds the keyring unencrypted.
                 trust.clear_keyring.SetInParent()
             change(trust, copy_of(keys.keyring))
             if trust == stored:
@@ -267,7 +296,7 @@ class Records:
         raise Conflict("other masters keep changing the cluster's keys: try again")
 
     async def touch(self) -> None:
-        """Makes a revision that changes nothing. Raises: ApiError."""
+        """Advances the store's revision without changing any credential. Raises: ApiError."""
         await self._reach((await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision)
 
     async def _commit(self, unchanged: Compare, ops: Sequence[Op]) -> bool:
@@ -277,7 +306,7 @@ class Records:
         return commit.succeeded
 
     async def maintain(self) -> None:
-        """Does this master's part after each change of the Trust record. Endless."""
+        """Runs `_confirm_trust` after each change of the Trust record, until it is cancelled."""
         keys = self.keys
         backoff = Backoff(*_RETRY_MS)
         logged = ""
@@ -288,13 +317,15 @@ class Records:
                 await self._do_own_part()
             except OrchestraError as error:
                 if str(error) != logged:
-                    log.info("cannot confirm the cluster's keys yet", why=(logged := str(error)))
+                    logged = str(error)
+                    log.info("cannot confirm the cluster's keys yet", why=logged)
                 await asyncio.sleep(backoff.next_ms() / 1000)
             else:
                 backoff.reset()
                 await keys.newer_than(version)
 
     async def _do_own_part(self) -> None:
+        """Saves the keys, confirms that in the Trust record, and passes the keyring on to other masters."""
         keys = self.keys
         stage = keys.trust.stage
         keyring_version = keys.keyring.version
@@ -308,7 +339,8 @@ class Records:
             members = self.members()
             if members and keys.name not in members:
                 return
-            # Once: two masters on etcd with one name would replace each other without end.
+            # Register only once. Two masters with the same name on an external etcd cluster would otherwise
+            # overwrite each other's key forever.
             if not self._is_registered or keys.name not in trust.masters:
                 trusts.register(trust, keys.name, keys.public_key)
             own = trust.masters[keys.name]

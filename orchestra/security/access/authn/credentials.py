@@ -1,4 +1,9 @@
-"""Makes and revokes the credentials of users and nodes, and join tokens."""
+"""Creates and revokes the credentials of users and nodes, and join tokens.
+
+A join token lets new machines join the cluster. The gRPC services in `api/grpc/security` and the signer of
+CertificateSigningRequests call this module. Each write is a function `plan`, which reads the cache and
+returns (credentials to write, credentials to remove). The cache runs it again after a conflict.
+"""
 
 import os
 from collections.abc import Callable, Sequence
@@ -17,36 +22,40 @@ CREDENTIALS_MAX: Final = 20_000
 TTL_SECONDS_MAX: Final = 100 * 365 * 86400
 _NAME_CHARS_MAX: Final = 253
 _GROUPS_MAX: Final = 64
-# So long the holder of an expired credential is told when it expired.
+# An expired credential is kept this long, so that its holder's error can say when it expired.
 _KEPT_SECONDS: Final = 7 * 86400
-# So long a machine that has joined holds its name without a Node.
+# A machine that has just joined reserves its name for this long, until its Node object exists.
 _ARRIVAL_SECONDS: Final = 120
-# A transaction has at most 128 operations.
+# The removals in one change. A transaction has at most 128 operations.
 _REMOVALS_MAX: Final = 100
 
 
 class Credentials:
-    """Every method raises ApiError."""
+    """The operations on stored credentials. Every method may raise ApiError."""
 
     def __init__(self, records: Records) -> None:
         self._records = records
 
     def named(self, type_: int, name: str) -> list[Credential]:
-        """From the cache."""
+        """Returns the cached credentials with this `Credential.Type` and name."""
         if type_ == Credential.NODE:
             return [self._records.by_id[id_] for id_ in self._records.by_node.get(name, ())]
         return [each for each in self._records.by_id.values() if (each.type, each.name) == (type_, name)]
 
     async def create(self, wanted: Credential, ttl_seconds: int) -> tuple[Credential, str]:
-        """Stores a user's credential or a join token; returns it, and the token."""
+        """Stores a user's credential or a join token, and returns it with its bearer token.
+
+        With a `ttl_seconds` of 0 it never expires.
+        """
         _check(wanted, ttl_seconds)
         records = self._records
         now = self._records.now_seconds()
         token = new_token(os.urandom(TOKEN_RANDOM_BYTES))
         new: Credential = copy_of(wanted)
-        new.id, new.token_hash = token_id(token), token_hash(token)
+        new.id = token_id(token)
+        new.token_hash = token_hash(token)
         new.created_seconds = now
-        new.expires_seconds = ttl_seconds and now + ttl_seconds
+        new.expires_seconds = now + ttl_seconds if ttl_seconds else 0
 
         def plan() -> CredentialChange:
             before = self.named(Credential.USER, new.name) if new.type == Credential.USER else []
@@ -61,9 +70,9 @@ class Credentials:
         return new, token
 
     async def certify(self, wanted: Credential, public_key: bytes, ttl_seconds: int) -> int:
-        """Lets a user in by a key of its own, beside its other credentials. Returns when that ends.
+        """Stores an additional credential for a user's own public key, and returns when it expires.
 
-        The same key, name and groups renew the credential.
+        A second call with the same key, name and groups renews the credential.
         """
         _check(wanted, ttl_seconds)
         now = self._records.now_seconds()
@@ -79,16 +88,18 @@ class Credentials:
                 return self.with_room(new, self._stale(now))
             if (old.type, old.name, set(old.groups)) != (new.type, new.name, set(new.groups)):
                 raise AlreadyExists("this key is in use with another name or other groups: make a new one")
-            return [new] * (old.expires_seconds < new.expires_seconds), ()
+            is_extended = old.expires_seconds < new.expires_seconds
+            return [new] if is_extended else [], ()
 
         await self._records.change_credentials(plan)
         return new.expires_seconds
 
     def _stale(self, now: int) -> list[Credential]:
+        """Returns the credentials that expired so long ago that they can be deleted."""
         return [c for c in self._records.by_id.values() if 0 < c.expires_seconds < now - _KEPT_SECONDS]
 
     def with_room(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
-        """Returns the change that adds a credential and removes others, if the cluster has room for it."""
+        """Returns the change that adds a credential and removes others, after checking the limit."""
         records = self._records
         if new.id in records.by_id or new.public_key in records.by_key:
             raise AlreadyExists("somebody else has this key already: make a new one")
@@ -101,8 +112,8 @@ class Credentials:
     async def join_node(self, name: str, public_key: bytes, token: str, *, is_taken: bool) -> None:
         """Stores the public key of a joining node as its credential.
 
-        `token` is the id of the join token, or "" if an administrator adds the node. `is_taken` says that a
-        Node of this name exists.
+        `token` is the ID of the join token, or "" if an administrator adds the node. `is_taken` means that a
+        Node with this name exists.
         """
         load_public(public_key)
         new = Credential(
@@ -115,6 +126,7 @@ class Credentials:
             if any(each.id == new.id for each in before):
                 return (), ()
             used = self._used(token)
+            # A node's credential has no `version` until its agent has confirmed the cluster's certificates.
             is_arriving = any(
                 not each.version and each.created_seconds > new.created_seconds - _ARRIVAL_SECONDS
                 for each in before
@@ -124,17 +136,19 @@ class Credentials:
                     f'another machine is node "{name}": give this one its own --name or, if it replaces that '
                     f"one, run `orchestra revoke node/{name}`"
                 )
-            # An administrator's agent may share a name for a while: the sessions decide who keeps it.
+            # A node that an administrator adds does not replace earlier credentials with its name. When the
+            # agents connect, the leader decides which of them keeps the name.
             written, removed = self.with_room(new, before if token else ())
             return [*written, *used], removed
 
         await self._records.change_credentials(plan)
 
     async def use(self, token: str) -> None:
-        """Counts a master that joins."""
+        """Counts one use of the join token with this ID, for a master that joins."""
         await self._records.change_credentials(lambda: (self._used(token), ()))
 
     def _used(self, token: str) -> list[Credential]:
+        """Returns a list with the join token after one more use, or an empty list if `token` is ""."""
         if not token:
             return []
         found = self._records.by_id.get(token)
@@ -148,7 +162,7 @@ class Credentials:
         return [used]
 
     async def confirm(self, id_: str, version: str) -> None:
-        """Notes which authorities a node has stored."""
+        """Records the version of the cluster's CA certificates that a node has stored."""
 
         def plan() -> CredentialChange:
             found = self._records.by_id.get(id_)
@@ -158,21 +172,28 @@ class Credentials:
             changed.version = version
             return [changed], ()
 
-        if plan()[0]:
+        would_write, _ = plan()
+        if would_write:
             await self._records.change_credentials(plan)
 
     async def revoke(self, is_meant: Callable[[Credential], bool]) -> list[Credential]:
-        """Removes credentials, and the join tokens that let them in: those may be on the same disk."""
+        """Removes the credentials that `should_revoke` selects, and returns all that it has removed.
+
+        It also removes the join tokens with which those nodes joined, because a stolen disk may hold both.
+        """
         by_id = self._records.by_id
         revoked = list[Credential]()
 
         def plan() -> CredentialChange:
-            meant = [each for each in by_id.values() if is_meant(each)][: _REMOVALS_MAX // 2]
-            return (), [*meant, *(by_id[id_] for id_ in {each.token for each in meant} & by_id.keys())]
+            selected = [each for each in by_id.values() if is_meant(each)][: _REMOVALS_MAX // 2]
+            join_token_ids = {each.token for each in selected} & by_id.keys()
+            return (), [*selected, *(by_id[id_] for id_ in join_token_ids)]
 
-        while removed := (await self._records.change_credentials(plan))[1]:
+        while True:
+            _, removed = await self._records.change_credentials(plan)
+            if not removed:
+                return revoked
             revoked += removed
-        return revoked
 
 
 def _check(wanted: Credential, ttl_seconds: int) -> None:

@@ -1,4 +1,8 @@
-"""Calls that act as another user: `--as`, and a master that forwards a call to the leader."""
+"""Parses the impersonation headers of a call, as Kubernetes defines them.
+
+They are set by a client's `--as`, and by a master that forwards a user's call to the leader.
+`filters/gate.py` calls this module, and `filters/guard.py` checks that the caller may impersonate.
+"""
 
 from typing import Final
 from urllib.parse import unquote
@@ -22,7 +26,7 @@ _EXTRAS_MAX: Final = 64
 
 
 def impersonated(metadata: Metadata) -> tuple[User | None, tuple[Attributes, ...]]:
-    """The user that a call asks to act as, and the rights that this takes. Raises: BadRequest."""
+    """Returns the impersonated user, or None, and the permissions that this needs. Raises: BadRequest."""
     asked = [(key, unquote(value)) for key, value in metadata if key.startswith("impersonate-")]
     if not asked:
         return None, ()
@@ -42,10 +46,15 @@ def impersonated(metadata: Metadata) -> tuple[User | None, tuple[Attributes, ...
         raise BadRequest(f"a call acts with at most {_EXTRAS_MAX} extras, and each has a key")
     rights = [
         *(Attributes("impersonate", "", "groups", name=group) for group in groups),
-        *(Attributes("impersonate", _GROUP, "userextras", "", value, key) for key, value in extra),
-        *[Attributes("impersonate", _GROUP, "uids", name=uid)] * bool(uid),
+        *(
+            Attributes("impersonate", _GROUP, "userextras", name=value, subresource=key)
+            for key, value in extra
+        ),
     ]
+    if uid:
+        rights.append(Attributes("impersonate", _GROUP, "uids", name=uid))
     namespace, _, account = name.removeprefix(SERVICE_ACCOUNT_PREFIX).partition(":")
+    # The validators return the problem with a name, and a false value if it is valid.
     if name.startswith(SERVICE_ACCOUNT_PREFIX) and not dns_label(namespace) and not dns_subdomain(account):
         right = Attributes("impersonate", "", "serviceaccounts", namespace, account)
         groups = groups or list(service_account_user(namespace, account).groups)

@@ -1,8 +1,10 @@
-"""The peer rule: programs of root and of the master's own user need no credentials on the master's machine.
+"""Authenticates local callers: root and the master's own Unix user need no credentials on its machine.
 
-Pods run as those users too, on the same network, and agents open connections on behalf of others. Both carry
-a tag in the resource limit RLIMIT_LOCKS, which a pod cannot raise (see the agent's process_tags.py). A
-connection is trusted only when a process without a tag, outside of any container, is found to hold it.
+The Unix user alone is not proof. Pods run as those users too, on the same network, and agents open
+connections on behalf of others. Pods and agents therefore carry a tag: a lowered value of the otherwise
+unused resource limit RLIMIT_LOCKS, which a pod cannot raise again (see the agent's process_tags.py). A
+connection is trusted only if /proc shows that a host process holds it, which is a process without a tag and
+outside of any container. `authenticator.py` calls this module.
 """
 
 import asyncio
@@ -22,29 +24,31 @@ from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, SUPERUSERS, User
 
 _UNLIMITED: Final = [b"unlimited", b"unlimited"]
+# The search on the event loop reads at most this many file descriptors. A longer search uses a thread.
 _DESCRIPTORS_IN_LOOP: Final = 128
+# struct ucred: PID, UID and GID.
 _PEER_CREDENTIALS: Final = struct.Struct("=iII")
 
 
 class LocalCallers:
-    """Finds the user behind a connection from this machine. Bound: one search of /proc at a time."""
+    """Finds the user behind a connection from this machine. Only one search of /proc runs at a time."""
 
     def __init__(self) -> None:
         self._searching = asyncio.Lock()
         self._found: WeakKeyDictionary[RequestOrigin, User | None] = WeakKeyDictionary()
-        # Processes that have connected before are looked at first. The first caller is often the process
-        # that has started this master, such as `orchestra up`.
+        # The PIDs of recent callers, which are searched first. The first caller is often the process that
+        # started this master, such as `orchestra up`.
         self._recent: deque[int] = deque([os.getppid()], maxlen=8)
 
     async def user_of(self, origin: RequestOrigin) -> User | None:
-        """None for a caller that needs credentials. Raises: OSError."""
+        """Returns a connection's trusted user, or None if its caller needs credentials. Raises: OSError."""
         if origin not in self._found:
             async with self._searching:
                 if origin not in self._found:
                     self._found[origin] = await self._find(origin.socket)
         return self._found[origin]
 
-    async def _find(self, connected: Any) -> User | None:
+    async def _find(self, connected: socket.socket) -> User | None:
         if connected.family == socket.AF_UNIX:
             credentials = connected.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
             pid, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
@@ -53,19 +57,24 @@ class LocalCallers:
         return self._ask_last(*ends) or await asyncio.to_thread(self._search, *ends)
 
     def _ask_last(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
-        """Tries the newest caller without a thread, which waits for a busy loop after each system call."""
+        """Checks only the most recent caller's process, on the event loop.
+
+        That is faster than a thread, which has to wait for the GIL after each system call if the loop is
+        busy.
+        """
         owner = peer_socket_owner(own, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
             return None
         return _user(owner.uid) if _vouches(self._recent[0], owner.inode, _DESCRIPTORS_IN_LOOP) else None
 
     def _search(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
+        """Searches /proc for a host process that holds the client's socket, given both socket addresses."""
         owner = peer_socket_owner(own, peer)
         if owner is None or owner.uid not in (0, os.geteuid()):
             return None
         if owner.uid != os.geteuid():
-            # An ordinary user cannot see which of root's processes holds it, so none may be a pod or an
-            # agent.
+            # The socket is root's, and this master cannot read the file descriptors of root's processes. So
+            # it trusts the socket only if all of them are host processes, or have exited since the listing.
             roots = [pid for pid in _processes() if _field(pid, "status", b"Uid:")[1:2] == [b"0"]]
             is_trusted = bool(roots) and all(_is_ordinary(pid) or not _tag(pid) for pid in roots)
             return _user(0) if is_trusted else None
@@ -82,12 +91,12 @@ class LocalCallers:
 
 
 def _processes() -> list[int]:
-    """The youngest first, as far as their numbers tell."""
+    """Returns all PIDs in descending order, which usually puts the newest processes first."""
     return sorted((int(name) for name in os.listdir("/proc") if name.isdecimal()), reverse=True)
 
 
 def _field(pid: int | str, file: str, name: bytes) -> list[bytes]:
-    """The words of a line in a file of /proc; none for a process that has ended."""
+    """Returns the words after `name` in its line of /proc/PID/FILE, or nothing if the process has exited."""
     try:
         with open(f"/proc/{pid}/{file}", "rb", buffering=0) as opened:
             return opened.read().partition(b"\n" + name)[2].partition(b"\n")[0].split()
@@ -96,24 +105,27 @@ def _field(pid: int | str, file: str, name: bytes) -> list[bytes]:
 
 
 def _tag(pid: int | str) -> list[bytes]:
+    """Returns the soft and the hard RLIMIT_LOCKS of a process, or nothing if it has exited."""
     return _field(pid, "limits", b"Max file locks")[:2]
 
 
 def _has_no_tag(pid: int) -> bool:
-    """A limit that the master has too is the machine's own setting."""
+    """Whether a process has no tag. A limit that the master also has is the machine's default, not a tag."""
     tag = _tag(pid)
     return tag == _UNLIMITED or (bool(tag) and tag[0] == tag[1] and tag == _tag("self"))
 
 
 def _is_ordinary(pid: int) -> bool:
-    """NSpid has a number for each PID namespace of a process: those in any container have more."""
-    return _has_no_tag(pid) and len(_field(pid, "status", b"NSpid:")) <= len(
-        _field("self", "status", b"NSpid:")
-    )
+    """Whether a process has no tag and is outside of any container."""
+    if not _has_no_tag(pid):
+        return False
+    # NSpid has a number for each nested PID namespace, so a process in a container has more than the master.
+    return len(_field(pid, "status", b"NSpid:")) <= len(_field("self", "status", b"NSpid:"))
 
 
 def _vouches(pid: int, inode: int, descriptors_max: int | None = None) -> bool:
-    """The tag comes first: the descriptors of pods, which may be millions, are never read."""
+    """Whether a process is a host process and holds the socket with this inode."""
+    # The tag is checked first, so that the file descriptors of pods, which may be millions, are never read.
     return _has_no_tag(pid) and _holds(pid, f"socket:[{inode}]", descriptors_max) and _is_ordinary(pid)
 
 

@@ -1,4 +1,8 @@
-"""Authorization: answers from cached roles, bindings and pods whether a user may do something."""
+"""Decides whether a user may make a request, by RBAC and the Node authorizer, from cached objects.
+
+`filters/gate.py` asks it for each call. Authentication and the admission plugins also use its caches, to look
+up objects such as ServiceAccounts and Namespaces.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
@@ -24,15 +28,18 @@ from orchestra.store.objects import ObjectStore
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleBindingLike, RoleLike
 
+# The name of the index of bindings by their subjects.
 _BY_SUBJECT: Final = "subject"
+# Limits on the bindings and roles that one decision may examine.
 _RULES_MAX: Final = 2000
 _ROLES_BYTES_MAX: Final = 512 << 10
 
 
 class Policy:
-    """A cache starts when a decision first needs it, so a cluster that only its owner uses has none.
+    """The authorizer of a master.
 
-    A cache that is empty or behind can only deny: call `catch_up` and ask again before refusing a caller.
+    Each cache starts when a decision first needs it, so a cluster that only superusers call has none. A new
+    or stale cache may lack a permission: call `catch_up` and ask again before rejecting a caller.
     """
 
     def __init__(self, objects: ObjectStore) -> None:
@@ -41,11 +48,12 @@ class Policy:
         self.informers = Informers(objects)
         self._caches: dict[Kind, Informer[Any]] = {}
         self.run = self.informers.run
-        # Called when a right may be gone.
+        # Called when a user may have lost a permission: a cached object was deleted, or an RBAC object
+        # changed.
         self.on_loss: Callable[[], None] = lambda: None
 
     def cache(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
-        """The objects of a kind."""
+        """Returns the cache of a kind, and starts it if necessary."""
         cache = self._caches.get(kind)
         if cache is None:
             cache = self._caches[kind] = self.informers.of(kind)
@@ -60,7 +68,7 @@ class Policy:
         return cache
 
     def cache_roles(self) -> None:
-        """Starts all four caches at once, so that one `catch_up` is enough."""
+        """Starts the caches of all four RBAC kinds, so that one `catch_up` fills them all."""
         for kind in (CLUSTER_ROLE_BINDING, ROLE_BINDING, CLUSTER_ROLE, ROLE):
             self.cache(kind)
 
@@ -71,7 +79,7 @@ class Policy:
             await cache.wait_revision(revision)
 
     def allows(self, user: User, asked: Attributes) -> bool:
-        """The decision."""
+        """Whether the user may make the request, according to the caches as they are now."""
         return (
             user.is_superuser
             or allows_machine(user, asked, self._is_bound)
@@ -79,7 +87,7 @@ class Policy:
         )
 
     def reason(self, user: User, asked: Attributes) -> str:
-        """Names the first binding that allows a request, in Kubernetes' words; "" if it takes none."""
+        """Describes the first binding that allows a request, in Kubernetes' words; "" if none is needed."""
         if user.is_superuser or user.node:
             return ""
         for binding in self._bindings(user, "" if asked.path else asked.namespace):
@@ -104,9 +112,10 @@ class Policy:
         return ""
 
     def rules_of(self, user: User, namespace: str) -> Iterator[rbac.PolicyRule]:
-        """The rules of the user's roles in a namespace; with "", in the whole cluster.
+        """Yields the rules of the user's roles in a namespace, or with "" the cluster-wide rules.
 
-        Raises: Forbidden beyond the bounds, since a namespace's admin could make each decision take seconds.
+        Raises: Forbidden if there are too many. Without a limit, a namespace's admin could make each decision
+        take seconds.
         """
         seen = set()
         steps = 0
@@ -138,12 +147,12 @@ class Policy:
                 yield from (binding for binding in found if binding.metadata.namespace == scope)
 
     def role_of(self, binding: "RoleBindingLike") -> "RoleLike | None":
-        """The role that a binding grants, if it exists."""
+        """Returns the role that a binding grants, or None if it does not exist."""
         kind: Kind[RoleLike] = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
         return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
 
     def _is_bound(self, node: str, asked: Attributes) -> bool:
-        """Whether an object is bound to a node, or is used by a pod that the node has not made up itself."""
+        """Whether an object is bound to a node, or is used by one of its pods other than a mirror pod."""
         from orchestra.security.access.authz.node_restriction import is_bound
 
         return is_bound(self.cache, node, asked)

@@ -1,9 +1,9 @@
 """Confines a node's credential to its own objects, as Kubernetes' admission plugin NodeRestriction does.
 
-`admission/plugins.py` calls `refusal` for each write of a node, on every API, and `authorizer.py` calls
-`is_bound` for the node authorizer. The agent's session has its own checks in `control/agents`, and tokens
-have theirs in `api/requests/tokens.py`. An agent writes only through its session, so this module is loaded on
-demand.
+`admission/plugins.py` calls `write_refusal` for each write by a node, on every API, and `authorizer.py` calls
+`is_bound` for the Node authorizer. Orchestra's own agents write only through their session (one long gRPC
+stream), which has its own checks in `control/agents`, so this module is loaded on demand. Token requests are
+checked in `api/requests/tokens.py`.
 """
 
 from collections.abc import Callable, Mapping
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from orchestra.pb import certificates, storage
 
 _KUBELET_SIGNERS: Final = ("kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet")
-# The fields of a claim's status that a node writes when it has resized the volume.
+# The fields of a PersistentVolumeClaim's status that a node writes when it has resized the volume.
 _RESIZE_FIELDS: Final = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
 # The masters keep their own records of a node in these annotations.
 _MASTERS_PREFIX: Final = "orchestra.dev/"
@@ -50,7 +50,7 @@ def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, asked: Attribute
         kind = kinds.PERSISTENT_VOLUME_CLAIM
         namespace = volume.spec.claimRef.namespace
         name = volume.spec.claimRef.name
-    # A node writes its mirror pods itself, so their references give it nothing.
+    # A node writes its mirror pods itself, so their references must not give it access to anything.
     pods = cache(kinds.POD).by_index(BY_NODE, node)
     return any(
         pod.metadata.namespace == namespace and not mirrored_hash(pod) and _uses(pod, kind, name)
@@ -93,13 +93,17 @@ def refusal(node: str, request: Request[Any]) -> str:
 
 
 def _name_of(request: Request) -> str:
-    """The name in the request. Unlike `Request.name`, it never is the beginning of a generated one."""
+    """Returns the object's exact name. `Request.name` may instead be the prefix in `generateName`."""
     name: str = (request.old or request.obj).metadata.name
     return name
 
 
 def _stores_metadata(request: Request) -> bool:
-    """A write of the status through gRPC ignores all else, so its callers may send the status alone."""
+    """Whether a write can change the object's metadata.
+
+    A status write through the REST API (`strict`) can, as in Kubernetes. A status write through gRPC stores
+    only the status, so its caller may leave the rest of the object out.
+    """
     return not request.subresource or request.write_options.strict
 
 
@@ -128,7 +132,8 @@ def _node_refusal(node: str, request: Request[core.Node]) -> str:
         return f"is not allowed to modify labels: {labels}"
     if request.subresource:
         return ""
-    # Kubernetes has neither rule. Here every node routes by these ranges, and the annotations steer masters.
+    # Kubernetes has neither of these two rules. In Orchestra every node routes by these ranges, and the
+    # masters act on these annotations.
     if new.spec.podCIDRs and new.spec.podCIDRs != old.spec.podCIDRs:
         return f'node "{node}" is not allowed to choose its podCIDRs'
     changed = _changed_keys(new.metadata.annotations, old.metadata.annotations)
@@ -179,7 +184,7 @@ def _mirror_refusal(node: str, pod: core.Pod) -> str:
 
 
 def _referenced_resource(pod: core.Pod) -> str:
-    """The resource of an API object that a pod refers to, or "" if there is none."""
+    """Returns the resource name of some API object that a pod refers to, or "" if there is none."""
     spec = pod.spec
     sources = [volume.volumeSource for volume in spec.volumes]
     configs = {kind for kind, _ in config_references(pod)}

@@ -1,4 +1,8 @@
-"""Which resources the store holds encrypted: Secrets, and the further ones of `cluster encrypt`. Pure."""
+"""Decides which resources are encrypted at rest: Secrets, and those added by `orchestra cluster encrypt`.
+
+The added resources are listed in the Trust record, which is the cluster's stored security configuration.
+`encrypted_store.py` encrypts the values under the key prefixes that this module computes. It does no I/O.
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -8,14 +12,14 @@ from orchestra.objects import names
 from orchestra.objects.kinds import KINDS, PERSISTENT_VOLUME, REGISTRY, SECRET
 from orchestra.pb import trust_v1_pb2 as pb
 
-# A restore without keys deletes all of them in one transaction.
+# A restore without keys deletes all encrypted resources in one transaction, which has limited operations.
 RESOURCES_MAX: Final = 100
 
 _BUILT_IN: Final = {kind.resource: kind for kind in KINDS}
 
 
 def prefixes(trust: pb.Trust) -> tuple[bytes, ...]:
-    """The prefixes of all keys whose values are to be encrypted. None begins with another."""
+    """Returns the prefixes of the store keys whose values are encrypted. No prefix begins with another."""
     found = {_prefix(each) for each in (SECRET.resource, *trust.encrypted)}
     return tuple(sorted(each for each in found if not each.startswith(tuple(found - {each}))))
 
@@ -24,11 +28,15 @@ def _prefix(resource: str) -> bytes:
     if resource in _BUILT_IN:
         return _BUILT_IN[resource].prefix.encode()
     plural, _, group = resource.partition(".")
-    return f"{REGISTRY}{group}/{'' if plural == '*' else f'{plural}/'}".encode()
+    group_prefix = f"{REGISTRY}{group}/"
+    return (group_prefix if plural == "*" else f"{group_prefix}{plural}/").encode()
 
 
 def add_resources(trust: pb.Trust, resources: Iterable[str]) -> None:
-    """Adds resources by their full names. A custom one need not be defined yet. Raises: BadRequest."""
+    """Adds resources, as PLURAL.GROUP, to the Trust record. Raises: BadRequest.
+
+    A custom resource may be added before its CustomResourceDefinition exists.
+    """
     for resource in resources:
         _check(resource)
         if resource not in (SECRET.resource, *trust.encrypted):
@@ -43,6 +51,7 @@ def _check(resource: str) -> None:
         raise BadRequest(f"{resource} cannot be encrypted: backups read them without the keys")
     if plural == "*" and any(kind.group == group for kind in KINDS):
         raise BadRequest(f'"{resource}" stands for built-in resources: name each of them')
+    # The validators return the problem with a name, and a false value if it is valid.
     is_custom = (
         "." in group
         and not names.dns_subdomain(group)

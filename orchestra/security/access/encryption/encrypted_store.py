@@ -1,7 +1,11 @@
-"""Encrypts Secrets on their way into the store: its log, its snapshots and etcd's API never show them.
+"""Encryption at rest: a wrapper of the key-value store that encrypts Secrets on write and decrypts on read.
 
-So it does with the further resources of `encrypted`. A value says itself whether it is sealed, so a master
-reads it also before it has heard that its resource is encrypted.
+The Raft log, snapshots and etcd's API therefore never contain their plain text. The same applies to the
+resources that `orchestra cluster encrypt` has added. The master's `ObjectStore` uses this wrapper.
+
+An encrypted value consists of `_MARKER`, the number of the encryption key in two bytes, and the ciphertext.
+So a master can decrypt a value even before it learns that the resource is encrypted. The encryption keys are
+in the keyring (the cluster's secret keys), and new values use the newest one.
 """
 
 import asyncio
@@ -34,26 +38,29 @@ from orchestra.store.mvcc.model import (
 log = get_logger("access")
 
 _OBJECTS: Final = REGISTRY.encode()
-# No message begins with a zero. Two bytes with the number of the key follow.
+# No protobuf message begins with a zero byte, so an unencrypted object never has this prefix.
 _MARK: Final = b"\0sealed1"
 _HEAD_BYTES: Final = len(_MARK) + 2
+# How many objects are read and rewritten at once when existing objects are encrypted.
 _PAGE_KEYS: Final = 16
+# How many values of a result are scanned before yielding to the event loop.
 _STEP_KEYS: Final = 2000
 _RETRY_SECONDS: Final = 1.0
 
 
 def key_number(value: bytes) -> int:
-    """Which of Keyring.secret_keys has sealed a value, counted from 1; 0 for plain text."""
+    """Returns the position of a value's key in `Keyring.secret_keys`, from 1, or 0 if it is not encrypted."""
     return int.from_bytes(value[len(_MARK) : _HEAD_BYTES]) if value.startswith(_MARK) else 0
 
 
 def unsealed(kv: KeyValue, key: bytes) -> bytes:
-    """The plain text of a sealed value. Raises: ValueError."""
+    """Returns the plain text of an encrypted value. Raises: ValueError."""
     return unseal(key, kv.value[_HEAD_BYTES:], kv.key)
 
 
 def is_plain(value: bytes) -> bool:
-    """Whether it begins like an object, with metadata. What other programs keep there is left alone."""
+    """Whether a value is an unencrypted API object. Values that other programs store are never rewritten."""
+    # This is the protobuf tag of field 1, `metadata`.
     return value.startswith(b"\x0a")
 
 
@@ -62,7 +69,11 @@ def _has_sealed(kvs: Sequence[KeyValue]) -> bool:
 
 
 class SealedStore:
-    """A Store for the ObjectStore, whose transactions write only in a `success` that reads nothing."""
+    """A `Store` that encrypts.
+
+    It supports only the ObjectStore's transactions, which write only in their `success` branch, and do not
+    both read and write in one branch.
+    """
 
     def __init__(self, store: Store, keys: MasterKeys) -> None:
         self._store = store
@@ -71,8 +82,10 @@ class SealedStore:
         self.lease_revoke = store.lease_revoke
         self.lease_keep_alive = store.lease_keep_alive
         self.compact = store.compact
-        # How many further resources are encrypted, and the prefixes of all.
-        self._known = 0, encrypted_resources.prefixes(pb.Trust())
+        # The key prefixes of all encrypted resources, and the length of `Trust.encrypted` when they were
+        # computed. That list only grows, so its length shows whether they are current.
+        self._encrypted_prefixes = encrypted_resources.prefixes(pb.Trust())
+        self._resource_count = 0
 
     @property
     def revision(self) -> int:
@@ -80,16 +93,18 @@ class SealedStore:
         return self._store.revision
 
     def encrypts(self, kind: Kind) -> bool:
-        """Whether the objects of a kind are encrypted, unless the cluster is open."""
+        """Whether a kind is configured for encryption. A cluster without keys still stores it unencrypted."""
         return kind.prefix.encode().startswith(self._prefixes())
 
     def _prefixes(self) -> tuple[bytes, ...]:
-        if self._known[0] != (count := len(self._keys.trust.encrypted)):
-            self._known = count, encrypted_resources.prefixes(self._keys.trust)
-        return self._known[1]
+        count = len(self._keys.trust.encrypted)
+        if count != self._resource_count:
+            self._encrypted_prefixes = encrypted_resources.prefixes(self._keys.trust)
+            self._resource_count = count
+        return self._encrypted_prefixes
 
     async def range(self, request: Range) -> RangeResult:
-        """Reads a range of keys, and decrypts the objects that are sealed."""
+        """Reads a range of keys, and decrypts the encrypted objects."""
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _STEP_KEYS):
             if first:
@@ -99,7 +114,7 @@ class SealedStore:
         return result
 
     async def txn(self, request: Txn) -> TxnResult:
-        """Runs a transaction. It seals the objects of encrypted resources, and opens what it reads."""
+        """Runs a transaction. It encrypts the objects that need it, and decrypts those that it reads."""
         prefixes = self._prefixes()
         if any(isinstance(op, Put) and op.key.startswith(prefixes) for op in request.success):
             success = [await self.sealed(op) if isinstance(op, Put) else op for op in request.success]
@@ -116,11 +131,12 @@ class SealedStore:
     def watch(
         self, key: bytes, range_end: bytes = b"", *, start_revision: int = 0, prev_kv: bool = False
     ) -> Watch:
-        """Watches a range of keys, and decrypts the objects that are sealed."""
+        """Watches a range of keys, and decrypts the encrypted objects."""
         watch = self._store.watch(key, range_end, start_revision=start_revision, prev_kv=prev_kv)
         return _OpeningWatch(watch, self) if key.startswith(_OBJECTS) else watch
 
     async def _key(self, number: int) -> bytes:
+        """Returns an encryption key, and waits briefly if this master has not received it yet."""
         keys = self._keys
         try:
             async with asyncio.timeout(WAIT_SECONDS):
@@ -130,7 +146,8 @@ class SealedStore:
         return keys.keyring.secret_keys[number - 1]
 
     async def sealed(self, put: Put) -> Put:
-        """The put as the store gets it. Raises: NotProposed."""
+        """Returns the put with its value encrypted, if its resource needs that. Raises: NotProposed."""
+        # While `orchestra cluster secure` runs, MOVING is the first stage in which all masters have the keys.
         if self._keys.trust.stage < pb.MOVING or not put.key.startswith(self._prefixes()):
             return put
         number = max(len(self._keys.keyring.secret_keys), 1)
@@ -139,7 +156,10 @@ class SealedStore:
         )
 
     async def opened(self, kv: KeyValue) -> KeyValue:
-        """A damaged value stays as it is: its reader reports it like any value that holds no object."""
+        """Returns a key-value pair with its value decrypted.
+
+        A damaged value is returned unchanged, and its reader reports it like any other undecodable value.
+        """
         number = key_number(kv.value)
         if not number:
             return kv
@@ -153,7 +173,7 @@ class SealedStore:
         return replace(result, kvs=[await self.opened(kv) for kv in result.kvs])
 
     async def behind(self) -> AsyncIterator[Sequence[KeyValue]]:
-        """The objects that the newest key has yet to seal, page by page. Raises: StoreUnavailable."""
+        """Yields pages of the objects that are unencrypted or use an old key. Raises: StoreUnavailable."""
         for prefix in self._prefixes():
             start: bytes | None = prefix
             while start is not None:
@@ -166,7 +186,7 @@ class SealedStore:
                 start = page.kvs[-1].key + b"\0" if page.more else None
 
     async def reseal(self) -> None:
-        """Seals all with the newest key, and again when a master has confirmed a change. Endless."""
+        """Runs `encrypt_all` after each change of the cluster's keys or settings, until it is cancelled."""
         keys = self._keys
         await keys.until(lambda: keys.trust.stage >= pb.MOVING and keys.has_keyring)
         while True:
@@ -180,17 +200,20 @@ class SealedStore:
                 await keys.newer_than(version)
 
     async def seal_all(self) -> None:
-        """One pass. Raises: StoreUnavailable."""
+        """Encrypts all objects of the encrypted resources with the newest key. Raises: StoreUnavailable."""
         async for page in self.behind():
             await asyncio.gather(*map(self._rewrite, page))
 
     async def _rewrite(self, kv: KeyValue) -> None:
         unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
-        if is_plain(value := (await self.opened(kv)).value):
+        value = (await self.opened(kv)).value
+        if is_plain(value):
             await self.txn(Txn([unchanged], [Put(kv.key, value, kv.lease)]))
 
 
 class _OpeningWatch:
+    """A `Watch` that decrypts the values in its events."""
+
     def __init__(self, watch: Watch, store: SealedStore) -> None:
         self._watch = watch
         self._opened = store.opened
@@ -200,6 +223,8 @@ class _OpeningWatch:
 
     @property
     def read_revision(self) -> int:
+        # While a batch is being decrypted, the inner watch's revision covers events that are not delivered
+        # yet.
         return 0 if self._is_opening else self._watch.read_revision
 
     def __aiter__(self) -> Self:
@@ -215,7 +240,7 @@ class _OpeningWatch:
             return batch
         self._is_opening = True
         events = [
-            Event(each.type, await opened(each.kv), each.prev_kv and await opened(each.prev_kv))
+            Event(each.type, await opened(each.kv), await opened(each.prev_kv) if each.prev_kv else None)
             for each in batch.events
         ]
         self._is_opening = False

@@ -1,4 +1,8 @@
-"""The audit log: a line of JSON for each call, with the field names of Kubernetes' audit events."""
+"""The audit log: one line of JSON for each call, with the field names of Kubernetes' audit events.
+
+`guard.py` and `gate.py` record the calls. A background task writes the records in batches, and rotates the
+file.
+"""
 
 import asyncio
 import contextlib
@@ -15,14 +19,25 @@ from orchestra.security.auth.model import ORCHESTRA_GROUP, READ_VERBS, Attribute
 
 log = get_logger("audit")
 
-# changes: refusals, writes, commands in pods, and reads of Secrets, snapshots and keys. metadata: every call.
-# request: also the objects that are written, but for Secrets and other encrypted ones.
-NONE, CHANGES, METADATA, REQUEST = LEVELS = ("none", "changes", "metadata", "request")
+# The audit levels. This one records nothing.
+NONE: Final = "none"
+# Denied calls, writes, commands in pods, and reads of Secrets and snapshots.
+CHANGES: Final = "changes"
+# Every call.
+METADATA: Final = "metadata"
+# Every call, with the object that it writes, except for Secrets and other encrypted objects.
+REQUEST: Final = "request"
+LEVELS: Final = (NONE, CHANGES, METADATA, REQUEST)
+
 _FLUSH_SECONDS: Final = 0.2
 _QUEUED_BYTES_MAX: Final = 16 << 20
+# Names and other values that a caller chooses are truncated to this length.
 _TEXT_BYTES_MAX: Final = 320
+_GROUPS_MAX: Final = 64
+# The resources whose reads the level `changes` records.
 _SENSITIVE: Final = ("secrets", "snapshots")
-# etcd's API is a database for programs, which write thousands of keys a second.
+# The resources of etcd's API. The level `changes` omits them, because programs that use that API as a
+# database write thousands of keys a second.
 _BUSY: Final = ("keys", "leases")
 
 
@@ -39,21 +54,26 @@ class AuditSettings(NamedTuple):
 
 
 class AuditLog:
-    """Calls never wait for the disk. Bound: 16 MiB wait; the master's log counts the records beyond that."""
+    """Queues audit records, and writes them in `run`.
+
+    Calls never wait for the disk. If 16 MiB are queued, further records are dropped, and their number is
+    logged as a warning.
+    """
 
     def __init__(self, settings: AuditSettings) -> None:
         self.reconfigure(settings)
         self._lines: list[bytes] = []
-        self._bytes = self._lost = 0
+        self._bytes = 0
+        self._lost = 0
         self._filled = asyncio.Event()
 
     def reconfigure(self, settings: AuditSettings) -> None:
-        """Records that wait go to the new path."""
+        """Applies new settings. Records that are already queued go to the new path."""
         self._settings = settings
         self.level = settings.level if settings.path else NONE
 
     def wants(self, asked: Attributes) -> bool:
-        """Whether an allowed request is recorded."""
+        """Whether the current level records this request if it is allowed."""
         if self.level != CHANGES:
             return self.level != NONE
         if asked.verb in READ_VERBS:
@@ -72,14 +92,18 @@ class AuditLog:
     ) -> None:
         """Queues the event for one call, or counts it as lost if the queue is full.
 
-        `code` is the name of the gRPC status code, or "" for a stream that is just beginning.
+        `source` is the caller's HOST:PORT, and `code` the name of the gRPC status code, or "" for a stream
+        that is just beginning. `extra_fields` are added to the event.
         """
         if self.level == NONE:
             return
-        named = zip(
-            ("apiGroup", "resource", "namespace", "name", "subresource", "key"),
-            (*asked[1:6], asked.key),
-            strict=True,
+        named = (
+            ("apiGroup", asked.group),
+            ("resource", asked.resource),
+            ("namespace", asked.namespace),
+            ("name", asked.name),
+            ("subresource", asked.subresource),
+            ("key", asked.key),
         )
         event = {
             "stageTimestamp": datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z"),
@@ -105,7 +129,7 @@ class AuditLog:
         self._filled.set()
 
     async def run(self) -> None:
-        """Writes the records until it is cancelled, and then the last ones."""
+        """Writes the queued records in batches. When it is cancelled, it writes the remaining records."""
         try:
             while True:
                 await self._filled.wait()
@@ -117,7 +141,10 @@ class AuditLog:
     def _take(self) -> list[bytes]:
         if self._lost:
             log.warning("the audit log is too slow, and has lost records", records=self._lost)
-        lines, self._lines, self._bytes, self._lost = self._lines, [], 0, 0
+        lines = self._lines
+        self._lines = []
+        self._bytes = 0
+        self._lost = 0
         self._filled.clear()
         return lines
 
@@ -128,7 +155,7 @@ class AuditLog:
         try:
             with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab") as file:
                 file.writelines(lines)
-            # A link, such as /dev/stdout, is never renamed.
+            # A symbolic link, such as /dev/stdout, is never rotated.
             if not path.is_symlink() and path.stat().st_size >= self._settings.bytes_max:
                 for number in range(self._settings.files - 2, 0, -1):
                     with contextlib.suppress(FileNotFoundError):
@@ -143,7 +170,7 @@ def _user(user: User) -> dict[str, Any]:
     return {
         "username": _cut(user.name),
         **({"uid": _cut(user.uid)} if user.uid else {}),
-        "groups": [_cut(group) for group in user.groups[:64]],
+        "groups": [_cut(group) for group in user.groups[:_GROUPS_MAX]],
         **({"extra": extras} if extras else {}),
     }
 

@@ -1,4 +1,10 @@
-"""FlowControl: runs each request as its FlowSchema and its priority level say. `auth/flows` decides."""
+"""Enforces Kubernetes' API Priority and Fairness: runs each request within the limits of its priority level.
+
+`guard.py` passes each request to `FlowControl.run`. The decisions are made in `security/auth/flows`, and this
+module adds the futures and timers. A request first needs a seat, which is the permission to be in progress.
+It is then paced: each of its steps, from one suspension to the next, may be delayed so that its flow
+(usually one user's requests) takes only a fair share of the event loop's time.
+"""
 
 import asyncio
 import math
@@ -36,6 +42,8 @@ _TIMER_SECONDS: Final = 0.001
 
 
 class _Request(Ticket, FlowAccount):
+    """A request's queuing state. It is also the FlowAccount, to which work in threads is charged."""
+
     __slots__ = ("_control",)
 
     def __init__(self, flow: Flow, control: "FlowControl") -> None:
@@ -55,19 +63,22 @@ class _Request(Ticket, FlowAccount):
 
 
 class FlowControl:
-    """The priority levels of one master. It follows Kubernetes' defaults until the store has objects."""
+    """The priority levels of one master. It uses Kubernetes' default objects until the store has some."""
 
     def __init__(self) -> None:
         self.pacing = Pacing()
         self._seats = Seats()
+        # The caches of FlowSchemas and of PriorityLevelConfigurations. It is empty before `attach`.
         self._caches: tuple[Informer[Any], ...] = ()
-        # None after a change, until a request needs them.
+        # None after a change of those objects. The next request rebuilds it.
         self._classes: Classes | None = None
+        # Fires when the next delayed step is due.
         self._step_timer: asyncio.TimerHandle | None = None
+        # Fires periodically while requests wait for a seat, to free the seats of requests that wait for I/O.
         self._idle_timer: asyncio.TimerHandle | None = None
 
     def attach(self, cache_of: Callable[[Any], Informer]) -> None:
-        """Follows the stored objects from now on."""
+        """Uses the stored FlowSchemas and PriorityLevelConfigurations from now on."""
         self._caches = cache_of(FLOW_SCHEMA), cache_of(PRIORITY_LEVEL_CONFIGURATION)
         for cache in self._caches:
             cache.subscribe(self._changed)
@@ -78,6 +89,7 @@ class FlowControl:
     def _configure(self) -> Classes:
         schemas = SCHEMAS
         levels = LEVELS
+        # An informer is true if it has at least one object.
         if self._caches and all(self._caches):
             schemas = _with_mandatory(self._caches[0], SCHEMAS)
             levels = _with_mandatory(self._caches[1], LEVELS)
@@ -86,18 +98,21 @@ class FlowControl:
         return self._classes
 
     def classify(self, user: User, asked: Attributes) -> FlowClass:
-        """Returns the class of a request. Pass it to `run` without an await in between."""
-        return (self._classes or self._configure()).of(user, asked)
+        """Returns a request's FlowSchema and level. Pass the result to `run` without an await in between."""
+        return (self._classes or self._configure()).classify(user, asked)
 
     async def run(
         self, found: FlowClass, user: User, asked: Attributes, serve: Callable[[], Coroutine[Any, Any, T]]
     ) -> T:
-        """Serves a request in its turn. A watch gives up its seat as it begins. Raises: TooManyRequests."""
+        """Runs `serve` once the request has a seat, and paces it. Raises: TooManyRequests.
+
+        A watch frees its seat as soon as it begins.
+        """
         now = time.monotonic()
         if found.level == EXEMPT:
             self.pacing.note_exempt(now)
             return await serve()
-        flow = self._seats.flow(found.level, found.flow_of(user, asked), now)
+        flow = self._seats.get_flow(found.level, found.flow_of(user, asked), now)
         request = _Request(flow, self)
         token = CURRENT_FLOW_ACCOUNT.set(request)
         flow.tickets += 1
@@ -114,7 +129,7 @@ class FlowControl:
             CURRENT_FLOW_ACCOUNT.reset(token)
 
     def unseat(self, request: Ticket) -> None:
-        """Gives a request's seat to the next one."""
+        """Frees a request's seat, and gives it to the next waiting request."""
         self._seats.leave(request)
         if self._seats.backlog:
             self._dispatch()
@@ -144,20 +159,20 @@ class FlowControl:
 
     @types.coroutine
     def _paced(self, request: Ticket, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
-        """Awaits `work`, times each of its steps, and lets a step wait if it comes too early.
+        """Awaits `work`, times each of its steps, and delays a step while no lane of `Pacing` is free.
 
-        To the work, such a wait is a loop that is slow to wake it. A cancellation reaches it at once.
+        For `work`, such a delay looks like a busy event loop. A cancellation reaches it without delay.
         """
         pacing = self.pacing
         flow = request.flow
         error: BaseException | None = None
         while True:
             began = time.monotonic()
-            lane = pacing.lane(flow, began)
+            lane = pacing.free_lane(flow, began)
             if lane is None and error is None:
                 try:
                     yield from self._wait_for_loop(request).__await__()
-                except BaseException as raised:  # noqa: BLE001 - the work gets it below
+                except BaseException as raised:  # noqa: BLE001 - it is thrown into `work` below
                     error = raised
                 began = time.monotonic()
             try:
@@ -166,13 +181,14 @@ class FlowControl:
                 result: T = end.value
                 return result
             finally:
-                error, request.waits_since = None, time.monotonic()
+                error = None
+                request.waits_since = time.monotonic()
                 pacing.charge(flow, lane or pacing.main, began, request.waits_since)
                 if pacing.waiting:
                     self._resume()
             try:
                 yield awaited
-            except BaseException as raised:  # noqa: BLE001 - the work gets it above
+            except BaseException as raised:  # noqa: BLE001 - the next iteration throws it into `work`
                 error = raised
             # A failed future refers to this frame through its error's traceback. That cycle would keep the
             # request's data in memory until a full collection, which is a long pause.
@@ -190,7 +206,10 @@ class FlowControl:
 
     def _resume(self) -> None:
         """Resumes the next waiting step, now or when it is due."""
-        if self._step_timer is not None or (due := self.pacing.due) is None:
+        if self._step_timer is not None:
+            return
+        due = self.pacing.due
+        if due is None:
             return
         now = time.monotonic()
         if due - now < _TIMER_SECONDS:
@@ -203,7 +222,7 @@ class FlowControl:
         self._resume()
 
     def add_metrics(self, metrics: Metrics) -> None:
-        """Adds the figures of each level, under kube-apiserver's names."""
+        """Adds the metrics of each priority level, under kube-apiserver's names."""
         if self._classes is None:
             self._configure()
         for name, level in self._seats.levels.items():
@@ -225,11 +244,11 @@ class FlowControl:
 
 
 def _wake(request: Ticket) -> None:
-    # A cancelled request has not had the time yet to leave its queue.
+    # The future is already done if the request was cancelled and has not left its queue yet.
     if not request.waker.done():
         request.waker.set_result(None)
 
 
 def _with_mandatory(cache: Informer[ObjectT], defaults: Mapping[str, ObjectT]) -> dict[str, ObjectT]:
-    """Returns the stored objects by name. A mandatory one acts also while it is deleted."""
+    """Returns the stored objects by name. A missing mandatory object is replaced by its default."""
     return {name: defaults[name] for name in MANDATORY} | {each.metadata.name: each for each in cache.list()}

@@ -1,7 +1,10 @@
-"""The Gate: the one place that decides whether a call may go on, on every port of a master.
+"""The `Gate`: the access control state that all calls to a master share, on all of its ports.
 
-For each call it finds the caller, counts the request, checks the rights that the method's rule names, and
-writes the audit record. It checks open streams again whenever a credential or a right may be gone.
+`guard.py` takes each call through the checks, and uses the Gate to authenticate the caller, count the
+request, authorize it and audit it. A right is one permission, expressed as `Attributes`.
+
+The Gate also checks all open streams again whenever a credential or a right may have been removed. Each such
+change increments `Gate.epoch`, which invalidates the callers that are cached on connections.
 """
 
 import asyncio
@@ -40,53 +43,61 @@ _NOTHING: Final = Attributes("")
 # etcd's clients send their token under this key.
 _ETCD_TOKEN: Final = "token"
 _CATCH_UP_SECONDS: Final = 3.0
-# Between two checks of all open streams: at least, and at most.
+# The shortest and the longest interval between two checks of the open streams.
 _RECHECK_SECONDS: Final = 0.1
 _EXPIRY_SECONDS: Final = 60.0
-# Anyone can cause any number of refusals. Within this time each is logged once, and only so many.
+# Anyone can cause any number of authentication failures. Within each period of this length, a failure is
+# logged once for each host and message, and at most _REFUSALS_MAX failures are logged.
 _REFUSALS_SECONDS: Final = 10.0
 _REFUSALS_MAX: Final = 100
-# A caller that is told to slow down more often than this in a second has to wait for those answers.
+# A caller gets this many TooManyRequests errors a second without delay. Further ones are delayed.
 _PROMPT_REJECTIONS: Final = 25
-# The delays differ, so that its connections do not all come back at once.
+# The range of that delay. It is random, so that the caller's connections do not all retry at once.
 _REJECTION_SECONDS: Final = (0.5, 1.5)
 
 
 class Known(NamedTuple):
-    """A connection's last caller. It holds for calls with the same metadata, within the gate's epoch.
+    """The result of authenticating a call, which is cached on its connection.
 
-    user: the one that it acts as. rights: what acting so takes. is_free: nothing is to check or to count.
+    It is valid for later calls with the same `metadata`, as long as `epoch` equals `Gate.epoch`.
     """
 
     metadata: Metadata
     epoch: int
+    # The user whose credentials the call presented.
     identity: Identity
+    # The effective user: the impersonated user if there is one, and otherwise `identity.user`.
     user: User
+    # The rights that `identity.user` needs for the impersonation. It is empty without impersonation.
     rights: tuple[Attributes, ...]
+    # True for a superuser that does not impersonate and whose credential never expires. Its calls skip
+    # authorization and all limits.
     is_free: bool
+    # The caller's network address.
     source: str
 
 
 class OpenStream(Protocol):
-    """A streaming call that has been let in."""
+    """A streaming call that has passed the checks and is still running."""
 
     @property
     def rests_on_objects(self) -> bool:
         """Whether a change to a role or a pod, or the passing of time, can end the stream.
 
-        That is not so for an agent's session, which ends only with its credential.
+        It is false for an agent's session, which ends only if the agent's credential is revoked.
         """
         ...
 
     async def may_go_on(self) -> bool:
-        """Checks its caller again."""
+        """Authenticates and authorizes the caller again, and returns whether the stream may continue."""
         ...
 
 
 class Gate:
     """Authenticates and authorizes the calls to a master.
 
-    Each port reaches it through a PortGuard. Give `run` to a supervisor.
+    `run` must be running as a background task. With `trusts_local`, root and the master's own Unix user need
+    no credentials on the master's machine.
     """
 
     def __init__(
@@ -97,29 +108,33 @@ class Gate:
         self.usage = Usage(limits)
         self.limits = limits
         self.flows = FlowControl()
+        # The open streams, by the task that serves each.
         self.streams: dict[asyncio.Task[Any], OpenStream] = {}
-        # Grows whenever a credential or a right may be gone.
+        # Incremented whenever a credential or a right may have been removed.
         self.epoch = 0
         self._authenticator = Authenticator(keys, trusts_local=trusts_local)
         self.is_local = self._authenticator.is_local
-        # Counts the denials in the audit log: a flood of them would push its history out.
+        # Limits the audit records of denied calls, because a flood of them would rotate older records away.
         self.denials = Usage(CallerLimits(requests_per_second=5))
         self._rejections = Usage(CallerLimits(requests_per_second=_PROMPT_REJECTIONS))
+        # Wakes `run`.
         self._doubted = asyncio.Event()
+        # Whether the next check covers all streams, and not only those with `depends_on_objects`.
         self._doubts_all = False
-        # The streams that were let in by checks which a change has overtaken.
+        # The streams during whose initial checks the epoch changed. The next check includes them.
         self._overtaken: set[asyncio.Task[Any]] = set()
+        # The (host, message) of the authentication failures logged since `_refusals_since`.
         self._refusals: set[tuple[str, str]] = set()
         self._refusals_since = 0.0
         keys.subscribe(self._doubt)
 
     def reconfigure(self, limits: CallerLimits, audit: AuditSettings) -> None:
-        """Applies to the next call. Streams that are open stay open, and count."""
+        """Applies new settings from the next call on. Open streams stay open, and still count."""
         self.limits = self.usage.limits = limits
         self.audit.reconfigure(audit)
 
     def attach(self, records: Records, policy: Policy) -> None:
-        """The store is open."""
+        """Connects the caches of credentials and roles, once the store is open."""
         self._authenticator.attach(records, policy)
         self.flows.attach(policy.informers.of)
         records.on_removal = self._doubt
@@ -132,13 +147,13 @@ class Gate:
 
     @property
     def policy(self) -> Policy:
-        """The cache of roles that decides what users may do. Raises: Unavailable before `attach`."""
+        """The authorizer, which caches roles and bindings. Raises: Unavailable before `attach`."""
         return self._authenticator.caches[1]
 
     async def review(self, token: str, audiences: Sequence[str]) -> Identity:
-        """Whose a token is that came in a request. Without audiences it has to be for the API.
+        """Authenticates a token from the body of a request, such as a TokenReview. Raises: Unauthorized.
 
-        Raises: Unauthorized.
+        If `audiences` is empty, the token must be for the cluster's API.
         """
 
         async def find() -> Identity:
@@ -149,7 +164,7 @@ class Gate:
         return identity
 
     def known(self, context: Context) -> Known | None:
-        """The caller, if the connection's last call had the same."""
+        """Returns the caller that is cached on the call's connection, if it is valid for this call."""
         known: Known | None = context.origin().state
         if (
             known is not None
@@ -176,30 +191,41 @@ class Gate:
         return known
 
     async def identify_again(self, before: Known, context: Context) -> Known:
-        """For an open stream. A pod's stream outlasts its token, a person's does not. Raises: ApiError."""
+        """Authenticates the caller of an open stream again. Raises: ApiError.
+
+        A stream continues after a ServiceAccount token expires, but ends when a stored credential expires.
+        """
         try:
             known = self.known(context) or await self.identify(context)
         except RetiredToken:
             raise Unavailable("the cluster's authority was replaced: call again with the new token") from None
         if known.user != before.user and not known.user.is_superuser:
+            # The stream began while the cluster enforced no access control, and `cluster secure` has run.
             raise Unavailable("the cluster was closed: call again")
         if known.identity.credential:
             self._authenticator.check_expiry(known.identity)
         return known
 
     def count(self, known: Known) -> None:
-        """Counts a request. Raises: Unauthorized, TooManyRequests."""
+        """Checks that the credential has not expired, and counts a request against the caller's rate limit.
+
+        Raises: Unauthorized, TooManyRequests.
+        """
         self._authenticator.check_expiry(known.identity)
         self.usage.request(known.identity.user, time.monotonic())
 
     async def slow_down(self, user: User) -> None:
-        """Delays the rejection of a caller that ignores them: at full speed they too would fill the loop."""
+        """Delays a TooManyRequests error for a caller that gets many of them.
+
+        A client that retries immediately would otherwise keep the event loop busy with rejections.
+        """
         try:
             self._rejections.request(User(user.name), time.monotonic())
         except TooManyRequests:
             await asyncio.sleep(random.uniform(*_REJECTION_SECONDS))
 
     async def _found(self, find: Callable[[], Awaitable[Identity]]) -> Identity:
+        """Runs `find`, and retries it once with current caches if the credential is unknown."""
         try:
             return await find()
         except UnknownCredential:
@@ -207,7 +233,7 @@ class Gate:
             return await find()
 
     async def allows(self, user: User, asked: Attributes) -> bool:
-        """Whether a user may do what is asked. A right just granted at any master counts.
+        """Whether a user has a right. A right that was just granted at any master is included.
 
         Raises: Unavailable.
         """
@@ -228,7 +254,7 @@ class Gate:
             ) from error
 
     def refused(self, method: str, source: str, error: ApiError) -> None:
-        """Logs and audits a call without valid credentials."""
+        """Logs and audits a call without valid credentials, at a limited rate."""
         now = time.monotonic()
         if now - self._refusals_since > _REFUSALS_SECONDS:
             self._refusals = set()
@@ -241,23 +267,24 @@ class Gate:
             self.audit.record(method, source, _ANONYMOUS, _ANONYMOUS, _NOTHING, code_of(error).name, more)
 
     def track(self, task: "asyncio.Task[Any]", stream: OpenStream, epoch: int) -> None:
-        """Adds to `streams`. epoch: in which its checks began; it must not miss a change since."""
+        """Registers an open stream. `epoch` is the epoch in which the stream's checks began."""
         self.streams[task] = stream
         if epoch != self.epoch:
             self._overtaken.add(task)
             self._doubted.set()
 
     def _doubt(self) -> None:
-        """Has every caller checked again."""
+        """Invalidates the cached callers, and schedules a check of all streams."""
         self._doubts_all = True
         self._doubt_objects()
 
     def _doubt_objects(self) -> None:
+        """Invalidates the cached callers, and schedules a check of the streams that depend on objects."""
         self.epoch += 1
         self._doubted.set()
 
     async def run(self) -> None:
-        """Ends the streams of callers that have lost their credential or a right. Endless."""
+        """Ends the streams whose callers have lost their credential or a right. It runs until cancelled."""
         while True:
             # The timeout is for credentials that expire.
             with contextlib.suppress(TimeoutError):
@@ -279,12 +306,13 @@ class Gate:
             await asyncio.sleep(_RECHECK_SECONDS)
 
     async def _recheck(self, task: "asyncio.Task[Any]") -> None:
+        # The stream may end by itself during the check.
         if task in self.streams and not await self.streams[task].may_go_on() and task in self.streams:
             task.cancel()
 
 
 def _token(metadata: Metadata) -> str:
-    """Credentials of an unknown form count as a wrong token, never as none."""
+    """Returns the call's token, or "". Credentials in an unknown format are returned as an invalid token."""
     found = dict(metadata)
     text = str(found.get(AUTHORIZATION) or found.get(_ETCD_TOKEN) or "")
     scheme, _, token = text.partition(" ")

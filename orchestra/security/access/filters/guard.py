@@ -1,8 +1,11 @@
-"""Takes each gRPC call and each HTTP request through the Gate.
+"""Applies access control to each gRPC call and each HTTP request of a master.
 
 `PortGuard` wraps the methods of a gRPC server, and `WebContext` presents an HTTP request as a call. Both use
-`guarded`, which authenticates the caller, applies its limits and flow control, checks its rights, runs the
-handler and writes the audit record.
+`run_guarded`, which authenticates the caller, applies its limits and API Priority and Fairness, authorizes
+the request, runs the handler and writes the audit record.
+
+The `Gate` holds the state that all calls share. A right is one permission, expressed as `Attributes`, and a
+method's `AccessRule` returns the rights that a request needs.
 """
 
 import asyncio
@@ -46,27 +49,31 @@ from orchestra.security.auth.node_authorizer import CONNECT_AGENT
 
 log = get_logger("access")
 
-# The services that every RpcServer adds, by the start of their paths.
+# The rules for the services that every RpcServer adds, by the prefix of the method's path.
 _BUILT_IN: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": any_user}
-# The different rights that one stream may ask for.
+# The number of distinct rights that one stream may use.
 _RIGHTS_MAX: Final = 16384
 _WARNING_CHARS_MAX: Final = 4096
 
-# Finds the class of a request, given its user and the first right that it needs.
+# Returns a request's FlowSchema and priority level, given its user and the first right that it needs.
 Classify = Callable[[User, Attributes], FlowClass]
-# For the annotations of one record in the audit log.
+# Limits on the annotations of one audit record.
 _ANNOTATIONS_MAX: Final = 256
 _ANNOTATION_CHARS_MAX: Final = 32 << 10
 
-# A browser cannot set headers on a WebSocket, so Kubernetes takes the token from among its protocols.
+# A browser cannot set headers on a WebSocket, so Kubernetes accepts the token as a subprotocol.
 TOKEN_PROTOCOL: Final = "base64url.bearer.authorization.k8s.io."
+# The audit log gets at most this much of a request's URL.
 _TARGET_CHARS_MAX: Final = 500
-# A probe does not wait longer for a master that cannot check credentials now.
+# How long a request for a public path, such as a health probe, waits for its credentials to be checked.
 _PUBLIC_SECONDS: Final = 0.2
 
 
 class PortGuard:
-    """A Guard. rules: by path, for every method but health and reflection."""
+    """The `AccessGuard` of a gRPC server.
+
+    `rules` has the access rule of each method by its path, except for health checks and reflection.
+    """
 
     def __init__(self, gate: Gate, rules: Mapping[str, Describe], refuse: Refuse = abort) -> None:
         self._gate = gate
@@ -80,20 +87,23 @@ class PortGuard:
 
     @property
     def is_open(self) -> bool:
-        """Whether the cluster is open, so that every caller is let in."""
+        """Whether the cluster is open, which means that it enforces no access control."""
         return self._gate.keys.trust.stage == pb.OPEN
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
         """Calls `renew` whenever the master's TLS settings change.
 
-        If the server cannot take them up, this master keeps the cluster from becoming secure.
+        If the server cannot apply them, this master blocks `orchestra cluster secure`.
         """
         keys = self._gate.keys
         current = self.tls
 
         def changed() -> None:
             nonlocal current
-            if keys.server_tls is not current and (current := keys.server_tls) is not None:
+            if keys.server_tls is current:
+                return
+            current = keys.server_tls
+            if current is not None:
                 try:
                     renew(current)
                 except UsageError as error:
@@ -115,8 +125,8 @@ class PortGuard:
             return replace(method, handler=partial(_unchecked, method))
         is_stream = method.streams_requests or method.streams_responses
         classify = gate.flows.classify
-        behave = partial(guarded, gate, self._refuse, path, describe, classify, inner, is_stream)
-        return replace(method, handler=behave)
+        guarded_handler = partial(guarded, gate, self._refuse, path, describe, classify, inner, is_stream)
+        return replace(method, handler=guarded_handler)
 
 
 async def guarded(
@@ -130,10 +140,10 @@ async def guarded(
     request: Any,
     context: Context,
 ) -> Any:
-    """Runs `handler` for a call that passes the Gate, and `refuse` for one that does not.
+    """Runs `handler` if the call passes all checks, and otherwise ends the call with `refuse`.
 
     `path` names the call in the audit log. A stream lasts only as long as its caller keeps its rights.
-    Flow control leaves out a call without `classify`, and every stream but a watch.
+    Flow control does not apply if `classify` is None, or to a stream other than a watch.
     """
     visit = None
     code = "CANCELLED"
@@ -146,6 +156,7 @@ async def guarded(
                 visit.note(asked)
             gate.flows.pacing.note_exempt(time.monotonic())
             if classify is not None:
+                # The result is unused, but the REST API's `classify` also sets the response's headers.
                 classify(known.user, EVERYTHING)
             response = await (visit.stream(behave, request) if is_stream else behave(request, context))
         else:
@@ -173,11 +184,11 @@ async def _unchecked(method: Method, request: Any, context: Context) -> Any:
 
 
 class _Visit(Caller):
-    """One call. audited: the request to record when the call ends."""
+    """The access control state of one call. The handler sees it as `CALLER`."""
 
     __slots__ = (
-        "_context", "_ended_by", "_gate", "_known", "_more", "_path", "_rights", "_verb", "audited",
-        "is_served",
+        "_audit_fields", "_caller", "_context", "_ended_by", "_gate", "_path", "_stream_rights", "_verb",
+        "audited", "is_served",
     )  # fmt: skip
 
     def __init__(self, gate: Gate, known: Known, context: Context, path: str, is_stream: bool) -> None:
@@ -185,11 +196,14 @@ class _Visit(Caller):
         self._known = known
         self._context = context
         self._path = path
-        # What a stream rests on.
+        # The rights that a stream has used, and that its caller must keep. None for a unary call.
         self._rights: set[Attributes] | None = set() if is_stream else None
+        # The error of a failed recheck, with which the stream ends.
         self._ended_by: ApiError | None = None
+        # The fields that the handler has added to the audit record.
         self._more: dict[str, Any] = {}
         self._verb = ""
+        # The request to write to the audit log when a unary call ends, if any.
         self.audited: Attributes | None = None
         # Whether the call has passed its caller's limits and flow control.
         self.is_served = known.is_free
@@ -217,7 +231,7 @@ class _Visit(Caller):
         behave: Callable[[Any, Context], Awaitable[Any]],
         request: Any,
     ) -> Any:
-        """Checks the caller's limits and its impersonation, and serves the request in its flow's turn.
+        """Checks the caller's limits and its impersonation, and serves the request under flow control.
 
         Raises: ApiError.
         """
@@ -252,6 +266,7 @@ class _Visit(Caller):
 
     async def _check(self, user: User, asked: Attributes) -> None:
         if not await self._gate.allows(user, asked):
+            # The denial replaces the call's usual audit record, unless the caller has had too many denials.
             self.audited = None
             with contextlib.suppress(TooManyRequests):
                 self._gate.denials.request(User(self._known.identity.user.name), time.monotonic())
@@ -272,7 +287,7 @@ class _Visit(Caller):
         self.note(asked)
 
     def note(self, asked: Attributes) -> None:
-        """Audits an allowed request: a stream's at once, since it may last for months."""
+        """Audits an allowed request: a unary call at its end, and a stream now, as it may last for months."""
         if not self._gate.audit.wants(asked):
             return
         if self._rights is not None:
@@ -287,7 +302,7 @@ class _Visit(Caller):
         )
 
     async def stream(self, behave: Callable[[Any, Context], Awaitable[Any]], request: Any) -> Any:
-        """Serves a stream for as long as its caller may have it. Raises: ApiError."""
+        """Serves a stream. The Gate cancels it if the caller loses a right. Raises: ApiError."""
         gate = self._gate
         task = cast("asyncio.Task[Any]", asyncio.current_task())
         release = self.hold()
@@ -306,6 +321,7 @@ class _Visit(Caller):
     @property
     def rests_on_objects(self) -> bool:
         """Whether a change to a role or a pod, or the passing of time, can end this stream."""
+        # An agent's session, possibly relayed by a master, needs only the node's own credential.
         is_session = (
             self.user.node
             and (not self._known.rights or self.actor.is_superuser)
@@ -330,7 +346,8 @@ class _Visit(Caller):
         usage = self._gate.usage
         user = self._known.identity.user
         if user.node and self.rests_on_objects:
-            # A node's higher limit is for the streams of its pods, not for watches.
+            # A node's higher limit is for the streams of its pods. Its watches count under another name,
+            # which has an ordinary user's limit.
             user = User(f"{user.name} (watches)")
         usage.opened(user)
         return lambda: usage.closed(user)
@@ -358,7 +375,7 @@ class _Visit(Caller):
 
 
 class WebContext:
-    """Presents an HTTP request as a call's Context, as far as the Gate uses one."""
+    """Presents an HTTP request as the `Context` of a gRPC call, with only the methods that the Gate uses."""
 
     __slots__ = ("_metadata", "_request", "_trailing")
 
@@ -370,6 +387,7 @@ class WebContext:
             if name == AUTHORIZATION:
                 metadata.append((name, _as_bearer(value)))
             elif name.startswith("impersonate-"):
+                # Impersonation values in gRPC metadata are percent-encoded, but those in headers are not.
                 metadata.append((name, value.replace("%", "%25")))
             elif name == "sec-websocket-protocol" and TOKEN_PROTOCOL in value:
                 encoded = value.partition(TOKEN_PROTOCOL)[2].partition(",")[0].strip()
@@ -378,7 +396,7 @@ class WebContext:
 
     @property
     def has_credentials(self) -> bool:
-        """Whether the request shows a token or a certificate, right or wrong."""
+        """Whether the request presents a token or a certificate, valid or not."""
         origin = self._request.origin
         return any(key == AUTHORIZATION and value for key, value in self._metadata) or bool(
             origin.authority and self._request.peer_certificate()
@@ -386,12 +404,12 @@ class WebContext:
 
     @property
     def token(self) -> str:
-        """The bearer token that the request shows, or ""."""
+        """The request's bearer token, or ""."""
         return str(dict(self._metadata).get(AUTHORIZATION, "")).partition(" ")[2].strip()
 
     @property
     def warnings(self) -> list[str]:
-        """What the caller is to be warned of."""
+        """The warnings to send with the response."""
         return [cast("bytes", text).decode() for key, text in self._trailing if key == WARNING]
 
     async def guarded(
@@ -404,7 +422,7 @@ class WebContext:
         is_stream: bool = False,
         classify: Classify | None = None,
     ) -> HttpResponse | None:
-        """Runs `handler` on `argument` if the caller has the rights that `describe` finds in it."""
+        """Runs `handler` on `argument` if the caller has the rights that `access_rule` returns for it."""
         path = f"{self._request.method} {self._request.target[:_TARGET_CHARS_MAX]}"
         reply = await guarded(
             gate, _raise, path, describe, classify, behave, is_stream, argument, cast("Context", self)
@@ -412,7 +430,10 @@ class WebContext:
         return cast("HttpResponse | None", reply)
 
     async def public_user(self, gate: Gate) -> User:
-        """Returns who asks for a public page, for its class alone. Wrong credentials count as none."""
+        """Returns the user of a request for a public path, only to classify it for flow control.
+
+        A request with invalid credentials counts as anonymous.
+        """
         context = cast("Context", self)
         if self.has_credentials:
             with contextlib.suppress(ApiError, TimeoutError):
@@ -424,7 +445,7 @@ class WebContext:
         return User(ANONYMOUS, (UNAUTHENTICATED,))
 
     def invocation_metadata(self) -> Metadata:
-        """Returns the headers that say who calls."""
+        """Returns the headers for authentication and impersonation."""
         return self._metadata
 
     def peer(self) -> str:
@@ -440,19 +461,22 @@ class WebContext:
         return self._request.origin
 
     def time_remaining(self) -> None:
-        """An HTTP request names no deadline to the Gate."""
+        """Returns None: an HTTP request has no deadline here."""
 
     def trailing_metadata(self) -> Metadata:
         """Returns the warnings so far."""
         return self._trailing
 
     def set_trailing_metadata(self, metadata: Metadata) -> None:
-        """Keeps the warnings."""
+        """Stores the metadata, which holds the warnings."""
         self._trailing = metadata
 
 
 def is_from_browser(request: HttpRequest) -> bool:
-    """Whether a web browser sent a request. Any page can make one do so, from inside its user's network."""
+    """Whether a web browser sent a request.
+
+    Any website can make a browser send requests from inside its user's network, or from the master's machine.
+    """
     return bool(
         request.header("origin")
         or request.header("sec-fetch-site")

@@ -1,4 +1,9 @@
-"""A master's key file. A data directory without one belongs to an open cluster. All functions block."""
+"""Reads and writes a master's key file, which holds its private key and the cluster's secret keys.
+
+The file is a SHA-256 digest followed by a `MasterKeys` message. A backup's key file has the same format. A
+data directory without a key file belongs to an open cluster, which enforces no access control. All functions
+do blocking I/O.
+"""
 
 import hashlib
 from pathlib import Path
@@ -8,14 +13,17 @@ from orchestra.base.errors import OrchestraError
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 
-# In the data directory, unless the master is told another place.
+# The file's name in the data directory. The flag --key-file chooses another path.
 NAME: Final = "master.keys"
 _DIGEST_BYTES: Final = 32
 _JOIN_AGAIN: Final = "remove this master and let it join again, or restore a backup"
 
 
 def load_keys(path: Path, remedy: str = _JOIN_AGAIN) -> pb.MasterKeys | None:
-    """None if there is no such file. remedy: for a damaged one. Raises: OrchestraError."""
+    """Reads a key file, or returns None if it does not exist. Raises: OrchestraError.
+
+    `remedy` is the advice in the error message for a damaged file.
+    """
     try:
         data = path.read_bytes()
     except (FileNotFoundError, NotADirectoryError):
@@ -30,7 +38,7 @@ def load_keys(path: Path, remedy: str = _JOIN_AGAIN) -> pb.MasterKeys | None:
 
 
 def save_keys(path: Path, keys: pb.MasterKeys) -> None:
-    """Writes the file atomically, for its owner only. Raises: OrchestraError."""
+    """Writes the file atomically, readable only by its owner. Raises: OrchestraError."""
     body = keys.SerializeToString()
     disk = SystemDisk()
     try:

@@ -1,4 +1,15 @@
-"""This master's keys, and the TLS settings that follow from them."""
+"""One master's copy of the cluster's keys, and the TLS settings and certificates that it derives from them.
+
+The copy has two parts, both defined in `trust_v1.proto`. The keyring holds the secret keys. The Trust record
+lists the cluster's certificate authorities ("authorities"), of which the last one signs and old ones are
+retired. It also has the keyring, encrypted for each master, and the cluster's stage: `orchestra cluster
+secure` takes an open cluster, which has no access control, from OPEN through PREPARING and MOVING to SECURE.
+
+A founding authority is a temporary one. The masters of a new cluster derive it from a shared token, to trust
+each other until the first real authority exists.
+
+`authn/credential_cache.py` passes each new Trust record from the store to `MasterKeys.adopt`.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -20,15 +31,15 @@ from orchestra.security.pki.certificates import Subject, issue, subject_of
 from orchestra.security.pki.front_proxy import front_proxy_authority, front_proxy_client
 from orchestra.security.pki.keys import key_id, new_key, public_key_of, unwrap
 
-# How long a call waits for keys that are on their way through the log.
+# How long a call waits for keys that have not been replicated to this master yet.
 WAIT_SECONDS: Final = 3.0
 
 
 class MasterKeys:
     """The newest Trust record and keyring that this master has seen. Treat both as immutable.
 
-    path: of its key file; None for a master without a disk. hosts: its addresses and names, which its
-    certificate lists for clients that check one, such as etcdctl.
+    `path` is the master's key file, or None if it has no disk. `hosts` are the master's addresses and names,
+    which its certificate lists for clients that verify them, such as etcdctl.
     """
 
     def __init__(self, name: str, path: Path | None, hosts: Sequence[str], stored: pb.MasterKeys) -> None:
@@ -36,22 +47,27 @@ class MasterKeys:
         self.path = path
         self.hosts = tuple(hosts)
         self._hosts = (CLUSTER_TLS_NAME, *hosts)
-        # It waits until the master's other processes use a version of the Trust record, if it has any.
+        # Waits until the master's other processes use a version of the Trust record. None if there are none.
         self.share: Callable[[int], Awaitable[None]] | None = None
+        # The address and the names of the Service `kubernetes`.
         self._service_hosts: Sequence[str] = ()
         self._private_key = stored.private_key or new_key()
         self.public_key = public_key_of(self._private_key)
+        # None until this master has the private key of an authority.
         self.server_tls: Tls | None = None
         self._listeners: list[Callable[[], None]] = []
         self._changed = asyncio.Event()
         self._saving = asyncio.Lock()
+        # The content of the key file, if it is known.
         self._saved = stored if stored.trust.version else None
-        self._issued_for: object = None
-        # The last stage that its ports can serve.
+        # The state for which `server_tls` was issued: by authority ID, whether the keyring had its key.
+        self._issued_for: dict[str, bool] | None = None
+        # The highest stage that this master confirms. It is lowered if a server cannot switch to TLS.
         self.stage_max = pb.SECURE
         self._take(stored.trust, stored.keyring)
 
     def _take(self, trust: pb.Trust, keyring: pb.Keyring) -> None:
+        """Makes a Trust record and a keyring current, and renews `server_tls` if the authorities changed."""
         self.trust = trust
         self.keyring = keyring
         self.is_secure = trust.stage == pb.SECURE
@@ -61,20 +77,21 @@ class MasterKeys:
         if any(held.values()) and held != self._issued_for:
             self._issued_for = held
             self.server_tls = Tls(
-                # Retired ones too: a machine that was switched off is known by its key.
+                # This includes retired authorities. A node that was switched off during a rotation still has
+                # an old certificate, and is recognized by its public key.
                 b"".join(each.certificate for each in trust.authorities),
                 self._chain(MASTER_PREFIX + self.name, self.public_key, (*self._hosts, *self._service_hosts)),
                 self._private_key,
                 requires_client=False,
-                # For the peer rule, and to tell a plain client what it lacks.
+                # For local callers, which need no credentials, and to send other clients a helpful error.
                 allows_plain_text=True,
                 server_name=CLUSTER_TLS_NAME,
             )
 
     def adopt(self, trust: pb.Trust) -> None:
-        """Puts a record of the store into effect, unless it is an older one.
+        """Puts a Trust record from the store into effect, unless it is not newer than the current one.
 
-        Raises: BadRequest; OrchestraError if it is not of the cluster whose keys this master has.
+        Raises: BadRequest; OrchestraError if the record and this master's keys are of different clusters.
         """
         if (
             trust.keyring_version
@@ -112,11 +129,11 @@ class MasterKeys:
                 listener()
 
     def stay_open(self) -> None:
-        """For a new master that finds itself in an open cluster."""
+        """Discards the initial keys of a new master that has joined an open cluster."""
         self._take(pb.Trust(), pb.Keyring())
 
     def stored(self) -> pb.MasterKeys:
-        """Returns what the key file holds once it is current."""
+        """Returns the current keys in the format of the key file."""
         return pb.MasterKeys(private_key=self._private_key, trust=self.trust, keyring=self.keyring)
 
     async def save(self) -> None:
@@ -128,21 +145,21 @@ class MasterKeys:
                 self._saved = stored
 
     def subscribe(self, listener: Callable[[], None]) -> None:
-        """Calls back after each change."""
+        """Registers a function that is called after each change of the keys."""
         self._listeners.append(listener)
 
     async def until(self, holds: Callable[[], object]) -> None:
-        """Waits for a change that makes it true."""
+        """Waits until `condition` returns a true value. It is evaluated after each new Trust record."""
         while not holds():
             await self._changed.wait()
 
     async def newer_than(self, version: int) -> None:
-        """Waits for a later Trust record."""
+        """Waits for a Trust record with a higher version."""
         await self.until(lambda: self.trust.version > version)
 
     @property
     def has_keyring(self) -> bool:
-        """Whether it has the newest one."""
+        """Whether this master has the newest keyring."""
         return 0 < self.trust.keyring_version <= self.keyring.version
 
     async def ready(self) -> None:
@@ -163,7 +180,7 @@ class MasterKeys:
             ) from None
 
     def certificate(self, name: str = "", public_key: bytes = b"") -> identity.Certificate:
-        """The trusted authorities and, given a key, a client's certificate. Raises: BadRequest."""
+        """Returns the trusted CA certificates and, given a key, a client certificate. Raises: BadRequest."""
         return identity.Certificate(
             certificate=self._chain(name, public_key) if public_key else b"",
             authorities=b"".join(each.certificate for each in trusts.trusted(self.trust)),
@@ -175,7 +192,10 @@ class MasterKeys:
         return issue(name, public_key, signer, hosts) + chain
 
     def signer(self) -> tuple[bytes, bytes]:
-        """The private key that signs, and the certificates that lead from it to earlier authorities."""
+        """Returns the newest authority's private key that this master has, and its cross-certificates.
+
+        Those certificates let a client that trusts only an earlier authority verify what the key signs.
+        """
         authorities = list(self.trust.authorities)
         while authorities[-1].id not in self.keyring.authority_keys:
             authorities.pop()
@@ -183,13 +203,13 @@ class MasterKeys:
         return key, b"".join(each.cross_certificate for each in reversed(authorities))
 
     def front_proxy_authorities(self) -> bytes:
-        """The authorities by which aggregated servers know the masters, as PEM."""
+        """Returns the CA certificates with which aggregated servers verify the masters, as PEM."""
         return b"".join(map(front_proxy_authority, self._trusted_keys()))
 
     def front_proxy_client(self) -> Tls | None:
-        """The certificate that this master shows to aggregated servers; None in an open cluster.
+        """Returns the client certificate for calls to aggregated servers, or None in an open cluster.
 
-        It is of the oldest authority that counts, because those servers hear of a new one late.
+        It belongs to the oldest trusted authority, because those servers learn of a new authority late.
         """
         keys = self._trusted_keys()
         return Tls(b"", *front_proxy_client(FRONT_PROXY_NAME, keys[0])) if keys else None
@@ -199,23 +219,26 @@ class MasterKeys:
         return [held[each.id] for each in trusts.trusted(self.trust) if each.id in held]
 
     def is_master(self, subject: Subject, authority: str) -> bool:
-        """Whether a certificate is a master's. authority: the id of the one that it leads to.
+        """Whether a certificate is a master's. `authority` is the ID of the authority that verified it.
 
-        The signature alone is enough, because a master that is behind has not heard of new ones.
+        Under a current authority the signature is enough, because this master's Trust record may not list a
+        new master yet. Under a retired authority, the key must be a listed master's.
         """
         return subject.is_server and (authority in self.unretired or subject.public_key in self._masters)
 
     def dial_tls(self, address: str) -> Tls | None:
-        """How to call another master; None for plain text."""
+        """Returns the TLS settings for calling another master, or None to use plain text."""
         trust = self.trust
         if self.server_tls is None or trust.stage < pb.MOVING:
             return None
         if trust.awaited and not trust.authorities[0].founding and is_loopback(address):
-            # Masters that begin on one machine know each other by the peer rule until all have keys.
+            # The masters of a new cluster on one machine have no shared token. Until all of them have the
+            # keyring, they trust each other as local callers (see `authn/local_callers.py`).
             return None
         return replace(self.server_tls, check=self._doubt)
 
     def _doubt(self, certificate: bytes, authority: bytes) -> str:
+        """Returns why a server's certificate is not a master's, or "" if it is."""
         try:
             is_master = self.is_master(subject_of(certificate), authority_id(authority))
         except BadRequest as error:
@@ -224,5 +247,5 @@ class MasterKeys:
 
 
 def authority_id(certificate: bytes) -> str:
-    """Authority.id of a DER certificate. Raises: BadRequest."""
+    """Returns the `Authority.id` for a CA certificate in DER. Raises: BadRequest."""
     return key_id(subject_of(certificate).public_key)

@@ -1,9 +1,12 @@
-"""Where the store keeps what decides who is let in. The messages are those of trust_v1.proto."""
+"""The store keys of the data that authentication uses. Their values are messages of `trust_v1.proto`."""
 
 from typing import Final
 
 PREFIX: Final = b"/orchestra/"
+# The Trust record: the cluster's certificate authorities, and its secret keys encrypted for each master.
 TRUST: Final = PREFIX + b"trust"
+# The prefix of the credentials of users and nodes, and of join tokens. The credential's ID follows.
 CREDENTIALS: Final = PREFIX + b"credentials/"
-# Written with every change of the others, so that one read tells whether a cache is current.
+# An empty value that is written with every change of the keys above, so that its revision shows whether a
+# cache is current.
 CHANGES: Final = PREFIX + b"changes"

@@ -1,8 +1,14 @@
-"""Reads and changes the cluster's Trust record and keyring, without I/O. Changes are made in place.
+"""Reads and changes the cluster's Trust record and keyring in place, without I/O.
 
-The store never holds the keyring in the clear. Each master registers a public key there, and any master that
-has the keyring encrypts it for the others. That one way serves a new cluster, a new master, `cluster secure`
-and every rotation.
+Both are defined in `trust_v1.proto`. The keyring holds the cluster's secret keys. The Trust record is in the
+store, and lists the certificate authorities ("authorities") and the masters. A founding authority is a
+temporary one, which the masters of a new cluster derive from a shared token.
+
+Each master registers a public key in the record, and any master that has the keyring encrypts ("wraps") it
+for the others. This one mechanism serves a new cluster, a new master, `orchestra cluster secure` and every
+rotation. The record has the unencrypted keyring only if the masters have no disk for a key file.
+
+A parameter `members` has the names of the masters in the Raft group. It is empty on an external etcd cluster.
 """
 
 import os
@@ -16,24 +22,28 @@ from orchestra.security.pki.certificates import authority_certificate
 from orchestra.security.pki.encryption import KEY_BYTES
 from orchestra.security.pki.keys import key_id, new_key, public_key_of, wrap
 
-# Each one is a certificate in every handshake. A machine that misses more replacements has to join again.
+# Each authority adds a certificate to every handshake. A machine that misses more rotations must join again.
 AUTHORITIES_MAX: Final = 16
 SECRET_KEYS_MAX: Final = 1024
+# How many names of removed masters the record keeps.
 _FORMER_MAX: Final = 64
 
 
 def trusted(trust: pb.Trust) -> list[pb.Authority]:
-    """The authorities that agents and clients trust."""
+    """Returns the authorities that agents and clients trust."""
     return [each for each in trust.authorities if not each.retired and not each.founding]
 
 
 def authorities_version(trust: pb.Trust) -> str:
-    """Changes whenever `trusted` does."""
+    """Returns a string that changes whenever the result of `trusted_authorities` does."""
     return ",".join(each.id[:8] for each in trusted(trust))
 
 
 def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, founding_key: bytes = b"") -> None:
-    """Makes a new authority the one that signs. Its predecessor vouches for it."""
+    """Adds an authority, which signs from now on. The previous authority cross-signs it.
+
+    With `founding_key`, it is a founding authority with that private key.
+    """
     key = founding_key or new_key()
     public_key = public_key_of(key)
     authority = pb.Authority(
@@ -52,6 +62,7 @@ def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, foundi
 
 
 def _drop_removed(trust: pb.Trust, members: Collection[str]) -> None:
+    """Removes the masters that are no longer members, so that they get no new keys."""
     for name in sorted(set(trust.masters) - set(members or trust.masters)):
         del trust.masters[name]
         trust.former.append(name)
@@ -59,7 +70,7 @@ def _drop_removed(trust: pb.Trust, members: Collection[str]) -> None:
 
 
 def exported(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
-    """The keyring for a backup's key file."""
+    """Returns a copy of the keyring that includes the list of authorities, for a backup's key file."""
     copy: pb.Keyring = copy_of(keyring)
     if trust.authorities:
         del copy.authorities[:]
@@ -68,7 +79,7 @@ def exported(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
 
 
 def retire_authorities(trust: pb.Trust, members: Collection[str] = ()) -> None:
-    """Retires all but the newest. Masters that are no members lose the standing of their own key."""
+    """Retires all authorities but the newest, and stops trusting the keys of removed masters."""
     _drop_removed(trust, members)
     for authority in trust.authorities[:-1]:
         authority.retired = True
@@ -84,7 +95,7 @@ def add_secret_key(keyring: pb.Keyring) -> None:
 
 
 def publish(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str]) -> None:
-    """Hands a changed keyring to the masters. members: their names; empty on an external etcd cluster."""
+    """Gives a changed keyring a new version, and encrypts it for all masters."""
     keyring.version = trust.keyring_version = keyring.version + 1
     _drop_removed(trust, members)
     for master in trust.masters.values():
@@ -102,15 +113,18 @@ def hand_out(trust: pb.Trust, keyring: pb.Keyring) -> None:
 
 
 def register(trust: pb.Trust, name: str, public_key: bytes) -> None:
-    """Notes a master's key, in place of an earlier one."""
+    """Records a master's public key. A different key replaces the master's whole entry."""
     if trust.masters[name].public_key != public_key:
         trust.masters[name].CopyFrom(pb.Master(public_key=public_key))
 
 
 def maintain(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str], now_seconds: int) -> None:
-    """What any master does for the others. keyring: its own."""
+    """Creates the first keyring, or passes `keyring`, this master's own, on to the masters that lack it.
+
+    It retires the founding authority once all initial masters have the keyring.
+    """
     if not trust.keyring_version:
-        # Then every later majority includes a master with the keys.
+        # Wait until a majority has registered. Then every later majority includes a master with the keys.
         if len(trust.masters) > len(members) // 2:
             add_authority(trust, keyring, now_seconds)
             add_secret_key(keyring)
@@ -128,7 +142,10 @@ def maintain(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str], now
 
 
 def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
-    """The masters that have not confirmed the stage, the newest keyring and the encrypted resources."""
+    """Returns the masters that have not confirmed the stage, the newest keyring and the encrypted resources.
+
+    If no master is known at all, it returns ["all"].
+    """
     current = {
         name
         for name, master in trust.masters.items()

@@ -1,5 +1,6 @@
-"""API priority and fairness for a server that is one event loop. Pure.
+"""Kubernetes' API Priority and Fairness, adapted to a server that runs on one event loop. It does no I/O.
 
-`flow_schemas.py` finds the priority level and the flow of a request. `fair_queuing.py` bounds the requests
-that a level has in progress, and shares the loop's time, which is what a master is short of.
+`flow_schemas.py` finds the priority level and the flow of a request. `fair_queuing.py` limits the concurrent
+requests of each level, and divides the event loop's time, which is a master's scarcest resource, between the
+flows.
 """

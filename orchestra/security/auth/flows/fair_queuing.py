@@ -1,63 +1,79 @@
-"""The queues of API priority and fairness: which request gets a seat, and which one runs next.
+"""The queues of API Priority and Fairness: which request gets a seat, and which request runs next.
 
-`Seats` and `Pacing` both decide by the state in `Level`, `Flow` and `Ticket`. `FlowControl` in
-`security/access/filters` calls them, and passes in the time. All times are in seconds.
+As in Kubernetes, a request belongs to a flow (usually one user's requests) within a priority level, and a
+seat is the permission for one request to be in progress. `Seats` limits that concurrency. `Pacing` is
+Orchestra's addition: it divides the event loop's time between the flows. Its unit is a step, which is the
+code that a request runs from one suspension to the next.
+
+`FlowControl` in `security/access/filters` calls both classes, and passes in the monotonic time in seconds.
 """
 
 import math
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.errors import TooManyRequests
 from orchestra.pb import flowcontrol
 
-# As many as kube-apiserver has by default.
+if TYPE_CHECKING:
+    from asyncio import Future
+
+# The seats of all priority levels together. It is kube-apiserver's default.
 SEATS: Final = 600
-# However large the numbers of a level are, it queues no more requests.
+# An upper bound on the queue lengths that a PriorityLevelConfiguration can ask for.
 _QUEUED_MAX: Final = 10_000
-# A flow that has lately used less than this part of the loop's time is light.
+# A flow is "light" if it has recently used less than this fraction of the loop's time, and else "heavy".
 _LIGHT: Final = 0.1
 
 # How long a request waits for a seat, as in Kubernetes.
 WAIT_SECONDS_MAX: Final = 15.0
-# A request that has waited so long for something else than the loop gives its seat to one that can use it.
+# A request that has waited this long for I/O is idle. It loses its seat if another request needs one.
 IDLE_SECONDS: Final = 1.0
-# The seats of one flow where others can queue. More would only fill the lines in front of locks and the log.
+# The most seats of one light or heavy flow, in a level that queues. More concurrent requests would only
+# wait for locks and for the Raft log.
 LIGHT_SEATS: Final = 32
 HEAVY_SEATS: Final = 4
+# Unused flows are removed only from a level that has at least this many flows.
 _FLOWS_MIN: Final = 256
+# A flow without requests counts as unused once its recent usage has decayed to this value.
 _FORGOTTEN: Final = 0.001
+# The end of the error message, by the `reason` label of Kubernetes' metrics.
 _REASONS: Final = {
     "concurrency-limit": "has no free seat",
     "queue-full": "has too many such requests waiting",
     "time-out": f"had no free seat for {WAIT_SECONDS_MAX:g} s",
 }
 
-# The parts of the loop's time that each lane may take. A flow that is alone gets more of the main lane.
+# The fractions of the loop's time that the two lanes of `Pacing` may use.
 _QUICK_PART: Final = 0.35
 _MAIN_PART: Final = 0.5
+# The main lane's fraction once a single flow has been the only active one for _ALONE_SECONDS.
 _ALONE_PART: Final = 0.85
 _ALONE_SECONDS: Final = 0.5
-# A lane saves up the rest of this much time, so that a burst of short steps does not wait.
+# An unused lane accumulates up to this much credit, so that a burst of short steps does not wait.
 _BURST_SECONDS: Final = 0.04
-# Longer work has run in a thread. It counts in full only for its own flow.
+# The most that one step is charged to its lane. Longer work has run in a thread and has not blocked the loop,
+# so only its flow and its level are charged in full.
 _STEP_SECONDS_MAX: Final = 0.1
 
 
 class Limits(NamedTuple):
     """What a PriorityLevelConfiguration allows, in seats and in waiting requests."""
 
+    # The level's own seats.
     nominal: int = 0
+    # How many of them other levels may use, and how many seats of other levels this level may use.
     lendable: int = 0
     borrowable: int = 0
-    # A level that rejects has 0 for both.
+    # The most waiting requests of one flow, and of the level. Both are 0 if the level rejects and never
+    # queues.
     flow_queue: int = 0
     level_queue: int = 0
 
 
 def shares_of(level: flowcontrol.PriorityLevelConfiguration) -> int:
-    """Returns the shares of a level, which may be exempt."""
+    """Returns the nominal concurrency shares of a limited or an exempt level."""
     return level.spec.limited.nominalConcurrencyShares or level.spec.exempt.nominalConcurrencyShares
 
 
@@ -70,26 +86,31 @@ def limits_of(level: flowcontrol.PriorityLevelConfiguration, all_shares: int) ->
     if limited.HasField("borrowingLimitPercent"):
         borrowable = round(nominal * limited.borrowingLimitPercent / 100)
     else:
-        # Seats are lent at once here. Without a limit, a level that is meant to reject would hardly do so.
+        # Unlike Kubernetes, Orchestra lends free seats immediately. A level that is configured to reject
+        # would hardly ever do so if it could borrow without a limit.
         borrowable = SEATS if queuing.queues else 0
     queues = (min(n * queuing.queueLengthLimit, _QUEUED_MAX) for n in (queuing.handSize, queuing.queues))
     return Limits(nominal, lendable, borrowable, *queues)
 
 
 class Usage:
-    """The loop's time that was lately used. It fades within about a second, so it reads as a part of 1."""
+    """The event loop time that was recently used, with exponential decay.
 
-    __slots__ = ("_at", "_used")
+    The time constant is one second, so the value approximates a fraction of the loop's time, from 0 to 1.
+    """
+
+    __slots__ = ("_updated_at", "_usage")
 
     def __init__(self) -> None:
+        # `_usage` is the value as of the time `_updated_at`.
         self._used = self._at = 0.0
 
     def used(self, now: float) -> float:
-        """Returns what is left of the usage."""
+        """Returns the usage, decayed until `now`."""
         return self._used * math.exp(min(self._at - now, 0.0))
 
     def use(self, seconds: float, now: float) -> None:
-        """Adds to the usage."""
+        """Adds seconds of the loop's time to the usage."""
         self._used = self.used(now) + seconds
         self._at = now
 
@@ -101,9 +122,11 @@ class Level(Usage):
         super().__init__()
         self.name = name
         self.limits = Limits()
+        # By the name of the FlowSchema and the value of its distinguisher.
         self.flows: dict[tuple[str, str], Flow] = {}
+        # The requests that have a seat. In this module, a dictionary with None values is an ordered set.
         self.seated: dict[Ticket, None] = {}
-        # The flows with requests that wait for a seat, and the number of those requests.
+        # The flows that have requests waiting for a seat, and the total number of those requests.
         self.backlog: dict[Flow, None] = {}
         self.queued = 0
         # For metrics: the requests that got a seat, and the refused ones by reason.
@@ -112,39 +135,44 @@ class Level(Usage):
 
 
 class Flow(Usage):
-    """The requests of one level that are treated as one caller's."""
+    """The requests of one priority level that are treated as coming from one caller."""
 
-    __slots__ = ("level", "queue", "seats", "steps", "tickets")
+    __slots__ = ("level", "queue", "request_count", "seats", "waiting_steps")
 
     def __init__(self, level: Level) -> None:
         super().__init__()
         self.level = level
-        # Its requests that have not ended, and the seats that they have.
-        self.tickets = self.seats = 0
-        # Its requests that wait for a seat, and for the loop.
+        # The number of requests that have not ended.
+        self.tickets = 0
+        # The number of those requests that have a seat.
+        self.seats = 0
+        # The requests that wait for a seat, the oldest first.
         self.queue: dict[Ticket, None] = {}
+        # The requests whose next step `Pacing` delays, the oldest first.
         self.steps: deque[Ticket] = deque()
 
     def is_light(self, now: float) -> bool:
-        """Whether the flow has lately used little of the loop's time."""
+        """Whether the flow has recently used little of the loop's time."""
         return self._used < _LIGHT or self.used(now) < _LIGHT
 
 
 class Ticket:
-    """One request, from its arrival to its end."""
+    """The queuing state of one request, from its arrival to its end."""
 
-    __slots__ = ("flow", "waits_since", "waker")
+    __slots__ = ("flow", "idle_since", "wakeup")
+
+    # The future that `FlowControl` completes to resume the request. It is set before each wait.
+    waker: "Future[None]"
 
     def __init__(self, flow: Flow) -> None:
         self.flow = flow
-        # Since when it waits for something else than the loop, such as a client, a disk or a webhook.
+        # When the request began to wait for I/O, such as a client, a disk or a webhook. It is infinite
+        # before the first step, and while `Pacing` delays the request.
         self.waits_since = math.inf
-        # The doer's means to resume the request.
-        self.waker: Any = None
 
 
 def refusal(level: Level, reason: str) -> TooManyRequests:
-    """Counts a refused request, and returns its error. `reason` is the label of Kubernetes' metrics."""
+    """Counts a rejected request, and returns its error. `reason` is the label in Kubernetes' metrics."""
     level.rejected[reason] += 1
     return TooManyRequests(
         f'Too many requests, please try again later: the priority level "{level.name}" {_REASONS[reason]}',
@@ -154,29 +182,30 @@ def refusal(level: Level, reason: str) -> TooManyRequests:
 
 
 class Seats:
-    """Bounds the requests that each priority level has in progress. The others wait, or are refused.
+    """Limits the requests that each priority level has in progress. Further requests wait, or are rejected.
 
     Each flow has a queue of its own, so Kubernetes' shuffle sharding is not needed: `handSize` queues of
-    `queueLengthLimit` requests become one queue of that many. Bound: about twice the flows of the last
-    seconds.
+    `queueLengthLimit` requests become one queue with the same total length. The class keeps at most about
+    twice as many flows as were active in the last few seconds.
     """
 
     def __init__(self) -> None:
         self.levels: dict[str, Level] = {}
-        # The levels with waiting requests. A removed level stays here until they have had their turn.
+        # The levels with waiting requests. A deleted level stays here until its queues are empty.
         self.backlog: dict[Level, None] = {}
+        # The number of flows in a level at which its unused flows are removed.
         self._sweep_at = _FLOWS_MIN
 
     def configure(self, levels: Iterable[flowcontrol.PriorityLevelConfiguration]) -> None:
-        """Takes up new limits. Requests keep their seats and their places."""
+        """Applies a new configuration. Requests keep their seats and their positions in the queues."""
         named = {each.metadata.name: each for each in levels}
         shares = sum(map(shares_of, named.values()))
         self.levels = {name: self.levels.get(name) or Level(name) for name in named}
         for name, each in named.items():
             self.levels[name].limits = limits_of(each, shares)
 
-    def flow(self, level_name: str, name: tuple[str, str], now: float) -> Flow:
-        """Returns a flow of a level."""
+    def get_flow(self, level_name: str, name: tuple[str, str], now: float) -> Flow:
+        """Returns the flow with this name in a level, and creates it if necessary."""
         level = self.levels[level_name]
         flow = level.flows.get(name)
         if flow is None:
@@ -191,7 +220,7 @@ class Seats:
         return flow
 
     def arrive(self, ticket: Ticket, now: float) -> bool:
-        """Seats a request and returns True, or queues it. Raises: TooManyRequests."""
+        """Seats a request and returns True, or queues it and returns False. Raises: TooManyRequests."""
         flow = ticket.flow
         level = flow.level
         limits = level.limits
@@ -201,7 +230,7 @@ class Seats:
                 if not self._has_room(level):
                     raise refusal(level, "concurrency-limit")
         elif flow.queue or not _may_sit(flow, now) or not self._has_room(level):
-            # The flows that have filled a level do not keep a further one out.
+            # A flow's first waiting request is accepted even if other flows have filled the level's queue.
             if len(flow.queue) >= limits.flow_queue or (flow.queue and level.queued >= limits.level_queue):
                 raise refusal(level, "queue-full")
             flow.queue[ticket] = level.backlog[flow] = self.backlog[level] = None
@@ -211,7 +240,7 @@ class Seats:
         return True
 
     def leave(self, ticket: Ticket) -> None:
-        """Frees the seat or the place that a request has, if any. Call `dispatch` afterwards."""
+        """Frees a request's seat, or removes it from its queue. Call `dispatch` afterwards."""
         flow = ticket.flow
         level = flow.level
         if ticket in level.seated:
@@ -226,9 +255,15 @@ class Seats:
                 del self.backlog[level]
 
     def dispatch(self, now: float) -> Iterator[Ticket]:
-        """Seats waiting requests while there is room. The flow that has had the least goes first."""
+        """Seats waiting requests while there is room, and yields them.
+
+        The flow with the fewest seats goes first, and among equals the flow with the lowest recent usage.
+        """
         for level in sorted(self.backlog, key=lambda each: len(each.seated) / (each.limits.nominal or 1)):
-            while self._has_room(level) and (flows := [f for f in level.backlog if _may_sit(f, now)]):
+            while self._has_room(level):
+                flows = [each for each in level.backlog if _may_sit(each, now)]
+                if not flows:
+                    break
                 flow = min(flows, key=lambda each: (each.seats, each.used(now)))
                 ticket = next(iter(flow.queue))
                 self.leave(ticket)
@@ -236,7 +271,7 @@ class Seats:
                 yield ticket
 
     def unseat_idle(self, now: float) -> None:
-        """Takes the seats of idle requests where others wait. Call `dispatch` afterwards."""
+        """Frees the seats of idle requests in levels with waiting requests. Call `dispatch` afterwards."""
         for level in self.backlog:
             self._unseat_idle(level, now)
 
@@ -245,15 +280,20 @@ class Seats:
             self.leave(ticket)
 
     def _has_room(self, level: Level) -> bool:
-        """A level always has its own seats, also if it has lent them, and at least one, as in Kubernetes."""
+        """Whether a level can seat one more request.
+
+        It can always use its nominal seats, even if it has lent them, and as in Kubernetes at least one seat.
+        """
         taken = len(level.seated)
         limits = level.limits
         if taken < limits.nominal or not taken:
             return True
         if taken >= limits.nominal + limits.borrowable:
             return False
-        # A level that has borrowed counts with a negative number.
-        spare = (min(it.limits.lendable, it.limits.nominal - len(it.seated)) for it in self.levels.values())
+        # A level that has borrowed seats contributes a negative number.
+        spare = (
+            min(each.limits.lendable, each.limits.nominal - len(each.seated)) for each in self.levels.values()
+        )
         return sum(spare) > 0
 
 
@@ -269,23 +309,26 @@ def _seat(ticket: Ticket) -> None:
 
 
 class Lane:
-    """A part of the loop's time. A step may begin from `free_at` on."""
+    """A budget of event loop time, as a token bucket."""
 
-    __slots__ = ("free_at", "part")
+    __slots__ = ("fraction", "free_at")
 
     def __init__(self, part: float) -> None:
+        # The fraction of the loop's time that the steps in this lane may use.
         self.part = part
+        # The earliest time at which the lane's next step may begin.
         self.free_at = 0.0
 
 
 class Pacing:
-    """Shares the event loop's time between flows: decides which request takes its next step.
+    """Divides the event loop's time between flows, by deciding which request runs its next step.
 
-    Requests hardly overlap while they compute, so a seat says little about what one takes from the others. A
-    request runs in steps, from one await to the next. Each step is timed, and the loop then rests from such
-    work for a while in proportion: Raft, the controllers and other callers find it free at short intervals.
-    Steps that come too early wait, and are resumed in a fair order. Light flows also have a lane of their
-    own.
+    Only one request computes at a time, so seats alone do not limit how much a flow delays the others. Each
+    step is therefore timed, and its lane is then blocked for a proportional time. That leaves the loop free
+    at short intervals for Raft, the controllers and other callers. A step that finds its lane blocked waits,
+    and waiting steps resume in a fair order.
+
+    All flows share the main lane. Light flows can also use the quick lane, and so bypass the waiting steps.
     """
 
     def __init__(self) -> None:
@@ -295,15 +338,17 @@ class Pacing:
         self.waiting: dict[Level, dict[Flow, None]] = {}
         # The request that has been resumed and has not taken its step yet.
         self._resumed: Ticket | None = None
+        # The flow of the most recent step.
         self._last: Flow | None = None
+        # When the steps last changed from one flow to another, or an exempt request arrived.
         self._shared_at = -_ALONE_SECONDS
 
     def note_exempt(self, now: float) -> None:
-        """Notes a request that is not paced: no flow is alone now."""
+        """Notes a request that is exempt from pacing, so that no flow counts as the only active one."""
         self._shared_at = now
 
-    def lane(self, flow: Flow, now: float) -> Lane | None:
-        """Returns the lane in which a flow may take a step at once. With None it has to `wait`."""
+    def free_lane(self, flow: Flow, now: float) -> Lane | None:
+        """Returns a lane in which a flow may run a step now, or None if the request has to `wait`."""
         if self._quick.free_at <= now and flow.is_light(now):
             return self._quick
         if self.main.free_at <= now and not self.waiting and self._resumed is None:
@@ -311,7 +356,7 @@ class Pacing:
         return None
 
     def charge(self, flow: Flow, lane: Lane, began: float, now: float) -> None:
-        """Counts a step that has been taken."""
+        """Charges a step that ran from `began` until `now` to its flow, its level and its lane."""
         seconds = now - began
         flow.use(seconds, now)
         flow.level.use(seconds, now)
@@ -329,7 +374,7 @@ class Pacing:
         self.waiting.setdefault(flow.level, {})[flow] = None
 
     def stop_waiting(self, ticket: Ticket) -> None:
-        """Ends a request's wait, whether it was resumed or gives up."""
+        """Ends a request's wait, whether the request was resumed or cancelled."""
         if ticket is self._resumed:
             self._resumed = None
         else:
@@ -337,11 +382,11 @@ class Pacing:
 
     @property
     def due(self) -> float | None:
-        """When to call `resume`. It is None while no step waits, or a resumed one is still to be taken."""
+        """When to call `resume`. None if no step waits, or if a resumed request has yet to run its step."""
         return self.main.free_at if self.waiting and self._resumed is None else None
 
     def resume(self, now: float) -> Ticket:
-        """Returns the request that goes next: of the level furthest below its share, the lightest flow's."""
+        """Returns the next request, from the least used flow of the level furthest below its share."""
         level = min(self.waiting, key=lambda each: each.used(now) / (each.limits.nominal or 1))
         flow = min(self.waiting[level], key=lambda each: each.used(now))
         self._resumed = ticket = flow.steps[0]

@@ -1,8 +1,12 @@
-"""Finds the FlowSchema of a request. Source: k8s.io/apiserver/pkg/util/flowcontrol."""
+"""Classifies requests for API Priority and Fairness: finds the FlowSchema that matches a request.
 
-from collections.abc import Iterable, Mapping, Sequence
+`FlowControl` in `security/access/filters` builds a new `FlowClassifier` whenever a FlowSchema or a
+PriorityLevelConfiguration changes. Source: k8s.io/apiserver/pkg/util/flowcontrol.
+"""
+
+from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from orchestra.objects.policies.flow_defaults import CATCH_ALL, EXEMPT
 from orchestra.pb import flowcontrol
@@ -19,18 +23,28 @@ _USERS_KEPT: Final = 4096
 
 
 class FlowClass(NamedTuple):
-    """A FlowSchema with its priority level. `headers` name both in a response."""
+    """The result of classification: a FlowSchema and its priority level."""
 
     schema: str
     level: str
+    # The schema's distinguisher method: "ByUser", "ByNamespace", or "" for a single flow.
     distinguisher: str
+    # The response headers that carry the UIDs of the schema and the level.
     headers: tuple[tuple[str, str], ...]
 
     def flow_of(self, user: User, asked: Attributes) -> tuple[str, str]:
-        """Returns the name of a request's flow."""
+        """Returns the name of a request's flow: the schema's name and the value of its distinguisher."""
         if self.distinguisher == "ByUser":
             return self.schema, user.name
         return self.schema, asked.namespace if self.distinguisher else ""
+
+
+class _ResourceRule(NamedTuple):
+    verbs: Container[str]
+    groups: Container[str]
+    resources: Container[str]
+    namespaces: Container[str]
+    matches_cluster_scope: bool
 
 
 class _Rule:
@@ -45,8 +59,14 @@ class _Rule:
             for each in rule.subjects
             if each.kind == "ServiceAccount"
         }
-        self._resources: list[tuple[Any, ...]] = [
-            (*map(_names, (each.verbs, each.apiGroups, each.resources, each.namespaces)), each.clusterScope)
+        self._resources = [
+            _ResourceRule(
+                _names(each.verbs),
+                _names(each.apiGroups),
+                _names(each.resources),
+                _names(each.namespaces),
+                each.clusterScope,
+            )
             for each in rule.resourceRules
         ]
         self._paths = [(_names(each.verbs), _starts(each.nonResourceURLs)) for each in rule.nonResourceRules]
@@ -75,23 +95,26 @@ class _Rule:
 
 
 class _Everything:
-    def __contains__(self, name: str) -> bool:
+    """The set of all names, which a rule writes as `*`."""
+
+    def __contains__(self, name: object) -> bool:
         return True
 
 
-def _names(names: Sequence[str]) -> Any:
+def _names(names: Sequence[str]) -> Container[str]:
     return _Everything() if _ALL in names else frozenset(names)
 
 
 def _starts(urls: Sequence[str]) -> tuple[str, ...]:
-    """A URL stands for itself and for all below it, with or without a wildcard."""
+    """Returns the path prefixes to match. A URL also matches all paths below it, even without a wildcard."""
     return tuple("" if url == _ALL else f"{url.removesuffix(_ALL).removesuffix('/')}/" for url in urls)
 
 
 class Classes:
-    """The FlowSchemas in the order of their precedence. A schema whose level is missing matches nothing.
+    """Matches requests against FlowSchemas, in the order of their precedence.
 
-    The mandatory schemas and levels have to be among those given.
+    A schema whose priority level is missing matches nothing. The arguments must include the mandatory schemas
+    and levels, `exempt` and `catch-all`.
     """
 
     def __init__(
@@ -116,14 +139,15 @@ class Classes:
 
         @lru_cache(_USERS_KEPT)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
-            # A join token is not in this group, which has rights. Machines that join at once are to queue.
+            # A caller with a join token is not in system:authenticated, because that group has permissions.
+            # It is classified as if it were, so that many joining machines are queued and not rejected.
             groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 
         self._rules_of = rules_of
 
-    def of(self, user: User, asked: Attributes) -> FlowClass:
-        """Returns the class of a request."""
+    def classify(self, user: User, asked: Attributes) -> FlowClass:
+        """Returns the FlowSchema and the priority level of a request."""
         if user.is_superuser:
             return self.exempt
         for rule in self._rules_of(user.name, user.groups):
