@@ -19,7 +19,7 @@ from orchestra.master.membership.own_member import OwnMember
 from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import raft_v1_pb2
-from orchestra.security.access.calls import always
+from orchestra.security.access.calls import requires_right
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.guard import PortGuard
 from orchestra.security.auth.node_authorizer import CONNECT_PEER
@@ -42,7 +42,7 @@ log = get_logger("master")
 TRANSFER_SECONDS = 1.0
 STOP_GRACE_SECONDS = 0.5
 _PEER_RULES = {
-    path_of(method): always(CONNECT_PEER)
+    path_of(method): requires_right(CONNECT_PEER)
     for method in raft_v1_pb2.DESCRIPTOR.services_by_name["Peers"].methods
 }
 
@@ -153,8 +153,8 @@ class EmbeddedBackend:
 
     async def _replace_plain_files(self) -> None:
         keys = self.gate.keys
-        await keys.until(lambda: keys.is_secure)
-        await self._member.snapshots.replace_files(self.gate.records.touch)
+        await keys.wait_until(lambda: keys.is_secure)
+        await self._member.snapshots.replace_files(self.gate.credential_cache.bump_revision)
         log.info("replaced the files that held Secrets in plain text")
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:

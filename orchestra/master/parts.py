@@ -13,7 +13,7 @@ from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.settings import MasterSettings
 from orchestra.master.web import WebDoors
-from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ class MasterParts:
     registry: RegistryService
     web: WebDoors
     server: ApiServer
-    secrets: SealedStore
+    secrets: EncryptedStore
 
     def __init__(
         self, backend: StoreBackend, live: LiveSettings[MasterSettings], supervisor: Supervisor

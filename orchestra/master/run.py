@@ -228,7 +228,7 @@ async def assemble(
                 backend.members,
             ),
         )
-        supervisor.start("changes", partial(changes.run, server.insight.tell))
+        supervisor.start("changes", partial(changes.run, server.insight.report_marks))
         parts.objects = objects
         parts.network = network
         parts.registry = registry
@@ -285,7 +285,7 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
     """Waits for the keys, the ranges and the namespaces, which need a majority. Bound: WRITABLE_SECONDS."""
     try:
         async with asyncio.timeout(WRITABLE_SECONDS):
-            await keys.until(lambda: keys.has_keyring or not keys.is_secure)
+            await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
             await network.settle()
             await objects.guarded(()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:

@@ -20,9 +20,9 @@ from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.admission.plugins import caller_plugins, calling_author
 from orchestra.security.access.admission.validating_policies import authorize
-from orchestra.security.access.authn.credential_cache import Records
-from orchestra.security.access.authz.authorizer import Policy
-from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.authn.credential_cache import CredentialCache
+from orchestra.security.access.authz.authorizer import Authorizer
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.audit import AuditLog
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring import trust as trusts
@@ -92,7 +92,7 @@ async def start_access(
     clock: Clock,
     *,
     is_first: bool = True,
-) -> tuple[ObjectStore, SealedStore, Changes]:
+) -> tuple[ObjectStore, EncryptedStore, Changes]:
     """Connects the gate to the store. Returns the API's objects, the store below them, and their Changes.
 
     Only a master's first process confirms the cluster's keys, and writes the audit log.
@@ -100,7 +100,7 @@ async def start_access(
     """
     gate = backend.gate
     keys = backend.gate.keys
-    sealed = SealedStore(backend.store, keys)
+    sealed = EncryptedStore(backend.store, keys)
     changes = Changes(clock, lambda kind: kind is SECRET or sealed.encrypts(kind))
     plugins = (*controller_plugins(), *caller_plugins(gate, sealed), changes)
     objects = ObjectStore(
@@ -112,8 +112,8 @@ async def start_access(
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate, sealed),
     )
-    records = Records(backend.store, keys, clock, backend.names)
-    policy = Policy(objects)
+    records = CredentialCache(backend.store, keys, clock, backend.names)
+    policy = Authorizer(objects)
     await records.load()
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
         raise OrchestraError(
@@ -126,7 +126,7 @@ async def start_access(
     supervisor.start("streams", gate.run)
     if not is_first:
         return objects, sealed, changes
-    supervisor.start("keys", records.maintain)
+    supervisor.start("keys", records.maintain_trust)
     supervisor.start("audit", gate.audit.run)
     if not keys.is_secure:
         log.warning(

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.pb import core, networking
-from orchestra.security.pki.certificates import authority_certificate, issue
+from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
 from scripts.programs import search_path
 from scripts.services import PORT
@@ -69,7 +69,7 @@ class Authority:
         made.metadata.name = route.name
         made.metadata.namespace = "default"
         made.data["tls.key"] = key
-        made.data["tls.crt"] = issue(route.name, public_key_of(key), self._key, [route.host])
+        made.data["tls.crt"] = issue_certificate(route.name, public_key_of(key), self._key, [route.host])
         return made
 
 

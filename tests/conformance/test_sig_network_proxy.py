@@ -13,7 +13,7 @@ from orchestra.base.errors import BadRequest, DeadlineExceeded, NotFound, Unavai
 from orchestra.client import Client, ProxyResponse, proxy_request
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import ENDPOINT_SLICE
-from orchestra.security.pki.certificates import issue
+from orchestra.security.pki.certificates import issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
 from tests.conformance.place import Manifest, Place, container, pod
 
@@ -38,7 +38,12 @@ async def shared(cluster: LocalCluster, client: Client) -> Place:
         "-ISE",
         str(Path(__file__).with_name("mirror.py")),
         ports=[{"name": name, "containerPort": port} for name, port in PORTS.items()],
-        env=[{"name": "PEM", "value": (key + issue("web", public_key_of(key), key, ["web"])).decode()}],
+        env=[
+            {
+                "name": "PEM",
+                "value": (key + issue_certificate("web", public_key_of(key), key, ["web"])).decode(),
+            }
+        ],
     )
     await place.create(
         pod("web", mirror, labels={"app": "web"}),

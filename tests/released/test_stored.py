@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.security.access.backup_keys import restored_keys
-from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import KvStateMachine
@@ -33,7 +33,7 @@ async def check(release: Path, backup: Path, *, status_differs: tuple[str, ...] 
     machine, before = machine_of(backup), released_objects(release)
     store = MemoryStore(machine=machine)
     if keys := restored_keys(machine, release / KEYS):
-        store = SealedStore(store, MasterKeys("m1", None, (), keys))
+        store = EncryptedStore(store, MasterKeys("m1", None, (), keys))
     async with serving(store) as master:
         now = objects(await printed(master.address, "get", kinds(before), "-A", "-o", "yaml"))
         history = await printed(master.address, "rollout", "history", "-n", "shop", "deploy/front")

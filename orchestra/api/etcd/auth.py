@@ -20,7 +20,7 @@ from orchestra.api.etcd.header import Headers
 from orchestra.base.errors import Unauthorized
 from orchestra.pb import etcd_auth_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
-from orchestra.security.access.calls import SOURCE
+from orchestra.security.access.calls import CALLER_ADDRESS
 from orchestra.security.access.filters.gate import Gate
 
 
@@ -50,9 +50,9 @@ class AuthService:
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)
         try:
-            user = (await self._gate.review(request.password, ())).user
+            user = (await self._gate.review_token(request.password, ())).user
         except Unauthorized as error:
-            self._gate.refused("Authenticate", SOURCE.get(), error)
+            self._gate.log_refusal("Authenticate", CALLER_ADDRESS.get(), error)
             raise EtcdError(AUTH_FAILED) from None
         # etcdctl cuts --user at the first colon, so a ServiceAccount goes by its last name.
         if request.name not in (user.name, user.name.rpartition(":")[2]):

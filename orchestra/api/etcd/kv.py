@@ -21,7 +21,7 @@ from orchestra.api.etcd.requests import (
 )
 from orchestra.api.etcd.responses import fill_delete, fill_put
 from orchestra.api.etcd.rules import OBJECTS, right_to
-from orchestra.api.requests.objects import namespace_begins_after
+from orchestra.api.requests.objects import first_readable_revision
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.commands import put_command
 from orchestra.store.mvcc.errors import Compacted, KeyNotFound, LeaseNotFound
@@ -59,7 +59,7 @@ class KvService:
                 await self._check_past((*each.success, *each.failure))
             elif isinstance(each, Range) and each.revision > 0:
                 asked = right_to("get", each.key, each.range_end)
-                if created := await namespace_begins_after(self._store, asked, each.revision):
+                if created := await first_readable_revision(self._store, asked, each.revision):
                     raise Compacted(created)
 
     @with_encoded_requests
@@ -70,7 +70,7 @@ class KvService:
         if put.key.startswith(OBJECTS) and self._registry:
             if await self._registry.are_checked():
                 return self._headers.encoded(await self._registry.put(put))
-            put = await self._registry.sealed(put)
+            put = await self._registry.encrypt_put(put)
             request = pb.PutRequest.FromString(data)
             request.value = put.value
             data = request.SerializeToString()

@@ -6,7 +6,7 @@ from orchestra.api.etcd.rules import right_to
 from orchestra.base.errors import BadRequest, NotFound
 from orchestra.objects.kinds import BY_PLURAL
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.encryption.encrypted_store import SealedStore, is_plain
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore, is_plaintext_object
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import EVERYTHING
 from orchestra.store.mvcc.model import Put
@@ -24,11 +24,11 @@ class RegistryWrites:
         """False for a cluster-admin, who may write any bytes, to repair what the API cannot read."""
         return not await self._gate.allows(CALLER.get().user, EVERYTHING)
 
-    async def sealed(self, put: Put) -> Put:
+    async def encrypt_put(self, put: Put) -> Put:
         """A cluster-admin's put, with a Secret in it encrypted."""
         return (
-            await SealedStore(self._objects.store, self._gate.keys).sealed(put)
-            if is_plain(put.value)
+            await EncryptedStore(self._objects.store, self._gate.keys).encrypt_put(put)
+            if is_plaintext_object(put.value)
             else put
         )
 

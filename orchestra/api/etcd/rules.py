@@ -19,7 +19,13 @@ from orchestra.pb import etcd_auth_pb2 as auth_pb
 from orchestra.pb import etcd_election_pb2 as election_pb
 from orchestra.pb import etcd_lock_pb2 as lock_pb
 from orchestra.pb import etcd_rpc_pb2 as pb
-from orchestra.security.access.calls import Describe, always, any_user, needs, no_credentials
+from orchestra.security.access.calls import (
+    AccessRule,
+    any_user,
+    no_credentials,
+    requires_orchestra_right,
+    requires_right,
+)
 from orchestra.security.access.keyring import store_layout
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -109,7 +115,7 @@ def _steps(request: pb.TxnRequest) -> Iterator[Attributes | None]:
         yield right_to("get", compare.key, compare.range_end)
 
 
-def _decoding(message: Any, describe: Callable[[Any], Sequence[Attributes]]) -> Describe:
+def _decoding(message: Any, describe: Callable[[Any], Sequence[Attributes]]) -> AccessRule:
     """Unary methods take encoded requests."""
 
     def decoded(data: bytes) -> Sequence[Attributes]:
@@ -136,8 +142,8 @@ async def refuse(context: Context, error: ApiError) -> NoReturn:
     await context.abort(*status_of_refusal(error))
 
 
-_ADMINS: Final = always(EVERYTHING)
-_SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
+_ADMINS: Final = requires_right(EVERYTHING)
+_SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     "etcdserverpb.KV": {
         "Range": _decoding(
             pb.RangeRequest, lambda request: (right_to("get", request.key, request.range_end),)
@@ -151,19 +157,19 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
     "etcdserverpb.Watch": {"Watch": any_user},
     # Revoking a lease and listing its keys also take the rights to those keys.
     "etcdserverpb.Lease": {
-        "LeaseGrant": needs("create", "leases"),
-        "LeaseRevoke": needs("delete", "leases"),
-        "LeaseKeepAlive": needs("update", "leases"),
-        "LeaseTimeToLive": needs("get", "leases"),
-        "LeaseLeases": needs("list", "leases"),
+        "LeaseGrant": requires_orchestra_right("create", "leases"),
+        "LeaseRevoke": requires_orchestra_right("delete", "leases"),
+        "LeaseKeepAlive": requires_orchestra_right("update", "leases"),
+        "LeaseTimeToLive": requires_orchestra_right("get", "leases"),
+        "LeaseLeases": requires_orchestra_right("list", "leases"),
     },
     "etcdserverpb.Cluster": {
-        "MemberList": needs("list", "members"),
+        "MemberList": requires_orchestra_right("list", "members"),
         **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), _ADMINS),
     },
     "etcdserverpb.Maintenance": {
-        "Status": needs("get", "members"),
-        "Snapshot": needs("get", "snapshots"),
+        "Status": requires_orchestra_right("get", "members"),
+        "Snapshot": requires_orchestra_right("get", "snapshots"),
         **dict.fromkeys(("Alarm", "Defragment", "Hash", "HashKV", "MoveLeader", "Downgrade"), _ADMINS),
     },
     "etcdserverpb.Auth": {
@@ -188,6 +194,6 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         "Observe": _leader,
     },
 }
-RULES: Final[Mapping[str, Describe]] = {
+RULES: Final[Mapping[str, AccessRule]] = {
     f"/{service}/{method}": rule for service, rules in _SERVICES.items() for method, rule in rules.items()
 }

@@ -17,7 +17,7 @@ from orchestra.api.etcd.errors import WATCH_DUPLICATE_ID, WATCH_RANGE_EMPTY, sta
 from orchestra.api.etcd.header import Headers
 from orchestra.api.etcd.requests import NEVER_COMPACTED
 from orchestra.api.etcd.rules import right_to
-from orchestra.api.requests.objects import namespace_begins_after
+from orchestra.api.requests.objects import first_readable_revision
 from orchestra.base.errors import TooManyRequests
 from orchestra.base.varint import varint
 from orchestra.pb import etcd_rpc_pb2 as pb
@@ -203,8 +203,8 @@ class _Stream:
             try:
                 asked = right_to("watch", key, request.range_end)
                 await CALLER.get().require(asked)
-                too_old = await namespace_begins_after(self._store, asked, request.start_revision)
-                release = CALLER.get().hold()
+                too_old = await first_readable_revision(self._store, asked, request.start_revision)
+                release = CALLER.get().count_stream()
             except (Denied, TooManyRequests) as error:
                 reason = status_of_refusal(error)[1]
         response = pb.WatchResponse(header=self._headers.at(self._store.notified_revision), created=True)

@@ -195,7 +195,9 @@ class AgentsService:
         hub = self._hub
         id_ = _metadata(context, OPEN_STREAM_ID)
         if hub is None:
-            stream = self._forwarding.both(f"{_SERVICE}/{method}", outputs, context, ((OPEN_STREAM_ID, id_),))
+            stream = self._forwarding.bidirectional(
+                f"{_SERVICE}/{method}", outputs, context, ((OPEN_STREAM_ID, id_),)
+            )
         else:
             stream = hub.relays.accept(id_, outputs)
         with TrackedCall(self._calls):

@@ -136,7 +136,7 @@ class BackupsService:
     @with_encoded_requests
     async def PutVolume(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
         if self._agents.hub is None:
-            answers = self._forwarding.both(f"/{BACKUPS.full_name}/PutVolume", requests, context)
+            answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/PutVolume", requests, context)
             async with aclosing(answers):
                 async for answer in answers:
                     yield answer

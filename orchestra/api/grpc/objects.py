@@ -15,11 +15,11 @@ from orchestra.api.grpc.served_kinds import served_kinds
 from orchestra.api.requests.objects import (
     WATCHES_MAX,
     Watches,
-    page_within,
-    revision_of,
-    selectors,
-    shown_after_delete,
-    shown_if_readable,
+    list_bounded_page,
+    parse_resource_version,
+    parse_selectors,
+    redact_deleted_secret,
+    redact_unless_readable,
 )
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
 from orchestra.base.errors import BadRequest
@@ -80,8 +80,8 @@ class ObjectsService:
 
     async def List(self, request: api.ListRequest, context: Context) -> Any:
         form = await form_for(self._objects, "List", request)
-        labels, fields = selectors(form.kind, request.label_selector, request.field_selector)
-        page = await page_within(
+        labels, fields = parse_selectors(form.kind, request.label_selector, request.field_selector)
+        page = await list_bounded_page(
             self._objects,
             form.kind,
             form.scope(request.namespace),
@@ -100,8 +100,8 @@ class ObjectsService:
 
     async def Watch(self, request: api.WatchRequest, context: Context) -> AsyncGenerator[Any, None]:
         form = await form_for(self._objects, "Watch", request)
-        labels, fields = selectors(form.kind, request.label_selector, request.field_selector)
-        revision = revision_of(request.resource_version)
+        labels, fields = parse_selectors(form.kind, request.label_selector, request.field_selector)
+        revision = parse_resource_version(request.resource_version)
         bytes_max = OWN_WATCH_BYTES_MAX if _is_own_client(context) else PAGE_BYTES_MAX
         encoder = _WatchEncoder(request.allow_bookmarks, initial=revision == 0, bytes_max=bytes_max)
         await self.open_watches.check_start(form.kind, form.scope(request.namespace), revision)
@@ -196,7 +196,7 @@ class ObjectsService:
             _options(request),
             write_options=form.how(request),
         )
-        deleted = await shown_after_delete(form.kind, deleted)
+        deleted = await redact_deleted_secret(form.kind, deleted)
         return wire.with_object(await form.written(deleted), api.DeleteResponse(removed=removed))
 
     async def Evict(self, request: policy.Eviction, context: Context) -> api.DeleteResponse:
@@ -205,12 +205,12 @@ class ObjectsService:
         pod, removed = await self._objects.evict(
             namespace, name, request.deleteOptions, write_options=Form(POD).how(request)
         )
-        pod = await shown_if_readable(POD, pod)
+        pod = await redact_unless_readable(POD, pod)
         return api.DeleteResponse(object=wrap(public(pod)), removed=removed)
 
     async def DeleteCollection(self, request: api.DeleteCollectionRequest, context: Context) -> Any:
         form = await form_for(self._objects, "DeleteCollection", request)
-        labels, fields = selectors(form.kind, request.label_selector, request.field_selector)
+        labels, fields = parse_selectors(form.kind, request.label_selector, request.field_selector)
         count = await self._objects.delete_collection(
             form.kind,
             form.scope(request.namespace),

@@ -6,7 +6,7 @@ from functools import cache
 from typing import Any, Final
 
 from orchestra.api.grpc.representation import Form
-from orchestra.api.requests.rights import about, about_selected
+from orchestra.api.requests.rights import object_attributes, selection_attributes
 from orchestra.base.errors import BadRequest, NotFound
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import Kind, kind_named, kind_numbered, kind_of, unwrap
@@ -14,7 +14,7 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.kinds.served import served_named
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.security.access.calls import CALLER, Describe
+from orchestra.security.access.calls import CALLER, AccessRule
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.verbs.writer import namespaced_name
@@ -49,7 +49,7 @@ async def form_for(objects: ObjectStore, method: str, request: Any) -> Form:
     return CustomForm(objects, version, request)
 
 
-def rule_of(kinds: Registry, method: str) -> Describe:
+def rule_of(kinds: Registry, method: str) -> AccessRule:
     """The gate's rule for a method. `form_for` checks the rights to a kind that is not known yet."""
     rights = RIGHTS[method]
 
@@ -128,7 +128,7 @@ def _named(verb: str, subresource: str | None = None) -> Rights:
 
     def rights(kind: Kind, request: Any) -> Sequence[Attributes]:
         part = request.subresource if subresource is None else subresource
-        asked = about(verb, kind, request.namespace, request.name, part)
+        asked = object_attributes(verb, kind, request.namespace, request.name, part)
         if (verb, part) == ("patch", "scale"):
             # The response is the whole object.
             return asked, asked._replace(verb="get", subresource="")
@@ -140,18 +140,22 @@ def _named(verb: str, subresource: str | None = None) -> Rights:
 def _written(verb: str, subresource: str | None = None) -> Rights:
     def rights(kind: Kind, request: Any) -> Sequence[Attributes]:
         part = request.subresource if subresource is None else subresource
-        return (about(verb, kind, *namespaced_name(kind, unwrap(request.object)), part),)
+        return (object_attributes(verb, kind, *namespaced_name(kind, unwrap(request.object)), part),)
 
     return rights
 
 
 def _selected(verb: str) -> Rights:
-    return lambda kind, request: (about_selected(verb, kind, request.namespace, request.field_selector),)
+    return lambda kind, request: (
+        selection_attributes(verb, kind, request.namespace, request.field_selector),
+    )
 
 
 def _update_scale(kind: Kind, request: Any) -> Sequence[Attributes]:
     metadata = request.scale.metadata
-    return (about("update", kind, metadata.namespace or NAMESPACE_DEFAULT, metadata.name, "scale"),)
+    return (
+        object_attributes("update", kind, metadata.namespace or NAMESPACE_DEFAULT, metadata.name, "scale"),
+    )
 
 
 RIGHTS: Final[Mapping[str, Rights]] = {

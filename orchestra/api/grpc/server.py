@@ -23,8 +23,9 @@ from orchestra.api.requests.insight import INSIGHT, Insight
 from orchestra.api.requests.message_limits import with_value_limit
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.requests.usage import Usage
-from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
+from orchestra.control.agents.delivery.pod_token import PodTokenSigner
+from orchestra.control.agents.delivery.pod_token import no_token
+from orchestra.api.requests.usage import MetricsService
 from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
@@ -101,7 +102,7 @@ class ApiServer:
         self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
-        self.usage = Usage(objects, lambda: self.hub, self._forwarding)
+        self.usage = MetricsService(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
         self.insight = Insight(objects, self._forwarding)
         add(INSIGHT, self.insight)

@@ -25,11 +25,15 @@ async def review_connect(
     As in Kubernetes, a webhook's patch of the options has no effect on the stream.
     """
     kind = BY_PLURAL[plural]
-    part = ObjectType("v1", f"{kind.kind}{_OPTIONS[subresource]}Options")
-    options = {"kind": part.kind, "apiVersion": "v1", **{key: each for key, each in fields.items() if each}}
-    how = WriteOptions(warn=CALLER.get().warn)
+    options_type = ObjectType("v1", f"{kind.kind}{_OPTIONS[subresource]}Options")
+    options = {
+        "kind": options_type.kind,
+        "apiVersion": "v1",
+        **{key: each for key, each in fields.items() if each},
+    }
+    write_options = WriteOptions(warn=CALLER.get().warn)
     await objects.review_dispatcher.review_subresource(
-        kind, subresource, namespace, name, part, options, write_options=how
+        kind, subresource, namespace, name, options_type, options, write_options=write_options
     )
 
 

@@ -30,13 +30,13 @@ if TYPE_CHECKING:
 
 PROBE_SECONDS: Final = 5
 # A webhook's failure in a real write is reported for this long, unless a later call has succeeded.
-REMEMBERED_SECONDS: Final = 60
+RECENT_FAILURE_SECONDS: Final = 60
 _PROBES_AT_ONCE: Final = 128
 _ANSWER_BYTES_MAX: Final = 1 << 20
 # These HTTP statuses mean that no webhook is there. Any other response shows that the webhook is running.
-_ABSENT: Final = (404, 502, 503, 504)
+_NO_WEBHOOK_STATUSES: Final = (404, 502, 503, 504)
 # How many rules or resources a message lists.
-_NAMED_MAX: Final = 6
+_LISTED_MAX: Final = 6
 # The UID of the synthetic reviews, and the name of their user and their object.
 _UID: Final = "00000000-0000-4000-8000-000000000000"
 _NAME: Final = "orchestra-doctor"
@@ -49,25 +49,28 @@ class ExtensionChecks:
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
-        self._turns = asyncio.Semaphore(_PROBES_AT_ONCE)
+        self._probe_slots = asyncio.Semaphore(_PROBES_AT_ONCE)
 
     async def faults(self) -> list[Fault]:
         """Returns the faults of admission webhooks, conversion webhooks and APIServices."""
         objects = self._objects
         hooks = (await objects.review_dispatcher.configurations.refresh()).memoized(WebhookIndex).all
         definitions: list[Any] = [objects.kinds.definition(kind) for kind in objects.kinds.stored()]
-        found = await asyncio.gather(
-            *(self._admission(each) for each in hooks if each.rules),
-            *(self._conversion(each) for each in definitions if each and each.webhook is not None),
+        webhook_faults = await asyncio.gather(
+            *(self._check_admission(each) for each in hooks if each.rules),
+            *(self._check_conversion(each) for each in definitions if each and each.webhook is not None),
         )
         services = (await objects.list(API_SERVICE)).items
-        return [*filter(None, found), *(fault for each in services for fault in _unavailable(each))]
+        return [
+            *filter(None, webhook_faults),
+            *(fault for each in services for fault in _api_service_faults(each)),
+        ]
 
-    async def _admission(self, hook: Hook) -> Fault | None:
+    async def _check_admission(self, hook: Hook) -> Fault | None:
         client = hook.spec.clientConfig
         title = f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
         seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
-        error = await self._probe(client, self._review(hook), seconds) or self._remembered(hook)
+        error = await self._probe(client, self._synthetic_review(hook), seconds) or self._recent_failure(hook)
         # Set if the webhook intercepts the creation of its own pods, which can deadlock.
         own_pods = ""
         if await webhook_pods.own_pods(self._objects, hook) is not None:
@@ -84,13 +87,13 @@ class ExtensionChecks:
                 f"{hook.kind.singular} {shlex.quote(hook.configuration)}`",
             )
         effect = "lets these writes pass unchecked" if hook.fails_open else "blocks these writes"
-        problem = f"{title} {_broken(client, error)}. It {effect}: {_writes(hook)}"
+        problem = f"{title} {_describe_failure(client, error)}. It {effect}: {_describe_writes(hook)}"
         if own_pods:
             problem += f". No new pod of it can start, because it {own_pods}"
         remedy = advice.bypass_advice(hook, error.why) if own_pods else advice.remedy(hook, error.why)
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 
-    async def _conversion(self, definition: Any) -> Fault | None:
+    async def _check_conversion(self, definition: Any) -> Fault | None:
         client = definition.webhook.clientConfig
         versions = definition.webhook.conversionReviewVersions
         request = {"uid": _UID, "desiredAPIVersion": definition.storage.api_version, "objects": []}
@@ -100,7 +103,7 @@ class ExtensionChecks:
             return None
         return Fault(
             problem=f'the conversion webhook of CustomResourceDefinition "{definition.name}" '
-            f"{_broken(client, error)}. Requests that need its objects in another version fail",
+            f"{_describe_failure(client, error)}. Requests that need its objects in another version fail",
             remedy=advice.conversion_remedy(definition.name, client, error.why),
         )
 
@@ -111,7 +114,7 @@ class ExtensionChecks:
         send = self._objects.remote.send
         headers = [("content-type", "application/json")]
         bounds: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
-        async with self._turns:
+        async with self._probe_slots:
             try:
                 server, path = webhook_server(client)
                 try:
@@ -125,11 +128,11 @@ class ExtensionChecks:
                     return None
             except RemoteError as error:
                 return error
-        if answer.status in _ABSENT:
+        if answer.status in _NO_WEBHOOK_STATUSES:
             return RemoteError(FailureCause.BAD_ANSWER, failure_message(answer))
         return None
 
-    def _remembered(self, hook: Hook) -> RemoteError | None:
+    def _recent_failure(self, hook: Hook) -> RemoteError | None:
         """Returns a recent failure of a real call, if it is of a type that the probe may not reproduce."""
         record = self._objects.webhooks.calls.records.get(hook.key)
         failure = record.failure if record else None
@@ -138,11 +141,11 @@ class ExtensionChecks:
         age = asyncio.get_running_loop().time() - failure.at
         return (
             RemoteError(failure.why, f"{age:.0f} s ago: {failure.message}")
-            if age < REMEMBERED_SECONDS
+            if age < RECENT_FAILURE_SECONDS
             else None
         )
 
-    def _review(self, hook: Hook) -> bytes:
+    def _synthetic_review(self, hook: Hook) -> bytes:
         """Returns the AdmissionReview of a dry-run create, for a matching resource or else for a pod."""
         forms = (
             form
@@ -153,7 +156,7 @@ class ExtensionChecks:
             )
         )
         form = next(forms, Resource(POD))
-        place = {"name": _NAME, **({"namespace": "default"} if form.namespaced else {})}
+        metadata = {"name": _NAME, **({"namespace": "default"} if form.namespaced else {})}
         kind = {"group": form.group, "version": form.version, "kind": form.kind}
         resource = {"group": form.group, "version": form.version, "resource": form.plural}
         request = {
@@ -164,9 +167,9 @@ class ExtensionChecks:
             "operation": "CREATE",
             "userInfo": {"username": _NAME},
             "dryRun": True,
-            **place,
+            **metadata,
         }
-        obj = {"apiVersion": form.api_version, "kind": form.kind, "metadata": place}
+        obj = {"apiVersion": form.api_version, "kind": form.kind, "metadata": metadata}
         return reviews.encode_review(
             reviews.review_version(hook.spec.admissionReviewVersions),
             _UID,
@@ -176,37 +179,39 @@ class ExtensionChecks:
         )
 
 
-def _broken(client: "WebhookClientConfig", error: RemoteError) -> str:
+def _describe_failure(client: "WebhookClientConfig", error: RemoteError) -> str:
     return f"does not work: {advice.describe_cause(client, error.why)} ({error})"
 
 
-def _writes(hook: Hook) -> str:
+def _describe_writes(hook: Hook) -> str:
     """Describes the writes that a webhook matches, as in `create and update of pods, deployments.apps`."""
-    worded = []
+    descriptions = []
     for rule in hook.spec.rules:
         operations = " and ".join("any write" if each == "*" else each.lower() for each in rule.operations)
         resources = [
-            _resource(group, each) for group in rule.rule.apiGroups for each in rule.rule.resources[:64]
+            _describe_resource(group, each)
+            for group in rule.rule.apiGroups
+            for each in rule.rule.resources[:64]
         ]
-        worded.append(f"{operations} of {_some(resources, ', ')}")
+        descriptions.append(f"{operations} of {_join_first(resources, ', ')}")
     selectors = {"namespaces": hook.selectors.namespaces, "objects": hook.selectors.objects}
     limits = [f"{name} with {each}" for name, each in selectors.items() if not each.everything]
-    return _some(worded, "; ") + (f" (only {' and '.join(limits)})" if limits else "")
+    return _join_first(descriptions, "; ") + (f" (only {' and '.join(limits)})" if limits else "")
 
 
-def _resource(group: str, resource: str) -> str:
+def _describe_resource(group: str, resource: str) -> str:
     if resource in ("*", "*/*"):
         return "everything" if group == "*" else f"everything in {group or 'the core group'}"
     plural, slash, part = resource.partition("/")
     return resource if group in ("", "*") else f"{plural}.{group}{slash}{part}"
 
 
-def _some(texts: Sequence[str], between: str) -> str:
-    more = len(texts) - _NAMED_MAX
-    return between.join(texts[:_NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+def _join_first(texts: Sequence[str], separator: str) -> str:
+    more = len(texts) - _LISTED_MAX
+    return separator.join(texts[:_LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def _unavailable(service: "apiregistration.APIService") -> Iterator[Fault]:
+def _api_service_faults(service: "apiregistration.APIService") -> Iterator[Fault]:
     spec = service.spec
     name = service.metadata.name
     namespace = shlex.quote(spec.service.namespace)

@@ -53,13 +53,13 @@ class Forwarding:
 
     def sibling(self, keepalive: Keepalive) -> "Forwarding":
         """Returns a copy with a connection of its own. Closing this object also closes the copy."""
-        made = copy.copy(self)
-        made._channel = None
-        made._calls = {}
-        made._siblings = []
-        made._keepalive = keepalive
-        self._siblings.append(made)
-        return made
+        sibling = copy.copy(self)
+        sibling._channel = None
+        sibling._calls = {}
+        sibling._siblings = []
+        sibling._keepalive = keepalive
+        self._siblings.append(sibling)
+        return sibling
 
     async def unary(self, method: str, request: bytes, context: Context | None) -> bytes:
         """Forwards a unary call; returns the encoded response.
@@ -94,7 +94,7 @@ class Forwarding:
             async for response in responses:
                 yield response
 
-    async def both(
+    async def bidirectional(
         self, method: str, requests: AsyncIterator[bytes], context: Context | None, metadata: Metadata = ()
     ) -> AsyncGenerator[bytes, None]:
         """Forwards a bidirectional stream, with additional `metadata`. It raises like `unary`."""

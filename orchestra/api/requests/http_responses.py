@@ -9,16 +9,16 @@ from typing import Final
 import h11
 
 from orchestra.aio.rpc.web import Headers
-from orchestra.api.requests.tunnel import Connection
+from orchestra.api.requests.tunnel import ByteStream
 
 # zlib's `wbits` argument, by Content-Encoding. 47 accepts both a gzip header and a zlib header.
-PACKED: Final = {"gzip": 47, "deflate": 47}
+ZLIB_WBITS_BY_ENCODING: Final = {"gzip": 47, "deflate": 47}
 
 
-async def next_event(http: h11.Connection, port: Connection) -> object:
+async def next_event(http: h11.Connection, stream: ByteStream) -> object:
     """Returns the next h11 event of the response. Raises: ApiError, OSError, h11.ProtocolError."""
     while (event := http.next_event()) is h11.NEED_DATA:
-        data = await port.read()
+        data = await stream.read()
         if not data and http.their_state is h11.SEND_RESPONSE:
             raise ConnectionResetError("it closed the connection without a response")
         http.receive_data(data)

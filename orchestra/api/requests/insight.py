@@ -22,7 +22,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.history.series import STEP_SECONDS
 from orchestra.control.insight.history.storage import History
 from orchestra.pb import insight_v1_pb2 as pb
-from orchestra.security.access.calls import CALLER, AsMaster
+from orchestra.security.access.calls import CALLER, MasterCaller
 from orchestra.security.auth.model import API_SERVER, MASTER_PREFIX, UNSECURED
 from orchestra.store.objects import ObjectStore
 
@@ -58,11 +58,11 @@ class Insight:
 
     async def follow(self, leader_changed: Callable[[], Awaitable[None]]) -> None:
         """Copies the history of whichever master leads, until it is cancelled."""
-        CALLER.set(AsMaster())
+        CALLER.set(MasterCaller())
         while True:
-            await first_of(self._copy(), leader_changed())
+            await first_of(self._copy_history(), leader_changed())
 
-    async def _copy(self) -> None:
+    async def _copy_history(self) -> None:
         # Repeat the last two sampling intervals, which the previous leader may not have completed.
         request = pb.CopyRequest(since=max(0, self.history.shelf.newest - 2 * STEP_SECONDS))
         try:
@@ -73,9 +73,9 @@ class Insight:
             log.debug("cannot copy the history now", why=error)
         await asyncio.sleep(_RETRY_SECONDS)
 
-    async def tell(self, marks: pb.HistoryPart) -> None:
+    async def report_marks(self, marks: pb.HistoryPart) -> None:
         """Sends marks to the leader, as this master and not as a user. Raises: ApiError."""
-        CALLER.set(AsMaster())
+        CALLER.set(MasterCaller())
         await self.AddMarks(marks)
 
     async def Overview(

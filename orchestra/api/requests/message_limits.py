@@ -65,8 +65,8 @@ def with_value_limit(
     def decode_if_short(data: bytes) -> Any:
         return decode(data) if len(data) <= short_bytes else _Unparsed(data)
 
-    async def count_and_behave(data: bytes, context: Context) -> Any:
-        if await _has_more_values_aside(message, data, values_max):
+    async def count_and_handle(data: bytes, context: Context) -> Any:
+        if await _has_more_values_async(message, data, values_max):
             if refusal is not None:
                 await context.abort(*refusal)
             await abort(context, too_many_values("the request", values_max))
@@ -76,17 +76,17 @@ def with_value_limit(
             await abort(context, BadRequest(f"the request is not valid protobuf: {error}"))
         return await method.handler(request, context)
 
-    def behave(request: Any, context: Context) -> Any:
+    def handle(request: Any, context: Context) -> Any:
         if type(request) is _Unparsed:
-            return count_and_behave(request.data, context)
+            return count_and_handle(request.data, context)
         return method.handler(request, context)
 
     if method.streams_requests:
         return replace(method, decode=decode_streamed)
-    return replace(method, decode=decode_if_short, handler=behave)
+    return replace(method, decode=decode_if_short, handler=handle)
 
 
-async def _has_more_values_aside(message: Descriptor, data: bytes, limit: int) -> bool:
+async def _has_more_values_async(message: Descriptor, data: bytes, limit: int) -> bool:
     """Like `_has_more_values`, but counts in a thread if there are many values."""
     # Most long requests are a few long strings, and need no thread.
     if not _has_more_values(message, data, _FEW_VALUES):

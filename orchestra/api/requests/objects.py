@@ -32,7 +32,7 @@ WATCHES_MAX: Final = 8192
 _DRAIN_SECONDS: Final = 1.0
 
 
-def selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | None, FieldSelector | None]:
+def parse_selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | None, FieldSelector | None]:
     """Parses the selectors of a request. The store checks the fields of a custom kind. Raises: BadRequest."""
     label_selector = parse_label_selector(labels) if labels else None
     if not fields:
@@ -41,7 +41,7 @@ def selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | None, Fi
     return label_selector, parse_field_selector(fields, message)
 
 
-def revision_of(resource_version: str) -> int:
+def parse_resource_version(resource_version: str) -> int:
     """Returns the store revision for a resource version, or 0 for an empty one. Raises: BadRequest."""
     text = resource_version
     if text and not (text.isascii() and text.isdigit() and len(text) < 20):
@@ -49,38 +49,44 @@ def revision_of(resource_version: str) -> int:
     return int(text or 0)
 
 
-async def namespace_begins_after(store: Store, asked: Attributes, revision: int) -> int:
+async def first_readable_revision(store: Store, attributes: Attributes, revision: int) -> int:
     """Returns 0 if the caller may read `revision`, and otherwise the revision that created the namespace.
 
     The store may keep old revisions for a long time. They can hold the objects of a deleted namespace with
     the same name, which a role in the present namespace must not reveal.
     """
     caller = CALLER.get()
-    if revision <= 0 or not asked.namespace or caller.user.is_superuser:
+    if revision <= 0 or not attributes.namespace or caller.user.is_superuser:
         return 0
-    key = NAMESPACE.key("", asked.namespace).encode()
-    found = (await store.range(Range(key, keys_only=True, serializable=True))).kvs
-    if not found or revision >= found[0].create_revision or await caller.may(asked._replace(namespace="")):
+    key = NAMESPACE.key("", attributes.namespace).encode()
+    namespaces = (await store.range(Range(key, keys_only=True, serializable=True))).kvs
+    if (
+        not namespaces
+        or revision >= namespaces[0].create_revision
+        or await caller.may(attributes._replace(namespace=""))
+    ):
         return 0
-    return found[0].create_revision
+    return namespaces[0].create_revision
 
 
-async def check_past_read(objects: ObjectStore, verb: str, kind: Kind, namespace: str, revision: int) -> None:
+async def check_revision_readable(
+    objects: ObjectStore, verb: str, kind: Kind, namespace: str, revision: int
+) -> None:
     """Raises Expired if a list or a watch would read a revision from before the namespace was created."""
-    asked = Attributes(verb, kind.group, kind.plural, namespace if kind.namespaced else "")
-    if created := await namespace_begins_after(objects.store, asked, revision):
+    attributes = Attributes(verb, kind.group, kind.plural, namespace if kind.namespaced else "")
+    if created := await first_readable_revision(objects.store, attributes, revision):
         raise Expired(
             f'too old resource version: the namespace "{namespace}" was created at {created}: list again'
         )
 
 
-async def check_continue(objects: ObjectStore, kind: Kind, namespace: str, token: str) -> None:
+async def check_continue_token(objects: ObjectStore, kind: Kind, namespace: str, token: str) -> None:
     """Calls `check_revision_readable` for the revision in a continue token, which a caller can forge."""
     if token and namespace and kind.namespaced:
-        await check_past_read(objects, "list", kind, namespace, revision_in(token))
+        await check_revision_readable(objects, "list", kind, namespace, revision_in(token))
 
 
-async def page_within(
+async def list_bounded_page(
     objects: ObjectStore,
     kind: Kind,
     namespace: str,
@@ -97,12 +103,12 @@ async def page_within(
     if limit < 0:
         raise BadRequest(f"limit must not be negative: {limit}")
     limit = min(limit or LIST_ITEMS_DEFAULT, LIST_ITEMS_MAX)
-    await check_continue(objects, kind, namespace, selection.get("continue_", ""))
+    await check_continue_token(objects, kind, namespace, selection.get("continue_", ""))
     while True:
         page = await objects.list_encoded(kind, namespace, limit=limit, **selection)
-        fitting = await _fitting(page.items, bytes_max)
+        fitting = await _items_that_fit(page.items, bytes_max)
         if convert is not None and len(fitting) == len(page.items):
-            fitting = await _fitting(await convert(fitting), bytes_max)
+            fitting = await _items_that_fit(await convert(fitting), bytes_max)
         if len(fitting) == len(page.items):
             return replace(page, items=fitting)
         # Not all objects fit, which is rare. List again with a lower limit, to get the continue token that
@@ -110,7 +116,7 @@ async def page_within(
         limit = len(fitting)
 
 
-async def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
+async def _items_that_fit(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
     """Returns the first items, as many as fit into one response, and at least one."""
     fitting: list[bytes] = []
     size = 0
@@ -124,7 +130,7 @@ async def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
     return fitting
 
 
-async def shown_if_readable(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
+async def redact_unless_readable(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
     """Returns the object if the caller may read it, and otherwise only its name, namespace and UID."""
     metadata = obj.metadata
     if await CALLER.get().may(Attributes("get", kind.group, kind.plural, metadata.namespace, metadata.name)):
@@ -135,9 +141,9 @@ async def shown_if_readable(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
     return hidden
 
 
-async def shown_after_delete(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
+async def redact_deleted_secret(kind: Kind[ObjectT], obj: ObjectT) -> ObjectT:
     """Returns a deleted object for the response. The permission to delete must not reveal a Secret's data."""
-    return await shown_if_readable(kind, obj) if kind is SECRET else obj
+    return await redact_unless_readable(kind, obj) if kind is SECRET else obj
 
 
 class Watches:
@@ -151,7 +157,7 @@ class Watches:
     async def check_start(self, kind: Kind, namespace: str, revision: int) -> None:
         """Raises Expired if the caller may not see the changes after a revision. 0 means the newest."""
         if revision:
-            await check_past_read(self._objects, "watch", kind, namespace, revision + 1)
+            await check_revision_readable(self._objects, "watch", kind, namespace, revision + 1)
 
     @contextmanager
     def open(self, kind: Kind, namespace: str, **selection: Any) -> Iterator[ObjectWatch]:

@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 PORT_MAX: Final = 65535
-_READ: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
-_OPEN: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
+_READ_LOG_METHOD: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
+_OPEN_STREAM_METHOD: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
 # The pod subresource that authorizes each type of StreamRequest.
 _SUBRESOURCES: Final = {"exec": "exec", "attach": "attach", "port": "portforward", "use": "portforward"}
 
@@ -54,7 +54,7 @@ class PodStreams:
     def log(self, request: api.LogRequest, context: Context | None = None) -> AsyncGenerator[bytes, None]:
         """Yields a container's log as encoded LogChunks. Raises: ApiError."""
         if (hub := self._hub()) is None:
-            return self._forwarding.stream(_READ, request.SerializeToString(), context)
+            return self._forwarding.stream(_READ_LOG_METHOD, request.SerializeToString(), context)
         return self._log(hub, request)
 
     def open(
@@ -62,7 +62,9 @@ class PodStreams:
     ) -> AsyncGenerator[bytes, None]:
         """Sends encoded StreamInputs to the agent, and yields its encoded StreamOutputs. Raises: ApiError."""
         if (hub := self._hub()) is None:
-            return self._forwarding.both(_OPEN, _opening(request, inputs), context)
+            return self._forwarding.bidirectional(
+                _OPEN_STREAM_METHOD, _prepend_open_request(request, inputs), context
+            )
         if request.HasField("use"):
             # Imported here because it needs the control plane's modules, which a leader has loaded.
             from orchestra.control.agents.requests.service_use import use_service
@@ -76,12 +78,12 @@ class PodStreams:
         options = api.LogOptions()
         options.CopyFrom(request.options)
         options.container = choose_container(pod, options.container)
-        _check(options)
+        _validate_log_options(options)
         if (session := hub.session(pod.spec.nodeName)) is not None:
             # The log's timestamps come from the node's clock, so convert the times in the options to it.
             session.clock.translate_to_send(options)
 
-        def order(id_: str) -> agent.MasterMessage:
+        def make_open_message(id_: str) -> agent.MasterMessage:
             return agent.MasterMessage(
                 open_log=agent.OpenLog(
                     id=id_,
@@ -92,44 +94,46 @@ class PodStreams:
                 )
             )
 
-        async with aclosing(open_pod_stream(hub, pod, f'log of pod "{request.pod}"', order)) as chunks:
+        async with aclosing(
+            open_pod_stream(hub, pod, f'log of pod "{request.pod}"', make_open_message)
+        ) as chunks:
             async for chunk in chunks:
                 yield chunk
 
     async def _open(
         self, hub: "AgentHub", request: streams.StreamRequest, inputs: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        def order(id_: str) -> agent.MasterMessage:
+        def make_open_message(id_: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, uid=uid, request=request))
 
         node = request.port.node
         for_master = request.port.for_master
-        using: AbstractContextManager[None] = nullcontext()
+        keeping_awake: AbstractContextManager[None] = nullcontext()
         try:
             if request.HasField("node_log"):
                 node = parse_target(request.node_log.node).name
                 uid = ""
-                what = f'logs of node "{node}"'
-                session = session_of(hub, node)
+                description = f'logs of node "{node}"'
+                session = session_of_node(hub, node)
                 if not session.serves_node_logs:
                     raise BadRequest(f'the agent of node "{node}" is too old to serve its logs: upgrade it')
             elif node:
                 uid = ""
-                what = f'port {_port(request)} of node "{node}"'
-                session = session_of(hub, node)
+                description = f'port {_validated_port(request)} of node "{node}"'
+                session = session_of_node(hub, node)
             else:
                 pod = await find_pod(self._objects, request.namespace, request.pod)
                 uid = pod.metadata.uid
-                what = complete(request, pod)
+                description = complete_stream_request(request, pod)
                 node = pod.spec.nodeName
                 session = session_of_pod(hub, pod)
                 # An open stream keeps the pod from being scaled to zero. A master's own connection does not,
                 # because it stays open while idle. The master reports each call with `use` instead.
                 if not for_master:
-                    using = hub.service_use.using_pod(pod)
-            with using:
+                    keeping_awake = hub.service_use.using_pod(pod)
+            with keeping_awake:
                 async with aclosing(
-                    open_stream(hub, session, what, order, inputs, for_master=for_master)
+                    open_stream(hub, session, description, make_open_message, inputs, for_master=for_master)
                 ) as outputs:
                     async for message in outputs:
                         yield message
@@ -162,7 +166,7 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     return Attributes("create", "", "pods", request.namespace, pod, subresource)
 
 
-def session_of(hub: "AgentHub", node: str) -> "AgentSession":
+def session_of_node(hub: "AgentHub", node: str) -> "AgentSession":
     """Returns the session of a node's agent. Raises: Unavailable."""
     session = hub.session(node)
     if session is None:
@@ -171,7 +175,9 @@ def session_of(hub: "AgentHub", node: str) -> "AgentSession":
     return session
 
 
-async def _opening(request: streams.StreamRequest, others: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def _prepend_open_request(
+    request: streams.StreamRequest, others: AsyncIterator[bytes]
+) -> AsyncIterator[bytes]:
     yield streams.StreamInput(open=request).SerializeToString()
     async for message in others:
         yield message
@@ -180,12 +186,14 @@ async def _opening(request: streams.StreamRequest, others: AsyncIterator[bytes])
 async def open_pod_stream(
     hub: "AgentHub",
     pod: "core.Pod",
-    what: str,
-    order: Callable[[str], agent.MasterMessage],
+    description: str,
+    make_open_message: Callable[[str], agent.MasterMessage],
     inputs: AsyncIterator[bytes] | None = None,
 ) -> AsyncGenerator[bytes, None]:
     """Calls `open_stream` for the agent of a pod. Raises: BadRequest, Unavailable, TooManyRequests."""
-    async with aclosing(open_stream(hub, session_of_pod(hub, pod), what, order, inputs)) as messages:
+    async with aclosing(
+        open_stream(hub, session_of_pod(hub, pod), description, make_open_message, inputs)
+    ) as messages:
         async for message in messages:
             yield message
 
@@ -209,8 +217,8 @@ def session_of_pod(hub: "AgentHub", pod: "core.Pod") -> "AgentSession":
 async def open_stream(
     hub: "AgentHub",
     session: "AgentSession",
-    what: str,
-    order: Callable[[str], agent.MasterMessage],
+    description: str,
+    make_open_message: Callable[[str], agent.MasterMessage],
     inputs: AsyncIterator[bytes] | None = None,
     *,
     for_master: bool = False,
@@ -220,9 +228,9 @@ async def open_stream(
     `description` names the stream in errors, as in `log of pod "web"`. `make_open_message` returns the
     message for the agent, given the relay's ID. `inputs` are passed on to the agent.
     """
-    relay = hub.relays.open(session.node, f"the {what}", inputs, for_master=for_master)
+    relay = hub.relays.open(session.node, f"the {description}", inputs, for_master=for_master)
     try:
-        session.outbox.send(order(relay.id))
+        session.outbox.send(make_open_message(relay.id))
         async for message in relay.outputs():
             yield message
     finally:
@@ -237,7 +245,7 @@ async def find_pod(objects: ObjectStore, namespace: str, name: str) -> "core.Pod
     return await objects.get(POD, namespace, name)
 
 
-def choose_container(pod: "core.Pod", asked: str) -> str:
+def choose_container(pod: "core.Pod", requested: str) -> str:
     """Returns the requested container's name, or the pod's only container if the request names none.
 
     Raises: BadRequest, which lists the pod's containers.
@@ -246,30 +254,30 @@ def choose_container(pod: "core.Pod", asked: str) -> str:
     names: list[str] = [container.name for container in spec.containers]
     others: list[str] = [container.name for container in spec.initContainers]
     others += [container.ephemeralContainerCommon.name for container in spec.ephemeralContainers]
-    if not asked and len(names) == 1:
+    if not requested and len(names) == 1:
         return names[0]
-    if asked in names or asked in others:
-        return asked
+    if requested in names or requested in others:
+        return requested
     init = " ".join(container.name for container in spec.initContainers)
     choices = f"one of: [{' '.join(names)}]" + (f" or one of the init containers: [{init}]" if init else "")
     name = pod.metadata.name
-    if not asked:
+    if not requested:
         raise BadRequest(
             f"a container name must be specified for pod {name}, choose {choices}", kind="pods", name=name
         )
     raise BadRequest(
-        f"container {asked} is not valid for pod {name}: choose {choices}", kind="pods", name=name
+        f"container {requested} is not valid for pod {name}: choose {choices}", kind="pods", name=name
     )
 
 
-def complete(request: streams.StreamRequest, pod: "core.Pod") -> str:
+def complete_stream_request(request: streams.StreamRequest, pod: "core.Pod") -> str:
     """Checks the request and fills in its container. Returns the description of the stream for errors.
 
     Raises: BadRequest.
     """
     name = pod.metadata.name
     if request.HasField("port"):
-        return f'port {_port(request)} of pod "{name}"'
+        return f'port {_validated_port(request)} of pod "{name}"'
     if pod.status.phase in FINISHED and not request.attach.from_start:
         raise BadRequest(
             f"cannot exec into a container in a completed pod; current phase is {pod.status.phase}",
@@ -282,13 +290,13 @@ def complete(request: streams.StreamRequest, pod: "core.Pod") -> str:
     return f'output of pod "{name}"'
 
 
-def _port(request: streams.StreamRequest) -> int:
+def _validated_port(request: streams.StreamRequest) -> int:
     if not 0 < request.port.port <= PORT_MAX:
         raise BadRequest(f"{request.port.port} is no port: 1 to {PORT_MAX}")
     return request.port.port
 
 
-def _check(options: api.LogOptions) -> None:
+def _validate_log_options(options: api.LogOptions) -> None:
     for field in ("tail_lines", "since_seconds", "limit_bytes"):
         if options.HasField(field) and getattr(options, field) < 0:
             raise BadRequest(f"{field} must not be negative: {getattr(options, field)}")

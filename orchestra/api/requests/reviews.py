@@ -19,11 +19,11 @@ def reviewed_user(name: str, groups: Sequence[str]) -> User:
     return User(name, tuple(groups))
 
 
-async def own_rules(gate: Gate, namespace: str) -> list[rbac.PolicyRule]:
+async def caller_rules(gate: Gate, namespace: str) -> list[rbac.PolicyRule]:
     """Returns the current RBAC rules of the caller in a namespace. Raises: ApiError.
 
     `gate` is the master's access control.
     """
-    gate.policy.cache_roles()
-    await gate.policy.catch_up()
-    return list(gate.policy.rules_of(CALLER.get().user, namespace))
+    gate.authorizer.cache_roles()
+    await gate.authorizer.catch_up()
+    return list(gate.authorizer.rules_of(CALLER.get().user, namespace))

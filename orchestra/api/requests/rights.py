@@ -6,7 +6,7 @@ from orchestra.objects.kinds import NAMESPACE, Kind
 from orchestra.security.auth.model import Attributes
 
 
-def about(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "") -> Attributes:
+def object_attributes(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "") -> Attributes:
     """Returns the attributes of a request for one object, or for a collection if `name` is empty."""
     if not kind.namespaced:
         # As in Kubernetes, the roles within a namespace count for the Namespace itself.
@@ -14,18 +14,18 @@ def about(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "
     return Attributes(verb, kind.group, kind.plural, namespace, name, subresource)
 
 
-def about_selected(verb: str, kind: Kind, namespace: str, field_selector: str) -> Attributes:
+def selection_attributes(verb: str, kind: Kind, namespace: str, field_selector: str) -> Attributes:
     """Returns the attributes of a request for a collection, with the name and the node that it selects.
 
     A caller may be allowed to list one name, or one node's pods, without being allowed to list everything.
     Raises: BadRequest for a malformed selector.
     """
     if not field_selector:
-        return about(verb, kind, namespace, "")
+        return object_attributes(verb, kind, namespace, "")
     fields = parse_field_selector(field_selector)
     name = None if verb == "deletecollection" else fields.exact("metadata.name")
-    asked = about(verb, kind, namespace, name or "")
-    return asked._replace(node=fields.exact("spec.nodeName") or "")
+    attributes = object_attributes(verb, kind, namespace, name or "")
+    return attributes._replace(node=fields.exact("spec.nodeName") or "")
 
 
 def selected_name(field_selector: str) -> str:

@@ -16,7 +16,7 @@ from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.security.access.calls import CALLER, AsMaster
+from orchestra.security.access.calls import CALLER, MasterCaller
 from orchestra.store.kv.contract import StoreUnavailable
 
 log = get_logger("api.sleep")
@@ -25,7 +25,7 @@ _RETRY_SECONDS: Final = 0.05
 
 
 @asynccontextmanager
-async def in_use(
+async def keep_service_awake(
     pod_streams: PodStreams,
     namespace: str,
     service: str,
@@ -39,20 +39,20 @@ async def in_use(
     request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=service))
     ready = asyncio.Event()
 
-    async def hold() -> None:
+    async def hold_use_stream() -> None:
         async with aclosing(pod_streams.open(request, _no_inputs())) as outputs:
             async for _ in outputs:
                 ready.set()
 
     async def hold_at_each_leader() -> None:
-        CALLER.set(AsMaster())
+        CALLER.set(MasterCaller())
         try:
             while True:
                 with suppress(Unavailable):
                     if leader_changed is None:
-                        await first_of(hold())
+                        await first_of(hold_use_stream())
                     else:
-                        await first_of(hold(), leader_changed())
+                        await first_of(hold_use_stream(), leader_changed())
                 await asyncio.sleep(_RETRY_SECONDS)
         except (ApiError, StoreUnavailable) as error:
             log.info("cannot keep a Service awake", service=f"{namespace}/{service}", why=error)

@@ -31,7 +31,7 @@ _AUDIENCES_CHARS_MAX: Final = 4096
 _TOKEN_REQUEST: Final = ObjectType("authentication.k8s.io/v1", "TokenRequest")
 
 
-def check_terms(audiences: Sequence[str], seconds: int) -> None:
+def check_audiences_and_lifetime(audiences: Sequence[str], seconds: int) -> None:
     """Raises BadRequest unless a token can have these audiences and last this long."""
     if not TOKEN_SECONDS_MIN <= seconds <= TOKEN_SECONDS_MAX:
         raise BadRequest("a token lasts for at least 10 minutes, and at most 136 years")
@@ -54,7 +54,7 @@ def check_node_token(node: str, bound: ApiObject | None, request: authentication
         raise Forbidden(f'audience "{audiences[0]}" not found in pod spec volume')
 
 
-async def reviewed_request(
+async def admit_token_request(
     objects: ObjectStore,
     namespace: str,
     account: str,
@@ -93,7 +93,7 @@ def signed_token(
     ID of the requesting node's credential, whose revocation also revokes the token.
     """
     keys = gate.keys
-    now = gate.records.now_seconds()
+    now = gate.credential_cache.now_seconds()
     # A token signing key has the ID of the certificate authority that it was created with.
     key = keys.trust.authorities[-1].id
     claims = Claims(
@@ -130,7 +130,7 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
     node = caller.user.node
     author = authors.node_author(caller.user.node)
     # If another master relays the agent's stream, the call has no node credential, so look it up by name.
-    holders = (caller.credential,) if caller.credential else gate.records.by_node.get(node, ())
+    holders = (caller.credential,) if caller.credential else gate.credential_cache.by_node.get(node, ())
     if not node or len(holders) != 1:
         return no_token
     accounts = informers.of(SERVICE_ACCOUNT)

@@ -15,7 +15,7 @@ from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.pb import streams_v1_pb2 as streams
 
 
-class Connection(Protocol):
+class ByteStream(Protocol):
     """A bidirectional stream of bytes. One task may read while another writes."""
 
     async def read(self) -> bytes:
@@ -62,7 +62,7 @@ class Tunnel:
 
 @asynccontextmanager
 async def tunnel_to(
-    pod_streams: PodStreams, asked: streams.StreamRequest, outbox: Pipe
+    pod_streams: PodStreams, request: streams.StreamRequest, outbox: Pipe
 ) -> AsyncIterator[Tunnel]:
     """Opens a tunnel to the port in `request`, for as long as the block runs. Raises: ApiError."""
 
@@ -72,7 +72,7 @@ async def tunnel_to(
         yield streams.StreamInput(end=True).SerializeToString()
 
     try:
-        async with aclosing(pod_streams.open(asked, inputs())) as outputs:
+        async with aclosing(pod_streams.open(request, inputs())) as outputs:
             # The agent's first message confirms that it has connected.
             await anext(outputs, None)
             yield Tunnel(outputs, outbox)
@@ -86,7 +86,7 @@ class TlsTunnel:
     Without a `context` it accepts any certificate. `host` is the server name for SNI and verification.
     """
 
-    def __init__(self, tunnel: Connection, context: ssl.SSLContext | None = None, host: str = "") -> None:
+    def __init__(self, tunnel: ByteStream, context: ssl.SSLContext | None = None, host: str = "") -> None:
         self._tunnel = tunnel
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
@@ -95,15 +95,15 @@ class TlsTunnel:
         )
 
     @property
-    def is_quiet(self) -> bool:
+    def is_drained(self) -> bool:
         """Whether everything that has arrived has been read."""
         return not self._incoming.pending and not self._tls.pending()
 
     def certificates(self) -> list[bytes]:
         """Returns the server's certificate chain, leaf first, as PEM."""
         # SSLObject has this method only from Python 3.13 on.
-        shown = self._tls._sslobj.get_unverified_chain()  # type: ignore[attr-defined]
-        return [each.public_bytes().encode() for each in shown or ()]
+        chain = self._tls._sslobj.get_unverified_chain()  # type: ignore[attr-defined]
+        return [each.public_bytes().encode() for each in chain or ()]
 
     async def handshake(self) -> None:
         """Performs the TLS handshake. Raises: ApiError, OSError."""

@@ -14,9 +14,9 @@ from google.protobuf.message import Message
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.forwarding import Forwarding
-from orchestra.api.requests.objects import page_within, selectors
+from orchestra.api.requests.objects import list_bounded_page, parse_selectors
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, wants_pages
-from orchestra.api.requests.pod_streams import session_of
+from orchestra.api.requests.pod_streams import session_of_node
 from orchestra.base.errors import Unavailable
 from orchestra.base.steps import batches
 from orchestra.objects.kinds import NODE, POD, Kind, ObjectT
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 
 _SERVICE: Final = metrics.DESCRIPTOR.services_by_name["Metrics"].full_name
 # How many agents are queried concurrently. Each may take a second to measure its pods.
-_ASKED_AT_ONCE: Final = 500
+_CONCURRENT_QUERIES_MAX: Final = 500
 
 
-class Usage:
+class MetricsService:
     """The capitalized methods are the service's RPCs. Their `context` is None for a REST request.
 
     `hub` returns the AgentHub while this master leads, and otherwise None.
@@ -81,7 +81,7 @@ class Usage:
         nodes = sorted(hosts)
         sessions = {node: session for node in nodes if (session := hub.session(node)) is not None}
         reports = []
-        for batch in batches(sessions.values(), _ASKED_AT_ONCE):
+        for batch in batches(sessions.values(), _CONCURRENT_QUERIES_MAX):
             reports += await asyncio.gather(*map(hub.usage_queries.ask, batch))
         report_of = dict(zip(sessions, reports, strict=True))
         response = metrics.PodsResponse(silent_nodes=[node for node in nodes if report_of.get(node) is None])
@@ -102,7 +102,7 @@ class Usage:
         node = parse_target(request.name).name
         if hub is None:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
-        session = session_of(hub, node)
+        session = session_of_node(hub, node)
         # HEALTH only checks that the agent is connected, and READINGS is reserved for the leader's history.
         if (
             request.detail in (metrics.HEALTH, metrics.READINGS)
@@ -115,8 +115,10 @@ class Usage:
         stats = metrics.NodeStats(counters=report.counters, pods=report.pods, exposition=report.exposition)
         if (heartbeat := hub.usage(node)) is not None:
             # The entry without a pod's UID or a network interface is for the node as a whole.
-            own = next((each for each in stats.counters if not each.uid and not each.interface), None)
-            values = (stats.counters.add() if own is None else own).values
+            node_counters = next(
+                (each for each in stats.counters if not each.uid and not each.interface), None
+            )
+            values = (stats.counters.add() if node_counters is None else node_counters).values
             values["cpu_millis"] = heartbeat.cpu_millis
             values.setdefault("working_set_bytes", heartbeat.memory_bytes)
         return stats
@@ -134,10 +136,10 @@ class Usage:
         """Returns the encoded objects that the name or the selectors choose, and the next page's token."""
         if request.name:
             return [(await self._objects.get(kind, namespace, request.name)).SerializeToString()], ""
-        by_labels, by_fields = selectors(kind, request.label_selector, fields)
+        by_labels, by_fields = parse_selectors(kind, request.label_selector, fields)
         if wants_pages(request):
             # A usage entry is smaller than its Node or Pod, so a page of objects that fits is small enough.
-            page = await page_within(
+            page = await list_bounded_page(
                 self._objects,
                 kind,
                 namespace,

@@ -3,7 +3,12 @@
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.requests.objects import check_continue, check_past_read, revision_of, selectors
+from orchestra.api.requests.objects import (
+    check_continue_token,
+    check_revision_readable,
+    parse_resource_version,
+    parse_selectors,
+)
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.rendering import Showing
 from orchestra.api.rest.status import invalid_options
@@ -31,7 +36,7 @@ def selection(call: Call) -> dict[str, Any]:
     if text:
         text = resource.stored_selector(text)
         check_selectable(resource, parse_field_selector(text))
-    labels, fields = selectors(resource.stored, call.query.text("labelSelector"), text)
+    labels, fields = parse_selectors(resource.stored, call.query.text("labelSelector"), text)
     part, after, up_to = (call.query.text(name) for name in ("nameContains", "keyAfter", "keyUpTo"))
     if part or after or up_to:
         window = NameRangeRequirement(value=part, after=after, up_to=up_to)
@@ -55,7 +60,9 @@ class Reading:
         showing = Showing(call, self._objects.clock)
         target = call.target
         kind = call.resource.stored
-        if (revision := revision_of(call.query.text("resourceVersion"))) > self._objects.store.revision:
+        if (
+            revision := parse_resource_version(call.query.text("resourceVersion"))
+        ) > self._objects.store.revision:
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
         encoded = await self._objects.get_encoded(kind, target.namespace, target.name, showing.version)
         return await showing.one(encoded)
@@ -70,9 +77,9 @@ class Reading:
         if query.text("resourceVersion") == "0" and not token:
             # Kubernetes answers this from its cache, whole. Informers ask so, and are spared the pages.
             limit = 0
-        await check_continue(self._objects, call.resource.stored, call.target.namespace, token)
+        await check_continue_token(self._objects, call.resource.stored, call.target.namespace, token)
         if exact:
-            await check_past_read(
+            await check_revision_readable(
                 self._objects, "list", call.resource.stored, call.target.namespace, revision
             )
         page = await self._objects.list_encoded(
@@ -108,7 +115,7 @@ def list_revision(call: Call, limit: int, token: str) -> tuple[int, bool]:
         raise forbidden_option(field, f'{field} "exact" is forbidden for resourceVersion "0"')
     if "sendInitialEvents" in call.query:
         raise forbidden_option("sendInitialEvents", "sendInitialEvents is forbidden for list")
-    revision = revision_of(version)
+    revision = parse_resource_version(version)
     if revision and token:
         raise BadRequest("specifying resource version is not allowed when using continue")
     # Clients older than resourceVersionMatch ask for an exact version by giving it with a limit.

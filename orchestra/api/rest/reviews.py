@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.requests.reviews import own_rules, reviewed_user
+from orchestra.api.requests.reviews import caller_rules, reviewed_user
 from orchestra.api.rest.calls import Call, Handler, Route
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.writing import is_dry_run
@@ -71,7 +71,7 @@ class _Reviews:
         if len(spec.audiences) > _AUDIENCES_MAX:
             raise BadRequest(f"a review names at most {_AUDIENCES_MAX} audiences")
         try:
-            identity = await self._gate.review(spec.token, spec.audiences)
+            identity = await self._gate.review_token(spec.token, spec.audiences)
         except Unauthorized as error:
             status.error = f"[invalid bearer token, {error.message}]"
         else:
@@ -84,7 +84,7 @@ class _Reviews:
         """Says who the caller is."""
         review: authentication.SelfSubjectReview = await _question(call)
         review.metadata.Clear()
-        review.metadata.creationTimestamp.seconds = self._gate.records.now_seconds()
+        review.metadata.creationTimestamp.seconds = self._gate.credential_cache.now_seconds()
         _describe(review.status.userInfo, CALLER.get().user)
         return call.reply(review, 201)
 
@@ -100,7 +100,7 @@ class _Reviews:
         asked = _attributes(spec)
         try:
             status.allowed = await self._gate.allows(user, asked)
-            if status.allowed and (reason := self._gate.policy.reason(user, asked)):
+            if status.allowed and (reason := self._gate.authorizer.reason(user, asked)):
                 status.reason = reason
         except Forbidden as error:
             status.allowed = False
@@ -115,7 +115,7 @@ class _Reviews:
         status = review.status
         # What a node may do follows from its pods, and from no rule.
         status.incomplete = bool(CALLER.get().user.node)
-        for rule in await own_rules(self._gate, review.spec.namespace):
+        for rule in await caller_rules(self._gate, review.spec.namespace):
             if rule.resources:
                 status.resourceRules.add(
                     verbs=rule.verbs,

@@ -10,7 +10,7 @@ from orchestra.aio.deadlines import SharedTimeout
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, HttpRequest, HttpResponse
-from orchestra.api.requests.rights import about, about_selected
+from orchestra.api.requests.rights import object_attributes, selection_attributes
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import ANY_VERB, Bodies, Call, Handler
 from orchestra.api.rest.request_info import Target, parse_target
@@ -28,8 +28,8 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import Kind
-from orchestra.security.access.authn.browser_sessions import Sessions
-from orchestra.security.access.calls import Describe, any_user
+from orchestra.security.access.authn.browser_sessions import BrowserSessions
+from orchestra.security.access.calls import AccessRule, any_user
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.guard import WebContext, is_from_browser
 from orchestra.security.auth.flows.flow_schemas import FlowClass
@@ -123,7 +123,7 @@ class RestApi:
         """Runs the request's handler, if its caller may."""
         target = call.target
         gate = self._gate
-        rights: Describe = _rights
+        rights: AccessRule = _rights
         if target.plural:
             handler, is_stream = self._route(call)
         else:
@@ -173,7 +173,7 @@ class RestApi:
         if gate is None:
             return await run(call)
         classify = partial(_classify, gate, call)
-        return await context.guarded(gate, rights, run, call, is_stream=is_stream, classify=classify)
+        return await context.run_guarded(gate, rights, run, call, is_stream=is_stream, classify=classify)
 
     def _route(self, call: Call) -> tuple[Handler, bool]:
         """Finds the handler of a request about a resource, and whether it is a stream."""
@@ -252,9 +252,9 @@ async def _check_stranger(gate: Gate, request: HttpRequest, token: str) -> None:
     """
     if gate.keys.is_secure:
         error = Unauthorized(_NO_CREDENTIALS)
-        gate.refused(f"{request.method} {request.target:.500}", request.peer(), error)
+        gate.log_refusal(f"{request.method} {request.target:.500}", request.peer(), error)
         raise error
-    if is_from_browser(request) and not await Sessions(gate.records).is_open(token):
+    if is_from_browser(request) and not await BrowserSessions(gate.credential_cache).is_open(token):
         if token_id(token):
             raise Unauthorized("the token is not that of an open session: run `orchestra dashboard`")
         raise Forbidden("an open cluster takes no requests from web browsers: any web page could send them")
@@ -288,11 +288,13 @@ def _stored_right(call: Call) -> Attributes:
     target = call.target
     resource = call.resource
     if target.verb in _COLLECTION_VERBS and not target.name:
-        asked = about_selected(
+        asked = selection_attributes(
             target.verb, resource.stored, target.namespace, call.query.text("fieldSelector")
         )
     else:
-        asked = about(target.verb, resource.stored, target.namespace, target.name, target.subresource)
+        asked = object_attributes(
+            target.verb, resource.stored, target.namespace, target.name, target.subresource
+        )
     return asked._replace(group=resource.group) if resource.is_view else asked
 
 

@@ -10,9 +10,9 @@ from orchestra.aio.rpc.web import HttpResponse, json_reply
 from orchestra.api.requests.tokens import (
     BOUND_KINDS,
     TOKEN_SECONDS_MAX,
+    admit_token_request,
+    check_audiences_and_lifetime,
     check_node_token,
-    check_terms,
-    reviewed_request,
     signed_token,
 )
 from orchestra.api.rest.calls import Call, Route
@@ -65,7 +65,7 @@ class _Tokens:
         if not request.spec.HasField("expirationSeconds"):
             request.spec.expirationSeconds = TOKEN_SECONDS
         how = write_options(call, "CreateOptions")
-        request = await reviewed_request(
+        request = await admit_token_request(
             self._objects, target.namespace, target.name, request, dry_run=dry_run, write_options=how
         )
         metadata = request.metadata
@@ -73,7 +73,7 @@ class _Tokens:
         _check(request, target.name)
         metadata.name = target.name
         call.place(request)
-        check_terms(spec.audiences, spec.expirationSeconds)
+        check_audiences_and_lifetime(spec.audiences, spec.expirationSeconds)
         account = await self._objects.get(SERVICE_ACCOUNT, target.namespace, target.name)
         if metadata.uid not in ("", account.metadata.uid):
             raise _replaced("TokenRequest", target.name, "token request", metadata.uid)
@@ -87,7 +87,7 @@ class _Tokens:
         if isinstance(bound, POD.message) and bound.spec.nodeName:
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", bound.spec.nodeName)
-        await self._gate.keys.ready()
+        await self._gate.keys.wait_ready()
         token, claims = signed_token(
             self._gate, account, spec.audiences, spec.expirationSeconds, bound=bound, node=node, holder=holder
         )
@@ -124,11 +124,15 @@ class _Tokens:
         """Answers with the discovery document or with the key set. An open cluster has neither."""
         keys = self._gate.keys
         try:
-            await self._gate.records.ready()
+            await self._gate.credential_cache.wait_ready()
         except NotSupported as error:
             raise NotFound(error.message) from None
         if call.target.path.startswith(KEY_SET_PATH):
-            valid = {id_: key for id_, key in keys.keyring.token_keys.items() if id_ in keys.unretired}
+            valid = {
+                id_: key
+                for id_, key in keys.keyring.token_keys.items()
+                if id_ in keys.unretired_authority_ids
+            }
             return json_reply(key_set(valid), _CACHING, media_type="application/jwk-set+json")
         # Only pods resolve the issuer's name, so the keys are named by the host that the caller has used.
         url = f"https://{call.request.header('host')}{KEY_SET_PATH}"

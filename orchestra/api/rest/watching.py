@@ -11,7 +11,7 @@ from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.rpc.web import HttpRequest
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.waiting import first_of
-from orchestra.api.requests.objects import Watches, revision_of
+from orchestra.api.requests.objects import Watches, parse_resource_version
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call
 from orchestra.api.rest.formats import PROTOBUF, STATUS, TABLE, YAML, Format
@@ -50,7 +50,7 @@ class Watching:
         initial = _initial(call)
         seconds = max(query.number("timeoutSeconds") or 0, 0) or None
         events = _Events(call, showing, marks_initial_end=bool(initial))
-        revision = revision_of(query.text("resourceVersion"))
+        revision = parse_resource_version(query.text("resourceVersion"))
         if not initial:
             try:
                 await self._watches.check_start(call.resource.stored, call.target.namespace, revision)

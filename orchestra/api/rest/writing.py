@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.api.requests.objects import shown_after_delete
+from orchestra.api.requests.objects import redact_deleted_secret
 from orchestra.api.rest.calls import SMALL_BYTES, Call
 from orchestra.api.rest.decoding import check_json, decode_object, read_tree, unsupported
 from orchestra.api.rest.formats import STATUS, TABLE, Type
@@ -67,10 +67,10 @@ class Writing:
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         obj = await call.read_object()
         call.place(obj)
-        CALLER.get().name_object(obj.metadata.name)
+        CALLER.get().set_audited_name(obj.metadata.name)
         created = await self._objects.create(call.resource.to_stored(obj), dry_run=dry_run, write_options=how)
         if not obj.metadata.name:
-            CALLER.get().name_object(created.metadata.name)
+            CALLER.get().set_audited_name(created.metadata.name)
         return await showing.written(created, 201)
 
     async def update(self, call: Call) -> HttpResponse:
@@ -162,7 +162,7 @@ class Writing:
         if showing.version:
             [obj] = await self._objects.converted_after_write([obj], resource, call.warn)
         return await showing.written(
-            await shown_after_delete(resource.stored, obj), 202 if is_accepted else 200
+            await redact_deleted_secret(resource.stored, obj), 202 if is_accepted else 200
         )
 
     async def delete_collection(self, call: Call) -> HttpResponse | None:
@@ -193,7 +193,9 @@ class Writing:
             shown: Sequence[ApiObject] = [kind.message.FromString(each) for each in items[part]]
             if showing.version:
                 shown = await self._objects.converted_after_write(shown, call.resource, call.warn)
-            items[part] = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in shown]
+            items[part] = [
+                public(await redact_deleted_secret(kind, obj)).SerializeToString() for obj in shown
+            ]
         return await showing.many(meta.ListMeta(resourceVersion=str(revision)), items)
 
     async def get_scale(self, call: Call) -> HttpResponse:

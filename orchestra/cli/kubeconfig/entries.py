@@ -252,12 +252,12 @@ def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool
     with contextlib.suppress(OrchestraError):
         before = load_profile(path)
     if is_open and not before.own_key:
-        from orchestra.security.pki.certificates import authority_certificate, issue
+        from orchestra.security.pki.certificates import authority_certificate, issue_certificate
         from orchestra.security.pki.keys import new_key, public_key_of
 
         signer = new_key()
         key = new_key()
-        chain = issue("forwarder", public_key_of(key), signer, [HOST])
+        chain = issue_certificate("forwarder", public_key_of(key), signer, [HOST])
         chain += authority_certificate(public_key_of(signer), signer)
         before = before._replace(own_certificate=chain.decode(), own_key=key.decode())
     if is_open:

@@ -169,14 +169,14 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
     if session.options.volumes:
         raise UsageError("--volumes takes a running cluster: a master's --data-dir has no volumes")
     from orchestra.images.registry.backups import piece_items
-    from orchestra.security.access.backup_keys import keyring_in
+    from orchestra.security.access.backup_keys import read_keyring
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
     # The "pieces" of images are their blobs and manifests.
     items = None if session.options.no_images else partial(piece_items, data_dir)
     saved = await asyncio.to_thread(save_offline, data_dir, resolved_path, items=items)
-    keys = _save_keys(session, path, keyring_in(data_dir))
+    keys = _save_keys(session, path, read_keyring(data_dir))
     info = saved.info
     uncommitted = saved.uncommitted
     if not session.options.output:
@@ -290,7 +290,7 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     data_dir = Path(session.options.data_dir)
     store = store_of(path)
     # The Trust record describes the cluster's keys. The store of an open cluster has none.
-    trust = backup_keys.trust_in(store) if session.options.no_keys else None
+    trust = backup_keys.read_trust(store) if session.options.no_keys else None
     if not trust:
         # Only a backup that is named as a local file has its keys beside it. Scheduled backups have none.
         has_keys = session.options.key_file or path == _file_argument(session)
@@ -301,8 +301,8 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     else:
         with tempfile.TemporaryDirectory() as folder:
             copy = Path(folder, "backup")
-            copy_without(path, backup_keys.needing_keys(trust), copy)
-            keys = backup_keys.new_keys()
+            copy_without(path, backup_keys.prefixes_needing_keyring(trust), copy)
+            keys = backup_keys.keys_without_keyring()
             info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
         lost = ", ".join(("Secrets", *trust.encrypted))
         session.warn(

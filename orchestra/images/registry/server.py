@@ -58,7 +58,7 @@ class Server:
             if problem and request.header(HAS_OTHER_MASTERS[0]):
                 raise Unavailable(problem)
             exchange = Exchange(self._service, request)
-            reply = await WebContext(request).guarded(
+            reply = await WebContext(request).run_guarded(
                 self._service.gate, lambda _: exchange.rights, self._answer, exchange
             )
         except ApiError as error:
@@ -74,7 +74,7 @@ class Server:
     async def _answer(self, exchange: Exchange, context: Context) -> HttpResponse | None:
         if self._requests >= _REQUESTS_MAX:
             raise Unavailable("this master has too many requests for images: try again")
-        release = CALLER.get().hold()
+        release = CALLER.get().count_stream()
         self._requests += 1
         try:
             return await exchange.answer()

@@ -65,7 +65,7 @@ class ScheduledBackups:
         guards = (await self._member.election.won()).guards
         keys = self._keys
         # A backup taken before a secure cluster has its keys would be restored as an open cluster.
-        await keys.until(lambda: keys.has_keyring or not keys.is_secure)
+        await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
         backoff = Backoff(*_RETRY_MS)
         try:
             while True:

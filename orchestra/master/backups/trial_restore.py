@@ -10,7 +10,7 @@ from orchestra.objects.kinds import REGISTRY
 from orchestra.pb.trust_v1_pb2 import Keyring, MasterKeys
 from orchestra.security.access.backup_keys import restored_keys
 from orchestra.security.access.encryption.encrypted_resources import prefixes
-from orchestra.security.access.encryption.encrypted_store import key_number, unsealed
+from orchestra.security.access.encryption.encrypted_store import decrypt_value, key_number
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue, Range
 from orchestra.store.persistence.disk import SystemDisk
@@ -42,7 +42,7 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
 def _opens(secret: KeyValue, keyring: Keyring) -> bool:
     if number := key_number(secret.value):
         try:
-            unsealed(secret, keyring.secret_keys[number - 1])
+            decrypt_value(secret, keyring.secret_keys[number - 1])
         except (IndexError, ValueError):
             return False
     return True

@@ -29,7 +29,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
 
     def lead(tasks: Supervisor, recorder: Recorder) -> None:
         backend.lead(tasks, recorder, server.backups)
-        tasks.start("encryption", parts.secrets.reseal)
+        tasks.start("encryption", parts.secrets.keep_encrypted)
 
     def maintain(plane: ControlPlane, tasks: Supervisor) -> None:
         start_maintenance(backend, lambda: parts.live.value.maintenance, plane, tasks)
@@ -56,7 +56,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
             lambda: settings.api_address(parts.port) or f":{parts.port}",
             is_advertised=bool(settings.advertise),
         ),
-        authority=MasterAuthority(backend.gate.records),
+        authority=MasterAuthority(backend.gate.credential_cache),
         leader_tasks=lead,
         cluster=backend.cluster_id,
         ends_planned_stop=lambda: parts.ends_planned_stop(),  # noqa: PLW0108 - it is set later

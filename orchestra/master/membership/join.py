@@ -85,7 +85,7 @@ async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
                 )
             )
         except NotSupported:
-            keys.stay_open()
+            keys.reset_to_open()
         except AlreadyExists:
             raise _name_taken(settings) from None
     # At once: the token may be used up.

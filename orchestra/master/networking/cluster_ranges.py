@@ -116,7 +116,7 @@ class MasterNetwork:
         """Takes the cluster's ranges, and puts the Service `kubernetes` into this master's certificate."""
         if ranges != self.ranges:
             self.ranges = ranges
-            self._keys.name_service(_service_hosts(ranges))
+            self._keys.set_service_hosts(_service_hosts(ranges))
 
     async def _found(self) -> "networking.ServiceCIDR":
         routes = machine_networks.routes()

@@ -157,7 +157,7 @@ class Child:
 
     async def reach_trust(self, version: int) -> None:
         """Returns once this process uses the keys of a version of the Trust record, or newer ones."""
-        await self._gate.keys.newer_than(version - 1)
+        await self._gate.keys.wait_for_newer(version - 1)
 
     async def scrape(self) -> Metrics:
         """Returns the metrics of this process."""

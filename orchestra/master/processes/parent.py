@@ -84,7 +84,7 @@ class Parent:
         parts.more_actors = self._tasks.status
         parts.server.all_metrics = self._all_metrics
         gate.usage.unshared = Charges()
-        gate.keys.share = self._share_trust
+        gate.keys.wait_for_processes = self._share_trust
         parts.stop_others = self._tasks.stop
         self._engine.divert(self._hand_over)
         self._backend.contact.on_loss.append(self.tell_view)
@@ -273,7 +273,7 @@ class Parent:
         keys = self._backend.gate.keys
         return Welcome(
             settings=parts.live.value,
-            keys=keys.stored(),
+            keys=keys.to_message(),
             hosts=keys.hosts,
             port=parts.port,
             started_seconds=parts.started_seconds,

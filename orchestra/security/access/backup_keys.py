@@ -13,15 +13,17 @@ from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.encryption import encrypted_resources
 from orchestra.security.access.keyring import store_layout
 from orchestra.security.access.keyring.key_file import NAME, load_keys, save_keys
-from orchestra.security.access.keyring.trust import exported
+from orchestra.security.access.keyring.trust import export_keyring
 from orchestra.security.pki.keys import new_key
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
 
-_ANOTHER = "name another --key-file"
+_USE_ANOTHER_FILE = "name another --key-file"
 
 
-def save_keyring(path: Path, keyring: pb.Keyring, *, is_shared: bool, remedy: str = _ANOTHER) -> None:
+def save_keyring(
+    path: Path, keyring: pb.Keyring, *, is_shared: bool, remedy: str = _USE_ANOTHER_FILE
+) -> None:
     """Writes a key file that has only the keyring, and no master's private key. Raises: OrchestraError.
 
     `is_shared` means that other backups use the same file, so none of its keys may be lost. `remedy` is the
@@ -37,13 +39,13 @@ def save_keyring(path: Path, keyring: pb.Keyring, *, is_shared: bool, remedy: st
     save_keys(path, pb.MasterKeys(keyring=keyring))
 
 
-def keyring_in(data_dir: Path) -> pb.Keyring:
+def read_keyring(data_dir: Path) -> pb.Keyring:
     """Reads the keyring of a stopped master; it is empty if there is no key file. Raises: OrchestraError."""
     stored = load_keys(data_dir / NAME) or pb.MasterKeys()
-    return exported(stored.trust, stored.keyring)
+    return export_keyring(stored.trust, stored.keyring)
 
 
-def needing_keys(trust: pb.Trust) -> tuple[bytes, ...]:
+def prefixes_needing_keyring(trust: pb.Trust) -> tuple[bytes, ...]:
     """Returns the prefixes of the store keys in a backup whose values are useless without the keyring."""
     return (*encrypted_resources.prefixes(trust), store_layout.TRUST, store_layout.CREDENTIALS)
 
@@ -53,7 +55,7 @@ def keys_without_keyring() -> pb.MasterKeys:
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 
-def trust_in(store: KvStateMachine) -> pb.Trust | None:
+def read_trust(store: KvStateMachine) -> pb.Trust | None:
     """Returns the Trust record in a store, or None for an open cluster."""
     return next((pb.Trust.FromString(kv.value) for kv in store.range(Range(store_layout.TRUST)).kvs), None)
 
@@ -63,15 +65,15 @@ def restored_keys(store: KvStateMachine, path: Path | None) -> pb.MasterKeys | N
 
     Raises: OrchestraError unless the file at `path` has the backup's keyring, or a later one.
     """
-    if (trust := trust_in(store)) is None:
+    if (trust := read_trust(store)) is None:
         return None
-    stored = load_keys(path, _ANOTHER) if path else None
-    keyring = pb.Keyring() if stored is None else exported(stored.trust, stored.keyring)
+    stored = load_keys(path, _USE_ANOTHER_FILE) if path else None
+    keyring = pb.Keyring() if stored is None else export_keyring(stored.trust, stored.keyring)
     if trust.keyring_version and (
         keyring.version < trust.keyring_version or trust.authorities[-1].id not in keyring.authority_keys
     ):
-        wrong = "does not exist" if stored is None else "has older keys, or another cluster's"
-        why = f"{path} {wrong}" if path else "it has no keys"
+        problem = "does not exist" if stored is None else "has older keys, or another cluster's"
+        why = f"{path} {problem}" if path else "it has no keys"
         raise OrchestraError(
             f"the backup's Secrets are encrypted, and {why}: set --key-file to the file that "
             f"`orchestra snapshot save` or `snapshot keys` wrote, or to a master's {NAME}. If all are lost, "

@@ -15,23 +15,23 @@ from orchestra.security.auth.model import API_SERVER, ORCHESTRA_GROUP, UNSECURED
 
 # Returns the rights that a request needs. It gets the same argument as the method's handler: a decoded or an
 # encoded request, or a stream, which it must not read. It raises an ApiError for an invalid request.
-Describe = Callable[[Any], Sequence[Attributes]]
+AccessRule = Callable[[Any], Sequence[Attributes]]
 # Ends a call with an ApiError, such as Unauthorized, in the error format of the server's protocol.
-Refuse = Callable[[Context, ApiError], Awaitable[NoReturn]]
+AbortCall = Callable[[Context, ApiError], Awaitable[NoReturn]]
 
 
 class Denied(Forbidden):
     """The caller lacks a right."""
 
 
-def always(asked: Attributes) -> Describe:
+def requires_right(attributes: Attributes) -> AccessRule:
     """Returns the rule for a method whose requests all need the same right."""
-    return lambda request: (asked,)
+    return lambda request: (attributes,)
 
 
-def needs(verb: str, resource: str) -> Describe:
+def requires_orchestra_right(verb: str, resource: str) -> AccessRule:
     """Like `requires_right`, for a resource in Orchestra's own API group."""
-    return always(Attributes(verb, ORCHESTRA_GROUP, resource))
+    return requires_right(Attributes(verb, ORCHESTRA_GROUP, resource))
 
 
 def any_user(request: object) -> Sequence[Attributes]:
@@ -72,17 +72,17 @@ class Caller:
         """The verb of the first right that the request needs, or "" if it needs none."""
         return ""
 
-    async def may(self, asked: Attributes) -> bool:
+    async def may(self, attributes: Attributes) -> bool:
         """Whether the caller has a right."""
         return True
 
-    async def require(self, asked: Attributes) -> None:
+    async def require(self, attributes: Attributes) -> None:
         """Checks and audits an additional right. A stream ends when its caller loses the right.
 
         Raises: Denied.
         """
 
-    def hold(self) -> Callable[[], None]:
+    def count_stream(self) -> Callable[[], None]:
         """Counts a watch or a stream within this call against the caller's limit. Raises: TooManyRequests.
 
         Returns the function to call when that stream ends.
@@ -96,17 +96,17 @@ class Caller:
     def warn(self, text: str) -> None:
         """Sends a warning with the response of a unary call."""
 
-    def annotate(self, key: str, value: Any) -> None:
+    def add_audit_field(self, key: str, value: Any) -> None:
         """Adds a field to the call's record in the audit log."""
 
-    def add_annotation(self, key: str, value: str) -> None:
+    def add_audit_annotation(self, key: str, value: str) -> None:
         """Adds one of the `annotations` of the call's record in the audit log."""
 
-    def name_object(self, name: str) -> None:
+    def set_audited_name(self, name: str) -> None:
         """Sets the object's name in the audit record, for a request whose path does not have the name."""
 
 
-class AsMaster(Caller):
+class MasterCaller(Caller):
     """The caller of a master's own background work. Calls that it forwards to the leader use this user."""
 
     @property
@@ -117,4 +117,4 @@ class AsMaster(Caller):
 # The current caller. It is set in the task of each call, and keeps its default on a server without a Gate.
 CALLER: Final[ContextVar[Caller]] = ContextVar("caller", default=Caller())  # noqa: B039 - it has no state
 # The caller's network address. It is set only in calls with the rule `no_credentials`.
-SOURCE: Final[ContextVar[str]] = ContextVar("source", default="")
+CALLER_ADDRESS: Final[ContextVar[str]] = ContextVar("source", default="")

@@ -11,20 +11,20 @@ from typing import Final
 
 from orchestra.security.auth.model import Attributes, User
 
-_ACCOUNT: Final = "system:serviceaccount:kube-system:"
+_CONTROLLER_USER_PREFIX: Final = "system:serviceaccount:kube-system:"
 _READ: Final = "get list watch"
 _ALL: Final = f"{_READ} create delete patch update"
 _PODS: Final = {"pods": "create delete list patch watch"}
 
 
-def _owner(resource: str, verbs: str = "update") -> dict[str, str]:
+def _reconciler_rights(resource: str, verbs: str = "update") -> dict[str, str]:
     """Returns the permissions of a controller on the resource that it reconciles."""
     return {resource: f"{_READ} {verbs}", f"{resource}/status {resource}/finalizers": "update"}
 
 
 # Maps a controller's ServiceAccount to {resources: verbs}, where both are lists separated by spaces. A
 # resource has the form RESOURCE[.GROUP][/SUBRESOURCE], as in `jobs.batch/status`.
-_RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
+_RIGHTS_BY_CONTROLLER: Final[Mapping[str, Mapping[str, str]]] = {
     "certificate-controller": {
         "certificatesigningrequests.certificates.k8s.io": f"{_READ} delete",
         "certificatesigningrequests.certificates.k8s.io/approval": "update",
@@ -33,16 +33,20 @@ _RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
     "clusterrole-aggregation-controller": {
         "clusterroles.rbac.authorization.k8s.io": f"{_READ} escalate patch update"
     },
-    "cronjob-controller": {**_owner("cronjobs.batch"), "jobs.batch": _ALL, "pods": "delete list watch"},
+    "cronjob-controller": {
+        **_reconciler_rights("cronjobs.batch"),
+        "jobs.batch": _ALL,
+        "pods": "delete list watch",
+    },
     "daemon-set-controller": {
-        **_owner("daemonsets.apps", ""),
+        **_reconciler_rights("daemonsets.apps", ""),
         **_PODS,
         "controllerrevisions.apps": _ALL,
         "nodes": "list watch",
         "pods/binding": "create",
     },
     "deployment-controller": {
-        **_owner("deployments.apps"),
+        **_reconciler_rights("deployments.apps"),
         "replicasets.apps": _ALL,
         "pods": f"{_READ} update",
     },
@@ -64,7 +68,7 @@ _RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
         "*/scale": "get update",
         "pods pods.metrics.k8s.io": "list watch",
     },
-    "job-controller": {**_owner("jobs.batch", "patch update"), **_PODS},
+    "job-controller": {**_reconciler_rights("jobs.batch", "patch update"), **_PODS},
     "namespace-controller": {
         "*": f"{_READ} delete deletecollection",
         "namespaces/finalize namespaces/status": "update",
@@ -77,14 +81,14 @@ _RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
         "storageclasses.storage.k8s.io": _READ,
     },
     "pod-garbage-collector": {"pods": "delete list watch", "pods/status": "patch", "nodes": _READ},
-    "replicaset-controller": {**_owner("replicasets.apps"), **_PODS},
-    "replication-controller": {**_owner("replicationcontrollers"), **_PODS},
+    "replicaset-controller": {**_reconciler_rights("replicasets.apps"), **_PODS},
+    "replication-controller": {**_reconciler_rights("replicationcontrollers"), **_PODS},
     "resourcequota-controller": {"*": "list watch", "resourcequotas/status": "update"},
     "root-ca-cert-publisher": {"configmaps": "create update"},
     "service-account-controller": {"serviceaccounts": "create"},
     "service-controller": {"services": _READ, "services/status": "patch update", "nodes": "list watch"},
     "statefulset-controller": {
-        **_owner("statefulsets.apps", ""),
+        **_reconciler_rights("statefulsets.apps", ""),
         "controllerrevisions.apps pods": _ALL,
         "persistentvolumeclaims": f"{_READ} create delete update",
         "pods/finalizers": "update",
@@ -97,14 +101,16 @@ _RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
 }
 
 
-def allows_controller(user: User, asked: Attributes) -> bool:
+def allows_controller(user: User, attributes: Attributes) -> bool:
     """Whether the user is one of Kubernetes' controllers, and its role in Kubernetes allows the request."""
-    if asked.path or not user.name.startswith(_ACCOUNT):
+    if attributes.path or not user.name.startswith(_CONTROLLER_USER_PREFIX):
         return False
-    resource = ".".join(filter(None, (asked.resource, asked.group)))
+    resource = ".".join(filter(None, (attributes.resource, attributes.group)))
     # The entries of the table that would match the request.
-    wanted = {"*", *(f"{each}/{asked.subresource}".rstrip("/") for each in (resource, "*"))}
+    wanted = {"*", *(f"{each}/{attributes.subresource}".rstrip("/") for each in (resource, "*"))}
     return any(
-        asked.verb in verbs.split() and not wanted.isdisjoint(resources.split())
-        for resources, verbs in _RIGHTS.get(user.name.removeprefix(_ACCOUNT), {}).items()
+        attributes.verb in verbs.split() and not wanted.isdisjoint(resources.split())
+        for resources, verbs in _RIGHTS_BY_CONTROLLER.get(
+            user.name.removeprefix(_CONTROLLER_USER_PREFIX), {}
+        ).items()
     )

@@ -32,7 +32,7 @@ _DISCOVERY: Final = (
 _ISSUER_DISCOVERY: Final = "system:service-account-issuer-discovery"
 _READ: Final = "get list watch"
 _WRITE: Final = "create delete deletecollection patch update"
-_REACHING: Final = "pods/attach pods/exec pods/portforward pods/proxy services/proxy"
+_CONNECT_RESOURCES: Final = "pods/attach pods/exec pods/portforward pods/proxy services/proxy"
 # By API group, the resources that `edit` may write, and that `view` may read including their /status.
 _WORKLOADS: Final = {
     "": "persistentvolumeclaims pods replicationcontrollers services",
@@ -65,7 +65,7 @@ def _rule(verbs: str, group: str, resources: str, *names: str) -> rbac.PolicyRul
     )
 
 
-def _paths(*paths: str) -> rbac.PolicyRule:
+def _path_rule(*paths: str) -> rbac.PolicyRule:
     return rbac.PolicyRule(verbs=["get"], nonResourceURLs=paths)
 
 
@@ -92,16 +92,18 @@ def default_roles() -> list[rbac.ClusterRole]:
     edited = (*_WORKLOADS.items(), *_WITHOUT_STATUS.items())
     return [
         _role("cluster-admin", _rule("*", "*", "*"), rbac.PolicyRule(verbs=["*"], nonResourceURLs=["*"])),
-        _role("system:discovery", _paths(*_DISCOVERY)),
-        _role("system:public-info-viewer", _paths(*_HEALTH, "/version", "/version/")),
+        _role("system:discovery", _path_rule(*_DISCOVERY)),
+        _role("system:public-info-viewer", _path_rule(*_HEALTH, "/version", "/version/")),
         _role(
             "system:basic-user",
             _rule("create", "authorization.k8s.io", "selfsubjectaccessreviews selfsubjectrulesreviews"),
             _rule("create", "authentication.k8s.io", "selfsubjectreviews"),
         ),
-        *_roles_of_programs(),
-        *_roles_of_components(),
-        _role(_ISSUER_DISCOVERY, _paths(*ISSUER_PATHS), _paths(*(f"{path}/" for path in ISSUER_PATHS))),
+        *_roles_for_addons(),
+        *_roles_for_components(),
+        _role(
+            _ISSUER_DISCOVERY, _path_rule(*ISSUER_PATHS), _path_rule(*(f"{path}/" for path in ISSUER_PATHS))
+        ),
         _role(
             "system:aggregate-to-view",
             *(_rule(_READ, group, resources) for group, resources in edited),
@@ -125,7 +127,7 @@ def default_roles() -> list[rbac.ClusterRole]:
         _role(
             "system:aggregate-to-edit",
             *(_rule(_WRITE, group, resources) for group, resources in edited),
-            _rule(f"{_READ} {_WRITE}", "", f"{_REACHING} secrets"),
+            _rule(f"{_READ} {_WRITE}", "", f"{_CONNECT_RESOURCES} secrets"),
             _rule(f"{_READ} {_WRITE}", "coordination.k8s.io", "leases"),
             _rule("create", "", "pods/eviction serviceaccounts/token"),
             _rule("impersonate", "", "serviceaccounts"),
@@ -147,7 +149,7 @@ def default_roles() -> list[rbac.ClusterRole]:
     ]
 
 
-def _roles_of_programs() -> list[rbac.ClusterRole]:
+def _roles_for_addons() -> list[rbac.ClusterRole]:
     """Returns the roles that Helm charts bind to monitoring, proxies, provisioners and extra schedulers."""
     reviews = (
         _rule("create", "authentication.k8s.io", "tokenreviews"),
@@ -160,7 +162,7 @@ def _roles_of_programs() -> list[rbac.ClusterRole]:
         _role("system:auth-delegator", *reviews),
         _role(
             "system:monitoring",
-            _paths(*_HEALTH, *(f"{path}/*" for path in _HEALTH), "/metrics", "/metrics/slis"),
+            _path_rule(*_HEALTH, *(f"{path}/*" for path in _HEALTH), "/metrics", "/metrics/slis"),
             _rule("get", "", "nodes/metrics"),
         ),
         _role(
@@ -242,7 +244,7 @@ def _roles_of_programs() -> list[rbac.ClusterRole]:
     ]
 
 
-def _roles_of_components() -> list[rbac.ClusterRole]:
+def _roles_for_components() -> list[rbac.ClusterRole]:
     """Returns the roles of the kubelet, which virtual kubelets use, and of kube-controller-manager."""
     leases = "coordination.k8s.io"
     own_object = "create delete get patch update"

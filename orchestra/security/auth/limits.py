@@ -16,12 +16,12 @@ from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, User
 # A burst may have as many requests as the rate allows in this time.
 BURST_SECONDS: Final = 2
 # The lowest limit for a node, whose agent makes a call for each log, command and token of its pods.
-_NODE_CALLS: Final = 4096
+_NODE_LIMIT_MIN: Final = 4096
 # The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without it,
 # a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
-_ACCOUNTS: Final = 4
+_NAMESPACE_FACTOR: Final = 4
 # Idle budgets are removed only when there are more budgets than this.
-_CALLERS_MIN: Final = 1024
+_SWEEP_SIZE_MIN: Final = 1024
 
 
 class CallerLimits(NamedTuple):
@@ -61,7 +61,7 @@ def _add_counts(counts: dict[str, int], more: Mapping[str, int], sign: int = 1) 
             counts[name] = total
 
 
-class Usage:
+class CallerUsage:
     """Counts each caller's requests and streams, and enforces the limits.
 
     The rate limit is the generic cell rate algorithm (GCRA), which behaves like a token bucket. The class
@@ -71,40 +71,40 @@ class Usage:
     def __init__(self, limits: CallerLimits) -> None:
         self.limits = limits
         # By budget, the time at which its token bucket is full again. Each request adds 1 / rate seconds.
-        self._paid_at: dict[str, float] = {}
+        self._refilled_at: dict[str, float] = {}
         # The size of `_refilled_at` above which the full buckets are removed.
-        self._sweep_at = _CALLERS_MIN
+        self._sweep_at = _SWEEP_SIZE_MIN
         # The open streams, by budget.
         self.streams: Counter[str] = Counter()
         # The usage that has not been reported to the master's other processes. None if there are no others.
         self.unshared: Charges | None = None
 
-    def request(self, user: User, now: float) -> None:
+    def count_request(self, user: User, now: float) -> None:
         """Counts a request. `now` is in monotonic seconds. Raises: TooManyRequests."""
         for name, rate in _budgets(user, self.limits.requests_per_second):
             self._charge(name, rate, now)
 
     def _charge(self, name: str, rate: int, now: float) -> None:
-        paid_at = max(self._paid_at.get(name, now), now) + 1 / rate
-        early = paid_at - now - BURST_SECONDS
-        if early > 0:
+        refilled_at = max(self._refilled_at.get(name, now), now) + 1 / rate
+        wait_seconds = refilled_at - now - BURST_SECONDS
+        if wait_seconds > 0:
             raise TooManyRequests(
                 f'"{name}" makes more than {rate} requests a second: slow down, or raise the '
                 "master's --caller-requests",
-                retry_after_ms=math.ceil(early * 1000),
+                retry_after_ms=math.ceil(wait_seconds * 1000),
                 not_done=True,
             )
         if self.unshared is not None:
             self.unshared.seconds[name] = self.unshared.seconds.get(name, 0) + 1 / rate
-        self._owe(name, paid_at, now)
+        self._set_refill_time(name, refilled_at, now)
 
-    def _owe(self, name: str, paid_at: float, now: float) -> None:
-        self._paid_at[name] = paid_at
-        if len(self._paid_at) > self._sweep_at:
-            self._paid_at = {name: at for name, at in self._paid_at.items() if at > now}
-            self._sweep_at = max(_CALLERS_MIN, 2 * len(self._paid_at))
+    def _set_refill_time(self, name: str, refilled_at: float, now: float) -> None:
+        self._refilled_at[name] = refilled_at
+        if len(self._refilled_at) > self._sweep_at:
+            self._refilled_at = {name: at for name, at in self._refilled_at.items() if at > now}
+            self._sweep_at = max(_SWEEP_SIZE_MIN, 2 * len(self._refilled_at))
 
-    def opened(self, user: User) -> None:
+    def open_stream(self, user: User) -> None:
         """Counts a stream as open until `close_stream` is called. Raises: TooManyRequests."""
         for name, limit in _budgets(user, self.limits.streams):
             if self.streams[name] >= limit:
@@ -115,12 +115,12 @@ class Usage:
                 )
         self._count_streams(user, 1)
 
-    def closed(self, user: User) -> None:
+    def close_stream(self, user: User) -> None:
         """Stops counting a stream that has ended."""
         self._count_streams(user, -1)
 
     def _count_streams(self, user: User, change: int) -> None:
-        changes = dict.fromkeys(_accounts(user), change)
+        changes = dict.fromkeys(_budget_names(user), change)
         _add_counts(self.streams, changes)
         if self.unshared is not None:
             self.unshared.add_streams(changes)
@@ -133,11 +133,11 @@ class Usage:
     def add(self, charges: Charges, now: float) -> None:
         """Adds the usage that the master's other processes have reported."""
         for name, seconds in charges.seconds.items():
-            self._owe(name, max(self._paid_at.get(name, now), now) + seconds, now)
+            self._set_refill_time(name, max(self._refilled_at.get(name, now), now) + seconds, now)
         _add_counts(self.streams, charges.streams)
 
 
-def _accounts(user: User) -> list[str]:
+def _budget_names(user: User) -> list[str]:
     """Returns the names of a user's budgets.
 
     Streams are counted even while there is no limit, because a reload of the configuration may set one.
@@ -150,5 +150,5 @@ def _budgets(user: User, limit: int) -> tuple[tuple[str, int], ...]:
     if not limit or user.is_superuser:
         return ()
     if user.name.startswith(SERVICE_ACCOUNT_PREFIX):
-        return (user.name, limit), (user.name.rpartition(":")[0] + ":*", limit * _ACCOUNTS)
-    return ((user.name, max(limit, _NODE_CALLS) if user.node else limit),)
+        return (user.name, limit), (user.name.rpartition(":")[0] + ":*", limit * _NAMESPACE_FACTOR)
+    return ((user.name, max(limit, _NODE_LIMIT_MIN) if user.node else limit),)

@@ -44,10 +44,10 @@ class User(NamedTuple):
     @property
     def extras(self) -> dict[str, list[str]]:
         """The values in `extra`, grouped by key."""
-        found: dict[str, list[str]] = {}
+        values_by_key: dict[str, list[str]] = {}
         for key, value in self.extra:
-            found.setdefault(key, []).append(value)
-        return found
+            values_by_key.setdefault(key, []).append(value)
+        return values_by_key
 
     @property
     def is_superuser(self) -> bool:
@@ -105,22 +105,27 @@ class Attributes(NamedTuple):
 EVERYTHING: Final = Attributes("*", "*", "*")
 
 
-def denial(user: User, asked: Attributes) -> str:
+def denial_message(user: User, attributes: Attributes) -> str:
     """Returns Kubernetes' error message for a request that the user's roles do not allow."""
-    if asked.path:
-        return f'forbidden: User "{user.name}" cannot {asked.verb} path "{asked.path}"'
+    if attributes.path:
+        return f'forbidden: User "{user.name}" cannot {attributes.verb} path "{attributes.path}"'
     if not {AUTHENTICATED, UNAUTHENTICATED}.intersection(user.groups):
         # Only a caller with a join token, with which a new machine joins the cluster, is in neither group.
-        role = "master" if asked.resource == "members" else "agent"
+        role = "master" if attributes.resource == "members" else "agent"
         return (
             f"this join token is not for that: `orchestra token create --role {role}` makes one for {role}s"
         )
-    if asked[:3] == EVERYTHING[:3]:
+    if attributes[:3] == EVERYTHING[:3]:
         return f'forbidden: this needs the role cluster-admin, which User "{user.name}" does not have'
-    subject = f"{asked.resource}.{asked.group}" if asked.group else asked.resource
-    if asked.name:
-        subject += f' "{asked.name}"'
-    resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
-    scope = f'in the namespace "{asked.namespace}"' if asked.namespace else "at the cluster scope"
-    why = f'User "{user.name}" cannot {asked.verb} resource "{resource}" in API group "{asked.group}" {scope}'
+    subject = f"{attributes.resource}.{attributes.group}" if attributes.group else attributes.resource
+    if attributes.name:
+        subject += f' "{attributes.name}"'
+    resource = (
+        f"{attributes.resource}/{attributes.subresource}" if attributes.subresource else attributes.resource
+    )
+    scope = f'in the namespace "{attributes.namespace}"' if attributes.namespace else "at the cluster scope"
+    why = (
+        f'User "{user.name}" cannot {attributes.verb} resource "{resource}" '
+        f'in API group "{attributes.group}" {scope}'
+    )
     return errors.refusal(subject, why)

@@ -77,7 +77,9 @@ def image_right(verb: str, repository: str = "") -> Attributes:
     return Attributes(verb, ORCHESTRA_GROUP, "images", name=repository)
 
 
-def allows_machine(user: User, asked: Attributes, is_bound: Callable[[str, Attributes], bool]) -> bool:
+def allows_node_or_join_token(
+    user: User, attributes: Attributes, is_bound: Callable[[str, Attributes], bool]
+) -> bool:
     """Whether a request is allowed because the user is a node or has a join token.
 
     `is_bound(node, attributes)` returns whether the object is bound to the node, or used by one of its pods.
@@ -85,25 +87,29 @@ def allows_machine(user: User, asked: Attributes, is_bound: Callable[[str, Attri
     node = user.node
     # `[:3]` is the verb, the API group and the resource.
     if not node:
-        return (asked[:3] == JOIN_AGENT[:3] and AGENT_JOINERS in user.groups) or (
-            asked[:3] == JOIN_MASTER[:3] and MASTER_JOINERS in user.groups
+        return (attributes[:3] == JOIN_AGENT[:3] and AGENT_JOINERS in user.groups) or (
+            attributes[:3] == JOIN_MASTER[:3] and MASTER_JOINERS in user.groups
         )
-    if asked[:3] == CONNECT_AGENT[:3]:
-        return asked.name in ("", node)
-    if asked[:3] == image_right("get")[:3]:
+    if attributes[:3] == CONNECT_AGENT[:3]:
+        return attributes.name in ("", node)
+    if attributes[:3] == image_right("get")[:3]:
         return True
-    resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
+    resource = (
+        f"{attributes.resource}/{attributes.subresource}" if attributes.subresource else attributes.resource
+    )
 
-    def is_in(table: Mapping[tuple[str, str], str]) -> bool:
-        return asked.verb in table.get((asked.group, resource), "").split()
+    def is_granted_by(table: Mapping[tuple[str, str], str]) -> bool:
+        return attributes.verb in table.get((attributes.group, resource), "").split()
 
     if resource == "leases":
         # A create request has no name in its path, so admission checks the name.
-        is_own = asked.namespace == NODE_LEASE_NAMESPACE and (asked.name == node or asked.verb == "create")
-        return is_own and is_in(_OWN_NAME)
+        is_own = attributes.namespace == NODE_LEASE_NAMESPACE and (
+            attributes.name == node or attributes.verb == "create"
+        )
+        return is_own and is_granted_by(_OWN_NAME)
     return (
-        is_in(_ANY_OBJECT)
-        or (asked.name == node and is_in(_OWN_NAME))
-        or (asked.node == node and is_in(_OWN_SELECTION))
-        or (bool(asked.name) and is_in(_RELATED) and is_bound(node, asked))
+        is_granted_by(_ANY_OBJECT)
+        or (attributes.name == node and is_granted_by(_OWN_NAME))
+        or (attributes.node == node and is_granted_by(_OWN_SELECTION))
+        or (bool(attributes.name) and is_granted_by(_RELATED) and is_bound(node, attributes))
     )

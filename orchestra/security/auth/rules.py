@@ -12,9 +12,9 @@ from orchestra.pb import rbac
 from orchestra.security.auth.model import Attributes, User, service_account_user
 
 
-def allows(rules: Iterable[rbac.PolicyRule], asked: Attributes) -> bool:
+def allows(rules: Iterable[rbac.PolicyRule], attributes: Attributes) -> bool:
     """Whether any rule allows the request. A * in the request is only matched by a * in the rule."""
-    return any(_allows(rule, asked) for rule in rules)
+    return any(_rule_allows(rule, attributes) for rule in rules)
 
 
 def covers(rules: Iterable[rbac.PolicyRule], right: Attributes) -> bool:
@@ -22,32 +22,36 @@ def covers(rules: Iterable[rbac.PolicyRule], right: Attributes) -> bool:
 
     A right without a name applies to all objects, so a rule with `resourceNames` does not grant it.
     """
-    return any(_allows(rule, right) for rule in rules if right.name or right.path or not rule.resourceNames)
-
-
-def _allows(rule: rbac.PolicyRule, asked: Attributes) -> bool:
-    if not _has(rule.verbs, asked.verb):
-        return False
-    if asked.path:
-        return any(
-            asked.path.startswith(url.rstrip("*")) if url.endswith("*") else asked.path == url
-            for url in rule.nonResourceURLs
-        )
-    if not _has(rule.apiGroups, asked.group) or (rule.resourceNames and asked.name not in rule.resourceNames):
-        return False
-    if not asked.subresource:
-        return _has(rule.resources, asked.resource)
-    return (
-        _has(rule.resources, f"{asked.resource}/{asked.subresource}")
-        or f"*/{asked.subresource}" in rule.resources
+    return any(
+        _rule_allows(rule, right) for rule in rules if right.name or right.path or not rule.resourceNames
     )
 
 
-def _has(values: Sequence[str], wanted: str) -> bool:
+def _rule_allows(rule: rbac.PolicyRule, attributes: Attributes) -> bool:
+    if not _matches(rule.verbs, attributes.verb):
+        return False
+    if attributes.path:
+        return any(
+            attributes.path.startswith(url.rstrip("*")) if url.endswith("*") else attributes.path == url
+            for url in rule.nonResourceURLs
+        )
+    if not _matches(rule.apiGroups, attributes.group) or (
+        rule.resourceNames and attributes.name not in rule.resourceNames
+    ):
+        return False
+    if not attributes.subresource:
+        return _matches(rule.resources, attributes.resource)
+    return (
+        _matches(rule.resources, f"{attributes.resource}/{attributes.subresource}")
+        or f"*/{attributes.subresource}" in rule.resources
+    )
+
+
+def _matches(values: Sequence[str], wanted: str) -> bool:
     return wanted in values or "*" in values
 
 
-def rights_of(rules: Iterable[rbac.PolicyRule]) -> Iterator[Attributes]:
+def expand_rules(rules: Iterable[rbac.PolicyRule]) -> Iterator[Attributes]:
     """Yields each single right that the rules grant. There can be very many."""
     for rule in rules:
         for verb, path in product(rule.verbs, rule.nonResourceURLs):
@@ -58,7 +62,7 @@ def rights_of(rules: Iterable[rbac.PolicyRule]) -> Iterator[Attributes]:
             yield Attributes(verb, group, plural, name=name, subresource=subresource)
 
 
-def subjects_of(binding: rbac.RoleBinding | rbac.ClusterRoleBinding) -> list[str]:
+def binding_subject_keys(binding: rbac.RoleBinding | rbac.ClusterRoleBinding) -> list[str]:
     """Returns an index key, NAMESPACE/KIND/NAME, for each subject of a binding."""
     namespace = binding.metadata.namespace
     keys = []
@@ -72,6 +76,6 @@ def subjects_of(binding: rbac.RoleBinding | rbac.ClusterRoleBinding) -> list[str
     return keys
 
 
-def subject_keys(user: User, namespace: str) -> list[str]:
+def user_subject_keys(user: User, namespace: str) -> list[str]:
     """Returns the index keys of a user's RoleBindings in a namespace, or with "" its ClusterRoleBindings."""
     return [f"{namespace}/User/{user.name}", *(f"{namespace}/Group/{group}" for group in user.groups)]

@@ -39,8 +39,8 @@ def new_token(random_bytes: bytes) -> str:
 
 def token_id(token: str) -> str:
     """Returns the ID, which is the public part of a token, or "" if the text is not such a token."""
-    found = _TOKEN.fullmatch(token)
-    return found[1] if found else ""
+    match = _TOKEN.fullmatch(token)
+    return match[1] if match else ""
 
 
 def token_hash(token: str) -> bytes:
@@ -85,12 +85,12 @@ def parse_join_string(text: str) -> JoinString:
 
     Raises: UsageError, whose message never repeats the secret.
     """
-    found = _JOIN.fullmatch(text.strip(_PADDING))
-    masters = tuple(found["masters"].split(",")) if found and found["masters"] else ()
-    if found is not None and all(map(_ADDRESS.fullmatch, masters)):
-        pin = base64.b32decode(found["pin"].upper() + "===")
-        if _base32(pin) == found["pin"]:
-            return JoinString(found["token"], pin, masters)
+    match = _JOIN.fullmatch(text.strip(_PADDING))
+    masters = tuple(match["masters"].split(",")) if match and match["masters"] else ()
+    if match is not None and all(map(_ADDRESS.fullmatch, masters)):
+        pin = base64.b32decode(match["pin"].upper() + "===")
+        if _base32(pin) == match["pin"]:
+            return JoinString(match["token"], pin, masters)
     raise UsageError(
         "the join string is incomplete or damaged: copy the whole line that `orchestra token create` prints "
         f"({_PREFIX}…)"

@@ -24,7 +24,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from orchestra.base.errors import BadRequest, UsageError
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.security.pki.keys import key_id, load_private, load_public, new_key, point_of
+from orchestra.security.pki.keys import compressed_point, key_id, load_private, load_public, new_key
 
 # Rust's TLS library refuses a certificate with an earlier date.
 _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -34,7 +34,7 @@ _COMMON_NAME_BYTES_MAX: Final = 64
 _HOST_NAME: Final = lazy_pattern(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 
 
-class Subject(NamedTuple):
+class CertificateSubject(NamedTuple):
     """The holder of a certificate."""
 
     # The common name, which is cut to 64 bytes.
@@ -48,14 +48,16 @@ class Subject(NamedTuple):
 def authority_certificate(public_key: bytes, signer: bytes) -> bytes:
     """Returns a CA certificate. `signer` is the CA's own private key, or the previous CA's to cross-sign."""
     builder = base_certificate(_authority_name(public_key), load_public(public_key), is_authority=True)
-    return _signed(builder, signer)
+    return _sign(builder, signer)
 
 
 def reproducible_authority(key: bytes) -> bytes:
     """Returns the self-signed CA certificate for a private key. The same key always gives the same bytes."""
     public_key = load_private(key).public_key()
-    builder = base_certificate(_authority_name(point_of(public_key)), public_key, is_authority=True, serial=1)
-    return _signed(builder, key, is_reproducible=True)
+    builder = base_certificate(
+        _authority_name(compressed_point(public_key)), public_key, is_authority=True, serial=1
+    )
+    return _sign(builder, key, is_reproducible=True)
 
 
 def pinned_authority(pin: bytes) -> bytes:
@@ -72,26 +74,26 @@ def pinned_authority(pin: bytes) -> bytes:
         ) from None
 
 
-def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()) -> bytes:
+def issue_certificate(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()) -> bytes:
     """Issues a client certificate. With `hosts`, it is also a server certificate for those names and IPs.
 
     Raises: BadRequest for an invalid key.
     """
-    builder = base_certificate(_name(name), load_public(public_key), is_authority=False)
+    builder = base_certificate(_x509_name(name), load_public(public_key), is_authority=False)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if names := list(filter(None, map(alternative_name, dict.fromkeys(hosts)))):
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-    return _signed(builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False), signer)
+    return _sign(builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False), signer)
 
 
 def self_signed(name: str, key: bytes, host: str) -> bytes:
     """Returns a self-signed server certificate. `key` is its private key."""
     private = load_private(key)
     return (
-        base_certificate(_name(name), private.public_key(), is_authority=False)
+        base_certificate(_x509_name(name), private.public_key(), is_authority=False)
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
-        .issuer_name(_name(name))
+        .issuer_name(_x509_name(name))
         .sign(private, hashes.SHA256())
         .public_bytes(serialization.Encoding.PEM)
     )
@@ -111,26 +113,26 @@ def issue_requested(
     keyEncipherment.
     """
     organizations = (x509.NameAttribute(NameOID.ORGANIZATION_NAME, group) for group in groups)
-    subject = x509.Name([*organizations, *_name(name)])
+    subject = x509.Name([*organizations, *_x509_name(name)])
     begin, end = (datetime.fromtimestamp(seconds, UTC) for seconds in validity)
     builder = base_certificate(
         subject, key, is_authority=False, begin=begin, end=end, enciphers_keys=enciphers_keys
     )
     usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
-    return _signed(builder.add_extension(usage, critical=False), signer)
+    return _sign(builder.add_extension(usage, critical=False), signer)
 
 
 def lookup_key(key: CertificatePublicKeyTypes) -> bytes:
     """Returns a key as credentials store it: a P-256 key's compressed point, or any other key's hash."""
     if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
-        return point_of(key)
+        return compressed_point(key)
     der = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(der).digest()
 
 
 # Cached, because a master authenticates all its callers again after each revocation.
 @lru_cache(maxsize=8192)
-def subject_of(der: bytes) -> Subject:
+def subject_of(der: bytes) -> CertificateSubject:
     """Reads a certificate; it does not check the signature. Raises: BadRequest."""
     try:
         certificate = x509.load_der_x509_certificate(der)
@@ -151,16 +153,16 @@ def subject_of(der: bytes) -> Subject:
         raise BadRequest("the certificate cannot be read") from None
     if not names:
         raise BadRequest("the certificate was not made by a master")
-    return Subject(str(names[0].value), lookup_key(key), is_server)
+    return CertificateSubject(str(names[0].value), lookup_key(key), is_server)
 
 
-def _name(text: str) -> x509.Name:
+def _x509_name(text: str) -> x509.Name:
     short = text.encode()[:_COMMON_NAME_BYTES_MAX].decode(errors="ignore")
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, short)])
 
 
 def _authority_name(public_key: bytes) -> x509.Name:
-    return _name(f"orchestra authority {key_id(public_key)}")
+    return _x509_name(f"orchestra authority {key_id(public_key)}")
 
 
 def alternative_name(host: str) -> x509.GeneralName | None:
@@ -209,10 +211,10 @@ def base_certificate(
     )
 
 
-def _signed(builder: x509.CertificateBuilder, signer: bytes, *, is_reproducible: bool = False) -> bytes:
+def _sign(builder: x509.CertificateBuilder, signer: bytes, *, is_reproducible: bool = False) -> bytes:
     key = load_private(signer)
     return (
-        builder.issuer_name(_authority_name(point_of(key.public_key())))
+        builder.issuer_name(_authority_name(compressed_point(key.public_key())))
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256(), ecdsa_deterministic=is_reproducible or None)
         .public_bytes(serialization.Encoding.PEM)

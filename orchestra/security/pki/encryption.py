@@ -14,18 +14,18 @@ KEY_BYTES: Final = 32
 _NONCE_BYTES: Final = 12
 
 
-def seal(key: bytes, data: bytes, place: bytes) -> bytes:
+def seal(key: bytes, data: bytes, location: bytes) -> bytes:
     """Encrypts data. `location` names where it will be stored, and is authenticated as associated data.
 
     An encrypted value that is copied to another location therefore cannot be decrypted.
     """
     nonce = os.urandom(_NONCE_BYTES)
-    return nonce + AESGCM(key).encrypt(nonce, data, place)
+    return nonce + AESGCM(key).encrypt(nonce, data, location)
 
 
-def unseal(key: bytes, sealed: bytes, place: bytes) -> bytes:
+def unseal(key: bytes, sealed: bytes, location: bytes) -> bytes:
     """Decrypts the result of `seal`. Raises: ValueError if it is damaged, or the key or location differs."""
     try:
-        return AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], place)
+        return AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], location)
     except InvalidTag:
         raise ValueError("it is damaged, or encrypted with another key") from None

@@ -12,8 +12,8 @@ import hmac
 from functools import lru_cache
 from typing import Final
 
-from orchestra.security.pki.certificates import issue, reproducible_authority
-from orchestra.security.pki.keys import key_of_seed, load_private, new_key, public_key_of
+from orchestra.security.pki.certificates import issue_certificate, reproducible_authority
+from orchestra.security.pki.keys import key_from_seed, load_private, new_key, public_key_of
 
 _PURPOSE: Final = b"orchestra front proxy"
 
@@ -21,7 +21,7 @@ _PURPOSE: Final = b"orchestra front proxy"
 def _signer(cluster_key: bytes) -> bytes:
     """Derives the private key of the front proxy's CA."""
     secret = load_private(cluster_key).private_numbers().private_value.to_bytes(32)
-    return key_of_seed(hmac.digest(secret, _PURPOSE, "sha256"))
+    return key_from_seed(hmac.digest(secret, _PURPOSE, "sha256"))
 
 
 @lru_cache(16)
@@ -34,4 +34,4 @@ def front_proxy_authority(cluster_key: bytes) -> bytes:
 def front_proxy_client(name: str, cluster_key: bytes) -> tuple[bytes, bytes]:
     """Returns a front proxy client certificate and its new private key, which only this process has."""
     key = new_key()
-    return issue(name, public_key_of(key), _signer(cluster_key)), key
+    return issue_certificate(name, public_key_of(key), _signer(cluster_key)), key

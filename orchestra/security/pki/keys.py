@@ -30,10 +30,10 @@ def derived_key(secret: str, salt: str) -> bytes:
     seed = hashlib.scrypt(
         secret.encode(errors="surrogateescape"), salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=31
     )
-    return key_of_seed(seed)
+    return key_from_seed(seed)
 
 
-def key_of_seed(seed: bytes) -> bytes:
+def key_from_seed(seed: bytes) -> bytes:
     """Derives a private key from at least 31 secret, random bytes."""
     # A number of 31 bytes is always below the order of the curve. Adding 1 avoids the invalid key 0.
     return _pem(ec.derive_private_key(int.from_bytes(seed[:31]) + 1, _CURVE))
@@ -41,7 +41,7 @@ def key_of_seed(seed: bytes) -> bytes:
 
 def public_key_of(private_key: bytes) -> bytes:
     """Returns the public key of a private key in PEM, as a compressed point. Raises: BadRequest."""
-    return point_of(load_private(private_key).public_key())
+    return compressed_point(load_private(private_key).public_key())
 
 
 def key_id(public_key: bytes) -> str:
@@ -79,16 +79,16 @@ def load_public(public_key: bytes) -> ec.EllipticCurvePublicKey:
 
     Raises: BadRequest.
     """
-    wrong = BadRequest("the public key is not a compressed point of the curve P-256")
+    invalid_key = BadRequest("the public key is not a compressed point of the curve P-256")
     if len(public_key) != _PUBLIC_KEY_BYTES:
-        raise wrong
+        raise invalid_key
     try:
         return ec.EllipticCurvePublicKey.from_encoded_point(_CURVE, public_key)
     except ValueError:
-        raise wrong from None
+        raise invalid_key from None
 
 
-def point_of(key: ec.EllipticCurvePublicKey) -> bytes:
+def compressed_point(key: ec.EllipticCurvePublicKey) -> bytes:
     """Serializes a public key. It is the inverse of `load_public`."""
     return key.public_bytes(serialization.Encoding.X962, serialization.PublicFormat.CompressedPoint)
 

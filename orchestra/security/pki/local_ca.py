@@ -29,17 +29,17 @@ _FOR_SERVERS: Final = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
 _ALL_ADDRESSES: Final = [x509.IPAddress(ipaddress.ip_network(each)) for each in ("0.0.0.0/0", "::/0")]
 
 
-def _name(common_name: str) -> x509.Name:
+def _x509_name(common_name: str) -> x509.Name:
     """Returns a distinguished name. A common name that is too long for X.509 is left out."""
     parts = ((NameOID.ORGANIZATION_NAME, "Orchestra"), (NameOID.COMMON_NAME, common_name))
     return x509.Name(x509.NameAttribute(oid, text) for oid, text in parts if len(text) <= _COMMON_NAME_MAX)
 
 
 def _root_name(key: bytes) -> x509.Name:
-    return _name(f"Orchestra home authority {key_id(public_key_of(key))[:8]}")
+    return _x509_name(f"Orchestra home authority {key_id(public_key_of(key))[:8]}")
 
 
-def _signed(builder: x509.CertificateBuilder, key: bytes) -> bytes:
+def _sign(builder: x509.CertificateBuilder, key: bytes) -> bytes:
     signer = load_private(key)
     return (
         builder.issuer_name(_root_name(key))
@@ -61,7 +61,7 @@ def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
     """
     builder = base_certificate(_root_name(key), load_private(key).public_key(), is_authority=True)
     constraints = x509.NameConstraints(list(map(x509.DNSName, dict.fromkeys(domains))), _ALL_ADDRESSES)
-    return _signed(builder.add_extension(constraints, critical=True), key)
+    return _sign(builder.add_extension(constraints, critical=True), key)
 
 
 def permitted_domains(root: bytes, key: bytes) -> list[str]:
@@ -80,11 +80,11 @@ def site_certificate(hosts: Sequence[str], site_key: bytes, key: bytes, now: int
     """Issues a server certificate for DNS names. `site_key` is the server's key, and `now` a Unix time."""
     begins = max(now - BACKDATE_SECONDS, 0)
     builder = base_certificate(
-        _name(hosts[0]),
+        _x509_name(hosts[0]),
         load_private(site_key).public_key(),
         is_authority=False,
         begin=datetime.fromtimestamp(begins, UTC),
         end=datetime.fromtimestamp(begins + LIFE_SECONDS, UTC),
     )
     names = x509.SubjectAlternativeName(map(x509.DNSName, hosts))
-    return _signed(builder.add_extension(names, critical=False), key)
+    return _sign(builder.add_extension(names, critical=False), key)

@@ -21,13 +21,13 @@ __all__ = ["Untrusted", "read_bundle", "verify_server"]
 _RSA_BITS_MAX: Final = 8192
 
 
-def verify_server(shown: Sequence[bytes], trusted: Sequence[Certificate], host: str, now: datetime) -> None:
+def verify_server(chain: Sequence[bytes], trusted: Sequence[Certificate], host: str, now: datetime) -> None:
     """Verifies a server's certificate chain, leaf first and in PEM, for `host` against `trusted`.
 
     A trusted certificate may be a root, an intermediate or the server's own. Raises: Untrusted.
     """
     try:
-        certificates = [parse_certificate(each) for pem in shown for each in encoded_certificates(pem)]
+        certificates = [parse_certificate(each) for pem in chain for each in encoded_certificates(pem)]
     except Malformed as error:
         raise Untrusted(f"failed to parse certificate from server: {error}") from None
     if not certificates:

@@ -85,17 +85,17 @@ def sign(claims: Claims, private_key: bytes) -> str:
     # This does not use joserfc, whose checks take longer than the signing: a master signs a token for each
     # pod that starts.
     # Source: RFC 7515 §7.1, RFC 7518 §3.4.
-    signed = _header(claims.key) + b"." + _part(json.dumps(content).encode())
+    signed = _header(claims.key) + b"." + _base64url(json.dumps(content).encode())
     r, s = decode_dss_signature(load_private(private_key).sign(signed, ec.ECDSA(hashes.SHA256())))
-    return (signed + b"." + _part(r.to_bytes(32) + s.to_bytes(32))).decode()
+    return (signed + b"." + _base64url(r.to_bytes(32) + s.to_bytes(32))).decode()
 
 
 @lru_cache(maxsize=8)
 def _header(key: str) -> bytes:
-    return _part(json.dumps({"alg": _ALGORITHM, "kid": key}).encode())
+    return _base64url(json.dumps({"alg": _ALGORITHM, "kid": key}).encode())
 
 
-def _part(data: bytes) -> bytes:
+def _base64url(data: bytes) -> bytes:
     return base64.urlsafe_b64encode(data).rstrip(b"=")
 
 
@@ -109,7 +109,7 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
 
     def key_of(signed: "GuestProtocol") -> "ECKey":
         # `keys[…]` would insert a missing entry into a protobuf map.
-        return _key(keys.get(signed.headers()["kid"], b""))
+        return _json_web_key(keys.get(signed.headers()["kid"], b""))
 
     try:
         decoded = jwt.decode(token, key_of, algorithms=[_ALGORITHM])
@@ -141,7 +141,7 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
         ) from None
 
 
-def claimed_secret(token: bytes) -> tuple[str, str] | None:
+def unverified_secret_binding(token: bytes) -> tuple[str, str] | None:
     """Returns the signing key's ID and the Secret's UID if this is Orchestra's token for a Secret, or None.
 
     The signature is not verified, so the result must not be used to grant access.
@@ -150,8 +150,8 @@ def claimed_secret(token: bytes) -> tuple[str, str] | None:
         header, content = (
             json.loads(base64.urlsafe_b64decode(part + b"==")) for part in token.split(b".")[:2]
         )
-        found = str(header["kid"]), str(content["kubernetes.io"]["secret"]["uid"])
-        return found if content["iss"] == AUDIENCE else None
+        binding = str(header["kid"]), str(content["kubernetes.io"]["secret"]["uid"])
+        return binding if content["iss"] == AUDIENCE else None
     except (ValueError, KeyError, TypeError, RecursionError):
         return None
 
@@ -171,13 +171,14 @@ def key_set(keys: Mapping[str, bytes]) -> dict[str, Any]:
     """Returns the public keys of the signing keys, which are given by ID, as a JSON Web Key Set."""
     return {
         "keys": [
-            _key(keys[id_]).as_dict(private=False, kid=id_, alg=_ALGORITHM, use="sig") for id_ in sorted(keys)
+            _json_web_key(keys[id_]).as_dict(private=False, kid=id_, alg=_ALGORITHM, use="sig")
+            for id_ in sorted(keys)
         ]
     }
 
 
 @lru_cache(maxsize=8)
-def _key(private_key: bytes) -> "ECKey":
+def _json_web_key(private_key: bytes) -> "ECKey":
     from joserfc.jwk import ECKey
 
     return ECKey.import_key(private_key)

@@ -13,7 +13,7 @@ from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.security.auth.tokens import parse_join_string
-from orchestra.security.pki.certificates import authority_certificate, issue
+from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
 from tests.unit.store import samples
 from tests.waiting import until
@@ -168,7 +168,8 @@ async def test_a_join_token_takes_over_no_node_and_is_used_once_for_each_key(mas
 async def test_a_node_cannot_sign(master):
     stolen, key = await master.node("n1"), new_key()
     forged = (
-        issue("system:master:m9", public_key_of(key), stolen.key, ["orchestra.cluster"]) + stolen.certificate
+        issue_certificate("system:master:m9", public_key_of(key), stolen.key, ["orchestra.cluster"])
+        + stolen.certificate
     )
     with pytest.raises(Unavailable):
         await master.client(Credentials(stolen.authorities, forged, key), retry_seconds=0).whoami()
@@ -184,8 +185,8 @@ async def test_a_revoked_masters_keys_open_nothing(master):
         await master.user("ada"),
     )
     chains = (
-        issue("system:master:m2", public_key_of(key), signer, ["orchestra.cluster"]),
-        issue("system:master:m1", public_key_of(key), between, ["orchestra.cluster"])
+        issue_certificate("system:master:m2", public_key_of(key), signer, ["orchestra.cluster"]),
+        issue_certificate("system:master:m1", public_key_of(key), between, ["orchestra.cluster"])
         + authority_certificate(public_key_of(between), signer),
     )
     thieves = [master.client(Credentials(authorities, chain, key)) for chain in chains]

@@ -10,7 +10,7 @@ import pytest
 from cryptography import x509
 
 from orchestra.api.requests.outbound import pools
-from orchestra.api.requests.outbound.pools import IDLE_MAX
+from orchestra.api.requests.outbound.pools import IDLE_CONNECTIONS_MAX
 from orchestra.pb import admissionregistration, core, discovery, meta
 from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 from tests.integration.api_master import serving
@@ -111,11 +111,11 @@ async def test_calls_share_a_connection_and_survive_its_end(objects, hook):
 
 
 async def test_many_calls_leave_few_connections(objects, hook):
-    assert await asyncio.gather(*(post(objects, hook.port) for _ in range(IDLE_MAX + 5))) == [b"{}"] * (
-        IDLE_MAX + 5
-    )
+    assert await asyncio.gather(*(post(objects, hook.port) for _ in range(IDLE_CONNECTIONS_MAX + 5))) == [
+        b"{}"
+    ] * (IDLE_CONNECTIONS_MAX + 5)
     (pool,) = (await objects.remote.transport.pools())._pools.values()
-    assert len(pool.idle) == IDLE_MAX
+    assert len(pool.idle) == IDLE_CONNECTIONS_MAX
 
 
 async def test_a_certificate_with_an_explicit_ca_false_is_accepted(objects, tmp_path):

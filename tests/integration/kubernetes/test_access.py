@@ -10,7 +10,7 @@ import pytest
 from orchestra.hosts.local.addresses import free_ports
 from orchestra.pb import rbac
 from orchestra.security.auth.default_roles import default_roles
-from orchestra.security.auth.rules import rights_of
+from orchestra.security.auth.rules import expand_rules
 from tests.integration.access.secure_master import secure_master
 from tests.integration.kubernetes import access_cases
 from tests.integration.kubernetes.access_cases import CASES, NODE, OBJECTS, RBAC, Case, node_reviews
@@ -119,8 +119,8 @@ async def test_default_roles_have_the_rights_of_kubernetes(real):
         name = role["metadata"]["name"]
         if name.startswith("system:controller:") or "aggregationRule" in role:
             continue
-        theirs = set(rights_of(rbac.PolicyRule(**rule) for rule in role["rules"]))
-        own = {right for right in rights_of(ours.get(name, ())) if right.group not in OWN_GROUPS}
+        theirs = set(expand_rules(rbac.PolicyRule(**rule) for rule in role["rules"]))
+        own = {right for right in expand_rules(ours.get(name, ())) if right.group not in OWN_GROUPS}
         for word, rights in (("lacks", theirs - own), ("adds", own - theirs)):
             differences += [f"{name} {word} {' '.join(filter(None, right))}" for right in sorted(rights)]
     assert not differences, "\n".join(differences)

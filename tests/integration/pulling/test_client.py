@@ -16,7 +16,7 @@ from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import media_types
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import parse_descriptor
-from orchestra.security.pki.certificates import authority_certificate, issue
+from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.images.contract import ImageFailure
 from tests.faulty_registry import refusal
@@ -111,7 +111,9 @@ def private(tmp_path):
     """The address of Debian's registry, with TLS and the user ALI."""
     address, signer, key = f"127.0.0.1:{free_port()}", new_key(), new_key()
     (tmp_path / "ca").write_bytes(authority_certificate(public_key_of(signer), signer))
-    (tmp_path / "certificate").write_bytes(issue("registry", public_key_of(key), signer, ["127.0.0.1"]))
+    (tmp_path / "certificate").write_bytes(
+        issue_certificate("registry", public_key_of(key), signer, ["127.0.0.1"])
+    )
     (tmp_path / "key").write_bytes(key)
     (tmp_path / "users").write_text("ali:$2b$04$iWxBdrukYEapDGolxlbCeut4F.ZmcS5RJIkA17FXFfhIbQDnP4gmS\n")
     settings = {

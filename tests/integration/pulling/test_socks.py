@@ -12,7 +12,7 @@ from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.manifests import parse_descriptor
-from orchestra.security.pki.certificates import authority_certificate, issue
+from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
 from tests.faulty_registry import FaultyRegistry
 from tests.integration.pulling.node import BASE
@@ -59,7 +59,9 @@ def _no_exceptions(monkeypatch):
 @pytest.mark.parametrize("scheme", ["socks5", "socks5h"])
 async def test_the_proxy_looks_up_the_name_and_tls_reaches_the_registry(tmp_path, monkeypatch, scheme):
     signer, key, asked = new_key(), new_key(), []
-    (tmp_path / "own").write_bytes(issue("registry", public_key_of(key), signer, ["r.test"]) + key)
+    (tmp_path / "own").write_bytes(
+        issue_certificate("registry", public_key_of(key), signer, ["r.test"]) + key
+    )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "own")
     tls = Tls(authority_certificate(public_key_of(signer), signer))

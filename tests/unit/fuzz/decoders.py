@@ -32,7 +32,12 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.security.auth.tokens import JoinString, is_join_string, new_token, parse_join_string, token_id
-from orchestra.security.pki.certificates import issue, issue_requested, pinned_authority, subject_of
+from orchestra.security.pki.certificates import (
+    issue_certificate,
+    issue_requested,
+    pinned_authority,
+    subject_of,
+)
 from orchestra.security.pki.keys import derived_key, load_public, public_key_of, unwrap
 from orchestra.security.pki.service_account_tokens import Claims, sign, verify
 from orchestra.store.mvcc.checks import check_txn
@@ -262,7 +267,11 @@ TARGETS = {
         ),
         (
             certificates,
-            [ssl.PEM_cert_to_DER_cert(issue("m1", PUBLIC_KEY, KEY, ["a", "::1"]).decode()), PUBLIC_KEY, KEY],
+            [
+                ssl.PEM_cert_to_DER_cert(issue_certificate("m1", PUBLIC_KEY, KEY, ["a", "::1"]).decode()),
+                PUBLIC_KEY,
+                KEY,
+            ],
         ),
         (
             manifests,

@@ -6,7 +6,7 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.base.errors import TooManyRequests
 from orchestra.master.processes.metrics import merged
 from orchestra.master.splitting import Machine, processes_for, this_machine
-from orchestra.security.auth.limits import CallerLimits, Charges, Usage
+from orchestra.security.auth.limits import CallerLimits, CallerUsage, Charges
 from orchestra.security.auth.model import User
 
 GIB = 1 << 30
@@ -48,20 +48,20 @@ def test_the_tightest_control_group_above_the_master_counts(tmp_path, own, files
 
 def test_what_a_caller_uses_at_one_process_counts_at_another():
     ada, limits = User("ada"), CallerLimits(requests_per_second=2, streams=1)
-    one, other = Usage(limits), Usage(limits)
+    one, other = CallerUsage(limits), CallerUsage(limits)
     one.unshared = Charges()
     for _ in range(4):
-        one.request(ada, 0)
-    one.opened(ada)
+        one.count_request(ada, 0)
+    one.open_stream(ada)
     other.add(one.take_unshared(), 0)
     with pytest.raises(TooManyRequests, match="requests a second"):
-        other.request(ada, 0)
+        other.count_request(ada, 0)
     with pytest.raises(TooManyRequests, match="streams open"):
-        other.opened(ada)
-    one.closed(ada)
+        other.open_stream(ada)
+    one.close_stream(ada)
     other.add(one.take_unshared(), 1)
-    other.request(ada, 1)
-    other.opened(ada)
+    other.count_request(ada, 1)
+    other.open_stream(ada)
 
 
 def test_a_scrape_has_the_master_once_and_each_process_by_its_name():

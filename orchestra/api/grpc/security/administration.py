@@ -14,9 +14,9 @@ from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.identity_v1_pb2 import JoinRequest
 from orchestra.pb.trust_v1_pb2 import MOVING, OPEN, PREPARING, SECURE, Credential, Keyring, Trust
-from orchestra.security.access.authn.credentials import JOIN_TOKENS, Credentials
+from orchestra.security.access.authn.credentials import JOIN_TOKENS, CredentialManager
 from orchestra.security.access.encryption.encrypted_resources import add_resources
-from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring import trust as trusts
 from orchestra.security.auth.tokens import JoinString
@@ -38,14 +38,14 @@ class AccessService:
         self,
         gate: Gate,
         objects: ObjectStore,
-        secrets: SealedStore,
+        secrets: EncryptedStore,
         addresses: Callable[[], Sequence[str]],
         members: Members | None,
     ) -> None:
         self._gate = gate
         self._keys = gate.keys
-        self._records = gate.records
-        self._credentials = Credentials(gate.records)
+        self._records = gate.credential_cache
+        self._credentials = CredentialManager(gate.credential_cache)
         self._objects = objects
         self._secrets = secrets
         self._addresses = addresses
@@ -54,7 +54,7 @@ class AccessService:
     async def CreateJoinToken(
         self, request: pb.CreateJoinTokenRequest, context: Context
     ) -> pb.CreateJoinTokenResponse:
-        await self._records.ready()
+        await self._records.wait_ready()
         if request.master and self._members is not None:
             self._members.check_reachable()
         type_ = Credential.MASTER_TOKEN if request.master else Credential.AGENT_TOKEN
@@ -65,7 +65,7 @@ class AccessService:
         return pb.CreateJoinTokenResponse(credential=_shown(credential), join_string=join.text())
 
     async def CreateUser(self, request: pb.CreateUserRequest, context: Context) -> pb.CreateUserResponse:
-        await self._records.ready()
+        await self._records.wait_ready()
         wanted = Credential(
             type=Credential.USER, name=request.name, groups=request.groups, public_key=request.public_key
         )
@@ -76,13 +76,13 @@ class AccessService:
         )
 
     async def ListCredentials(self, request: pb.ListCredentialsRequest, context: Context) -> pb.Credentials:
-        await self._records.ready()
+        await self._records.wait_ready()
         lasting = (each for each in self._records.by_id.values() if not each.HasField("session"))
         items, token = page_of([_shown(each) for each in lasting], request)
         return pb.Credentials(items=items, continue_token=token)
 
     async def Revoke(self, request: pb.RevokeRequest, context: Context) -> pb.Credentials:
-        await self._records.ready()
+        await self._records.wait_ready()
         holder = request.WhichOneof("holder")
         revoke = self._credentials.revoke
         if holder is None:
@@ -127,7 +127,7 @@ class AccessService:
             if keyring.version < trust.keyring_version:
                 raise Unavailable("this master does not have the newest keys yet: try again", not_done=True)
             change(trust, keyring)
-            trusts.publish(trust, keyring, self._records.members())
+            trusts.publish_keyring(trust, keyring, self._records.members())
 
         await self._records.change_trust(published)
 
@@ -149,7 +149,7 @@ class AccessService:
             masters_behind=trusts.masters_behind(trust, self._records.members()),
             nodes_behind=sorted(nodes - {each.name for each in known if each.version == version}),
             secret_keys=len(self._keys.keyring.secret_keys),
-            secrets_behind=sum([len(page) async for page in self._secrets.behind()]),
+            secrets_behind=sum([len(page) async for page in self._secrets.pages_to_encrypt()]),
             encrypted=trust.encrypted,
         )
 
@@ -158,7 +158,7 @@ class AccessService:
         stage = status.stage
         if stage == MOVING and 0 < status.secrets_behind <= _STRAGGLERS_MAX:
             # Written by a transaction on etcd's port after the leader's pass.
-            await self._secrets.seal_all()
+            await self._secrets.encrypt_all()
         is_waiting = stage == MOVING and (
             status.secrets_behind or (status.nodes_behind and not request.force)
         )
@@ -174,7 +174,7 @@ class AccessService:
         return await self.Status(request, context)
 
     async def Encrypt(self, request: pb.EncryptRequest, context: Context) -> pb.SecurityStatus:
-        await self._records.ready()
+        await self._records.wait_ready()
         await self._records.change_trust(lambda trust, _: add_resources(trust, request.resources))
         status = await self.Status(request, context)
         if not status.masters_behind and not status.secrets_behind:
@@ -183,14 +183,14 @@ class AccessService:
 
     async def _drop_history(self) -> None:
         """The history has in plain text what is encrypted now, and would carry it into backups."""
-        await self._records.touch()
+        await self._records.bump_revision()
         with contextlib.suppress(Compacted):
             await self._secrets.compact(self._secrets.revision)
 
     async def RotateAuthority(
         self, request: pb.RotateAuthorityRequest, context: Context
     ) -> pb.SecurityStatus:
-        await self._records.ready()
+        await self._records.wait_ready()
         if request.finish:
             await self._records.change_trust(
                 lambda trust, _: trusts.retire_authorities(trust, self._records.members())
@@ -204,18 +204,18 @@ class AccessService:
     async def RotateSecretKey(
         self, request: pb.RotateSecretKeyRequest, context: Context
     ) -> pb.SecurityStatus:
-        await self._records.ready()
+        await self._records.wait_ready()
         await self._change_keyring(lambda _, keyring: trusts.add_secret_key(keyring))
         return await self.Status(request, context)
 
     async def ExportKeyring(self, request: pb.ExportKeyringRequest, context: Context) -> Keyring:
         await self._records.catch_up()
         if self._keys.trust.stage >= MOVING:
-            await self._keys.ready()
-        return trusts.exported(self._keys.trust, self._keys.keyring)
+            await self._keys.wait_ready()
+        return trusts.export_keyring(self._keys.trust, self._keys.keyring)
 
     async def JoinMaster(self, request: JoinRequest, context: Context) -> Trust:
-        await self._records.ready()
+        await self._records.wait_ready()
         name = request.name
         key = request.public_key
         load_public(key)
@@ -226,11 +226,11 @@ class AccessService:
                     raise AlreadyExists(f"the cluster already has a master named {name}")
             before = self._keys.trust.masters.get(name)
             if before is None or before.public_key != key:
-                await self._credentials.use(token)
+                await self._credentials.count_token_use(token)
 
             def add(trust: Trust, keyring: Keyring) -> None:
-                trusts.register(trust, name, key)
-                trusts.maintain(trust, keyring, self._records.members(), self._records.now_seconds())
+                trusts.register_master(trust, name, key)
+                trusts.distribute_keys(trust, keyring, self._records.members(), self._records.now_seconds())
 
             await self._records.change_trust(add)
         return self._keys.trust

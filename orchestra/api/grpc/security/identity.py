@@ -5,7 +5,12 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.api.requests.tokens import MOUNTED_SECONDS, check_terms, reviewed_request, signed_token
+from orchestra.api.requests.tokens import (
+    MOUNTED_SECONDS,
+    admit_token_request,
+    check_audiences_and_lifetime,
+    signed_token,
+)
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, Kind, ObjectT
@@ -21,7 +26,7 @@ from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import authentication
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
-from orchestra.security.access.authn.credentials import Credentials
+from orchestra.security.access.authn.credentials import CredentialManager
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring.trust import authorities_version
@@ -44,7 +49,7 @@ def joining(gate: Gate, name: str, context: Context) -> Iterator[str]:
     try:
         yield "" if AUTHENTICATED in caller.user.groups else caller.credential
     except (Unauthorized, AlreadyExists) as error:
-        gate.refused("Join", context.peer(), error)
+        gate.log_refusal("Join", context.peer(), error)
         raise
     log.info("a machine has joined", name=name, peer=context.peer(), by=caller.user.name)
 
@@ -57,10 +62,10 @@ class IdentityService:
         self._gate = gate
         self._keys = gate.keys
         self._objects = objects
-        self._credentials = Credentials(gate.records)
+        self._credentials = CredentialManager(gate.credential_cache)
 
     async def Join(self, request: pb.JoinRequest, context: Context) -> pb.Certificate:
-        await self._gate.records.ready()
+        await self._gate.credential_cache.wait_ready()
         with joining(self._gate, request.name, context) as token:
             node = None
             with contextlib.suppress(NotFound):
@@ -73,16 +78,16 @@ class IdentityService:
     async def Renew(self, request: pb.RenewRequest, context: Context) -> AsyncGenerator[pb.Certificate, None]:
         keys = self._keys
         caller = CALLER.get()
-        await keys.until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
+        await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
         # A master that is behind would hand out what the caller has replaced.
-        await self._gate.records.catch_up()
-        credential = self._gate.records.by_id.get(caller.credential)
+        await self._gate.credential_cache.catch_up()
+        credential = self._gate.credential_cache.by_id.get(caller.credential)
         if credential is None or not caller.user.node:
             yield pb.Certificate()
             return
         if request.version == authorities_version(keys.trust):
-            await self._credentials.confirm(credential.id, request.version)
-        await keys.until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
+            await self._credentials.confirm_version(credential.id, request.version)
+        await keys.wait_until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
         yield keys.certificate(caller.user.name, credential.public_key)
 
     async def CreateToken(self, request: pb.TokenRequest, context: Context) -> pb.TokenResponse:
@@ -95,8 +100,8 @@ class IdentityService:
         if node and not request.pod:
             raise Forbidden("node requested token not bound to a pod")
         seconds = request.expiration_seconds or (MOUNTED_SECONDS if node else TOKEN_SECONDS)
-        check_terms(request.audiences, seconds)
-        await self._keys.ready()
+        check_audiences_and_lifetime(request.audiences, seconds)
+        await self._keys.wait_ready()
         pod = await self._pod(request, node) if request.pod else None
         account = self._cached(node, SERVICE_ACCOUNT, namespace, name) or await self._account(namespace, name)
         if (
@@ -108,8 +113,8 @@ class IdentityService:
         if node and pod is not None and not request.audiences and not _has_default_token(pod, account):
             raise Forbidden(f'the pod "{request.pod}" mounts no token of ServiceAccount "{name}"')
         asked = _as_in_kubernetes(request, seconds, pod)
-        spec = (await reviewed_request(self._objects, namespace, name, asked)).spec
-        check_terms(spec.audiences, seconds := spec.expirationSeconds)
+        spec = (await admit_token_request(self._objects, namespace, name, asked)).spec
+        check_audiences_and_lifetime(spec.audiences, seconds := spec.expirationSeconds)
         token, _ = signed_token(
             self._gate, account, spec.audiences, seconds, bound=pod, node=await self._node_of(pod, node),
             holder=caller.credential if node else "",

@@ -4,10 +4,10 @@ from typing import Any
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.paging import page_of
-from orchestra.api.requests.reviews import own_rules, reviewed_user
+from orchestra.api.requests.reviews import caller_rules, reviewed_user
 from orchestra.base.errors import BadRequest
 from orchestra.pb import access_v1_pb2 as pb
-from orchestra.security.access.authn.browser_sessions import Sessions
+from orchestra.security.access.authn.browser_sessions import BrowserSessions
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import Attributes, User
@@ -50,7 +50,7 @@ class ReviewsService:
 
     async def Rules(self, request: pb.RulesRequest, context: Context) -> pb.RulesResponse:
         response = pb.RulesResponse()
-        for rule in await own_rules(self._gate, request.namespace):
+        for rule in await caller_rules(self._gate, request.namespace):
             response.rules.add(
                 verbs=rule.verbs,
                 groups=rule.apiGroups,
@@ -62,17 +62,21 @@ class ReviewsService:
         return pb.RulesResponse(rules=rules, continue_token=token)
 
     async def ReviewToken(self, request: pb.ReviewTokenRequest, context: Context) -> pb.UserInfo:
-        user = (await self._gate.review(request.token, [request.audience] if request.audience else [])).user
+        user = (
+            await self._gate.review_token(request.token, [request.audience] if request.audience else [])
+        ).user
         return pb.UserInfo(name=user.name, groups=user.groups)
 
     async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> Any:
-        await self._gate.records.ready()
+        await self._gate.credential_cache.wait_ready()
         return self._gate.keys.certificate()
 
     async def CreateSession(self, request: pb.CreateSessionRequest, context: Context) -> Any:
-        code = await Sessions(self._gate.records).offer(CALLER.get(), request.ttl_seconds)
+        code = await BrowserSessions(self._gate.credential_cache).create_code(
+            CALLER.get(), request.ttl_seconds
+        )
         return pb.CreateSessionResponse(id=token_id(code), code=code)
 
     async def EndSession(self, request: pb.EndSessionRequest, context: Context) -> Any:
-        await Sessions(self._gate.records).end(request.id, CALLER.get().user.name)
+        await BrowserSessions(self._gate.credential_cache).end(request.id, CALLER.get().user.name)
         return pb.EndSessionResponse()

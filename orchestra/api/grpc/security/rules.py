@@ -11,7 +11,7 @@ from orchestra.objects.kinds import (
     VALIDATING_WEBHOOK_CONFIGURATION,
 )
 from orchestra.objects.kinds.registry import Registry
-from orchestra.security.access.calls import Describe, always, any_user, needs
+from orchestra.security.access.calls import AccessRule, any_user, requires_orchestra_right, requires_right
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 
@@ -24,7 +24,7 @@ _EXTENSIONS: Final = (
 )
 
 
-def _usage(resource: str) -> Describe:
+def _usage(resource: str) -> AccessRule:
     return lambda request: (
         Attributes(
             "get" if request.name else "list",
@@ -36,7 +36,7 @@ def _usage(resource: str) -> Describe:
     )
 
 
-def _for_admins(verb: str, resource: str, *fields: str) -> Describe:
+def _for_admins(verb: str, resource: str, *fields: str) -> AccessRule:
     """Each of these leads to all other rights. fields: of the request, with a name for the audit log."""
     return lambda request: (
         Attributes(verb, ORCHESTRA_GROUP, resource, name="".join(getattr(request, each) for each in fields)),
@@ -44,7 +44,7 @@ def _for_admins(verb: str, resource: str, *fields: str) -> Describe:
     )
 
 
-def _for_name(asked: Attributes, field: str) -> Describe:
+def _for_name(asked: Attributes, field: str) -> AccessRule:
     return lambda request: (asked._replace(name=getattr(request, field)),)
 
 
@@ -55,7 +55,7 @@ def _review_access(request: Any) -> Sequence[Attributes]:
     return (asked,)
 
 
-_SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
+_SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     # Its other methods are in `naming.RIGHTS`.
     "api.v1.Objects": {
         "Kinds": any_user,
@@ -82,32 +82,35 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         for method, verb in (("List", "get"), ("Pull", "create"), ("Remove", "delete"), ("Prune", "delete"))
     },
     "api.v1.Cluster": {
-        "Version": always(Attributes("get", path="/version")),
-        "Status": needs("get", "members"),
-        "Members": needs("list", "members"),
+        "Version": requires_right(Attributes("get", path="/version")),
+        "Status": requires_orchestra_right("get", "members"),
+        "Members": requires_orchestra_right("list", "members"),
         "AddMember": _for_admins("create", "members", "name"),
         "RemoveMember": _for_admins("delete", "members", "member"),
         "PromoteMember": _for_admins("update", "members", "member"),
         "MoveLeader": _for_admins("update", "members", "member"),
-        "Snapshot": needs("get", "snapshots"),
+        "Snapshot": requires_orchestra_right("get", "snapshots"),
         "HomeRoot": any_user,
         "CheckExtensions": lambda request: [Attributes("list", it.group, it.plural) for it in _EXTENSIONS],
     },
     "backups.v1.Backups": {
         # A volume may hold anything, credentials too.
-        "Read": lambda request: (*needs("get", "snapshots")(request), *[EVERYTHING] * request.volumes),
-        "HasVolume": needs("get", "snapshots"),
+        "Read": lambda request: (
+            *requires_orchestra_right("get", "snapshots")(request),
+            *[EVERYTHING] * request.volumes,
+        ),
+        "HasVolume": requires_orchestra_right("get", "snapshots"),
         "PutVolume": _for_admins("update", "snapshots"),
     },
     "agent.v1.Agents": {
         # A session checks the name that it registers. The others need a random id that only that session has.
-        **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), always(CONNECT_AGENT)),
+        **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
         **dict.fromkeys(("Vouch", "Attend"), _for_name(CONNECT_AGENT, "node")),
-        "FindImage": always(CONNECT_AGENT),
+        "FindImage": requires_right(CONNECT_AGENT),
     },
     "identity.v1.Identity": {
         "Join": _for_name(JOIN_AGENT, "name"),
-        "Renew": always(CONNECT_AGENT),
+        "Renew": requires_right(CONNECT_AGENT),
         # Nodes and users are checked in different ways.
         "CreateToken": any_user,
     },
@@ -115,14 +118,14 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
         **dict.fromkeys(("CreateSession", "EndSession"), any_user),
         "ReviewAccess": _review_access,
-        "ReviewToken": always(Attributes("create", "authentication.k8s.io", "tokenreviews")),
+        "ReviewToken": requires_right(Attributes("create", "authentication.k8s.io", "tokenreviews")),
     },
     "access.v1.Access": {
         "CreateJoinToken": _for_admins("create", "jointokens"),
         "CreateUser": _for_admins("create", "users", "name"),
-        "ListCredentials": needs("list", "credentials"),
+        "ListCredentials": requires_orchestra_right("list", "credentials"),
         "Revoke": _for_admins("delete", "credentials", "token", "user", "node", "master"),
-        "Status": needs("get", "security"),
+        "Status": requires_orchestra_right("get", "security"),
         **dict.fromkeys(
             ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _for_admins("update", "security")
         ),
@@ -132,7 +135,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
 }
 
 
-def rules_for(kinds: Registry) -> Mapping[str, Describe]:
+def rules_for(kinds: Registry) -> Mapping[str, AccessRule]:
     """The rule of each method by its path, at a master that serves these kinds."""
     return {
         **{f"/orchestra.api.v1.Objects/{method}": rule_of(kinds, method) for method in RIGHTS},

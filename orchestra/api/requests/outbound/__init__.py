@@ -16,7 +16,7 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import ExtensionResponse, ExtensionServer, Headers
 
 if TYPE_CHECKING:
-    from orchestra.api.requests.outbound.pools import Pools
+    from orchestra.api.requests.outbound.pools import ConnectionPools
 
 
 class Outbound:
@@ -30,11 +30,11 @@ class Outbound:
     ) -> None:
         # The first arguments of `ConnectionPools`.
         self._parts = objects, pod_streams, leader_changed
-        self._pools: Pools | None = None
+        self._pools: ConnectionPools | None = None
         # Returns the client certificate for aggregated servers. A master with keys sets it before it serves.
         self.front_proxy: Callable[[], Tls | None] = lambda: None
 
-    async def pools(self) -> "Pools":
+    async def pools(self) -> "ConnectionPools":
         """Returns the connection pools, and creates them at the first call."""
         if self._pools is None:
             module = await import_in_thread("orchestra.api.requests.outbound.pools")

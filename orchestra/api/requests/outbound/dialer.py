@@ -14,42 +14,42 @@ from functools import partial
 from orchestra.aio.pipes import PIPE_CHUNK_BYTES, Pipe
 from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.waiting import first_of
-from orchestra.api.requests.tunnel import Connection
+from orchestra.api.requests.tunnel import ByteStream
 from orchestra.base.errors import ApiError, Unavailable
-from orchestra.security.access.calls import CALLER, AsMaster
+from orchestra.security.access.calls import CALLER, MasterCaller
 from orchestra.store.kv.contract import StoreUnavailable
 
 # Connects when it is entered, and disconnects when it is left.
-Dialling = AbstractAsyncContextManager[Connection]
+Connector = AbstractAsyncContextManager[ByteStream]
 
 
-class Line:
+class BackgroundConnection:
     """A `ByteStream` with its own reading task, so that it notices a disconnect even while it is idle.
 
     It fails when `leader_changed` returns, because the previous leader may never close a tunnel.
     """
 
-    def __init__(self, dialling: Dialling, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
+    def __init__(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
         # The received bytes that have not been read.
         self._inbox = Pipe()
-        self._connection: Connection | None = None
+        self._connection: ByteStream | None = None
         # Set once the attempt to connect has succeeded or failed.
-        self._settled = asyncio.Event()
+        self._connect_finished = asyncio.Event()
         self._failure: Exception | None = None
         # The task has an empty context, so that it does not run as the caller of the first request.
         self.task = asyncio.create_task(
-            self._run(dialling, leader_changed), name="outbound", context=contextvars.Context()
+            self._run(connector, leader_changed), name="outbound", context=contextvars.Context()
         )
-        self.task.add_done_callback(self._ended)
+        self.task.add_done_callback(self._on_task_done)
 
     @property
-    def is_quiet(self) -> bool:
+    def is_drained(self) -> bool:
         """Whether the connection is open and has no unread data."""
         return self._inbox.read_would_block
 
     async def connected(self) -> None:
         """Waits until the server has accepted the connection. Raises: ApiError, OSError."""
-        await self._settled.wait()
+        await self._connect_finished.wait()
         if self._connection is None:
             raise self._failure or ConnectionAbortedError("the master has closed the connection")
 
@@ -74,23 +74,23 @@ class Line:
         self._inbox.discard()
         self.task.cancel()
 
-    def _ended(self, _: object) -> None:
+    def _on_task_done(self, _: object) -> None:
         self._inbox.end()
-        self._settled.set()
+        self._connect_finished.set()
 
-    async def _run(self, dialling: Dialling, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
-        CALLER.set(AsMaster())
+    async def _run(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
+        CALLER.set(MasterCaller())
         try:
             if leader_changed is None:
-                await first_of(self._receive(dialling))
+                await first_of(self._receive(connector))
             else:
-                await first_of(self._receive(dialling), _fail_after(leader_changed))
+                await first_of(self._receive(connector), _fail_after(leader_changed))
         except (ApiError, OSError) as error:
             self._failure = error
 
-    async def _receive(self, dialling: Dialling) -> None:
-        async with dialling as self._connection:
-            self._settled.set()
+    async def _receive(self, connector: Connector) -> None:
+        async with connector as self._connection:
+            self._connect_finished.set()
             while data := await self._connection.read():
                 self._inbox.put(data)
                 await self._inbox.wait_for_room()
@@ -124,20 +124,20 @@ class _Socket:
 
 
 @asynccontextmanager
-async def dial(host: str, port: int) -> AsyncIterator[Connection]:
+async def dial(host: str, port: int) -> AsyncIterator[ByteStream]:
     """Connects from this machine, to the first address of `host` that answers. Raises: OSError."""
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        address_infos = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except UnicodeError:
         raise socket.gaierror from None
 
     async def connect(address: str) -> _Socket:
         return _Socket(*await asyncio.open_connection(address, port))
 
-    async def discard(late: _Socket) -> None:
-        late.close()
+    async def discard(unused: _Socket) -> None:
+        unused.close()
 
-    attempts = [partial(connect, str(socket_address[0])) for *_, socket_address in found]
+    attempts = [partial(connect, str(socket_address[0])) for *_, socket_address in address_infos]
     _, connection = await first_to_succeed(attempts, (OSError,), discard)
     with closing(connection):
         yield connection

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 import h11
 
 from orchestra.aio.memory import release_memory_soon
-from orchestra.api.requests.http_responses import PACKED, headers_of, next_event
-from orchestra.api.requests.outbound.dialer import Line
+from orchestra.api.requests.http_responses import ZLIB_WBITS_BY_ENCODING, headers_of, next_event
+from orchestra.api.requests.outbound.dialer import BackgroundConnection
 from orchestra.api.requests.tunnel import TlsTunnel
 from orchestra.objects.network.proxy_targets import Place
 from orchestra.store.objects.extension_client import FailureCause, Headers, RemoteError
@@ -22,12 +22,12 @@ _HEAD_BYTES_MAX: Final = 256 << 10
 # A response body beyond this size is large, and only a few of those are read concurrently.
 _LARGE_BYTES: Final = 256 << 10
 # How much is decompressed before yielding to the event loop.
-_UNPACKED_PIECE_BYTES: Final = 1 << 20
+_DECOMPRESSED_PIECE_BYTES: Final = 1 << 20
 # A larger request body is sent by a separate task, because the server may respond before it has read it all.
 _SMALL_BYTES: Final = 128 << 10
 
 
-class Sending(NamedTuple):
+class OutboundRequest(NamedTuple):
     """A request. Its headers must not include Host, and may include Content-Length only with `read_body`."""
 
     method: str
@@ -35,20 +35,20 @@ class Sending(NamedTuple):
     headers: Headers
     body: bytes = b""
     # For a streamed body: returns the next piece, and b"" at the end.
-    more: Callable[[], Awaitable[bytes]] | None = None
+    read_body: Callable[[], Awaitable[bytes]] | None = None
     # Whether the request may be retried, because it does no harm if the server gets it twice.
     is_repeatable: bool = True
 
 
-class Link:
+class HttpConnection:
     """One connection. After `send_request`, `status` and `headers` are those of the response.
 
-    `place` is the server's address and port, and `tls` is the TLS session on top of `transport`.
+    `endpoint` is the server's address and port, and `tls` is the TLS session on top of `transport`.
     """
 
-    def __init__(self, place: Place, line: Line, tls: TlsTunnel) -> None:
-        self.place = place
-        self.line = line
+    def __init__(self, endpoint: Place, transport: BackgroundConnection, tls: TlsTunnel) -> None:
+        self.endpoint = endpoint
+        self.transport = transport
         self.tls = tls
         self.status = 0
         self.headers: Headers = ()
@@ -62,24 +62,24 @@ class Link:
         """The bytes that were received after the response, such as after 101 Switching Protocols."""
         return self._http.trailing_data[0]
 
-    async def ask(self, host: str, sending: Sending) -> None:
+    async def send_request(self, host: str, request: OutboundRequest) -> None:
         """Sends a request, and waits for the head of its response.
 
         Raises: ApiError, OSError, h11.ProtocolError.
         """
         http = self._http
-        headers = [("host", host), *sending.headers]
-        if sending.more is not None:
+        headers = [("host", host), *request.headers]
+        if request.read_body is not None:
             if not any(name == "content-length" for name, _ in headers):
                 headers.append(("transfer-encoding", "chunked"))
-        elif sending.body or sending.method in ("POST", "PUT", "PATCH"):
-            headers.append(("content-length", str(len(sending.body))))
+        elif request.body or request.method in ("POST", "PUT", "PATCH"):
+            headers.append(("content-length", str(len(request.body))))
         fields = [(name.title().encode(), value.strip().encode(errors="replace")) for name, value in headers]
-        head = http.send(h11.Request(method=sending.method, target=sending.target, headers=fields))
-        if sending.more is None and len(sending.body) <= _SMALL_BYTES:
-            await self.tls.write(head + http.send(h11.Data(sending.body)) + http.send(h11.EndOfMessage()))
+        head = http.send(h11.Request(method=request.method, target=request.target, headers=fields))
+        if request.read_body is None and len(request.body) <= _SMALL_BYTES:
+            await self.tls.write(head + http.send(h11.Data(request.body)) + http.send(h11.EndOfMessage()))
         else:
-            self._sender = asyncio.create_task(self._send(head, sending))
+            self._sender = asyncio.create_task(self._send(head, request))
         while True:
             event = await next_event(http, self.tls)
             assert isinstance(event, h11.Response | h11.InformationalResponse)
@@ -89,26 +89,26 @@ class Link:
                 self.headers = headers_of(event)
                 return
 
-    async def _send(self, head: bytes, sending: Sending) -> None:
+    async def _send(self, head: bytes, request: OutboundRequest) -> None:
         try:
             await self.tls.write(head)
-            for at in range(0, len(sending.body), _SMALL_BYTES):
-                await self.tls.write(self._http.send(h11.Data(sending.body[at : at + _SMALL_BYTES])))
-            if sending.more is not None:
-                while data := await sending.more():
+            for at in range(0, len(request.body), _SMALL_BYTES):
+                await self.tls.write(self._http.send(h11.Data(request.body[at : at + _SMALL_BYTES])))
+            if request.read_body is not None:
+                while data := await request.read_body():
                     await self.tls.write(self._http.send(h11.Data(data)))
             if end := self._http.send(h11.EndOfMessage()):
                 await self.tls.write(end)
         except (OSError, h11.ProtocolError):
             # The body is incomplete. Closing the connection reports that to the server and to the reader.
-            self.line.close()
+            self.transport.close()
 
     async def read(self) -> bytes:
         """Returns the next piece of the body, and b"" at its end. It raises like `send_request`."""
         event = await next_event(self._http, self.tls)
         return bytes(event.data) if isinstance(event, h11.Data) else b""
 
-    async def read_all(self, limit: int, room: asyncio.Semaphore) -> bytes:
+    async def read_all(self, limit: int, large_reads: asyncio.Semaphore) -> bytes:
         """Returns the whole body, decompressed. A large body is read only while holding `large_reads`.
 
         Raises: the errors of `send_request`, zlib.error, and RemoteError beyond `limit` bytes.
@@ -119,7 +119,7 @@ class Link:
                 body += piece
                 if len(body) > _LARGE_BYTES:
                     release_memory_soon()
-                    async with room:
+                    async with large_reads:
                         try:
                             async for rest in pieces:
                                 body += rest
@@ -133,9 +133,9 @@ class Link:
         """Yields the decompressed body. `limit` applies to both the received and the decompressed size."""
         headers = dict(self.headers)
         received = 0
-        unpacked = 0
-        wbits = PACKED.get(headers.get("content-encoding", "").lower())
-        unpacker = zlib.decompressobj(wbits) if wbits else None
+        decompressed = 0
+        wbits = ZLIB_WBITS_BY_ENCODING.get(headers.get("content-encoding", "").lower())
+        decompressor = zlib.decompressobj(wbits) if wbits else None
 
         def check(size: int) -> None:
             if size > limit:
@@ -145,30 +145,30 @@ class Link:
         while data := await self.read():
             received += len(data)
             check(received)
-            if unpacker is None:
+            if decompressor is None:
                 yield data
                 continue
-            while not unpacker.eof:
-                piece = unpacker.decompress(data, _UNPACKED_PIECE_BYTES)
+            while not decompressor.eof:
+                piece = decompressor.decompress(data, _DECOMPRESSED_PIECE_BYTES)
                 if not piece:
                     break
-                unpacked += len(piece)
-                check(unpacked)
+                decompressed += len(piece)
+                check(decompressed)
                 yield piece
-                data = unpacker.unconsumed_tail
+                data = decompressor.unconsumed_tail
                 await asyncio.sleep(0)
-        if unpacker is not None and received and not unpacker.eof:
+        if decompressor is not None and received and not decompressor.eof:
             raise zlib.error("the compressed body has broken off")
 
     def recycle(self) -> bool:
         """Prepares for another request, and returns whether the connection can carry one."""
         with suppress(h11.LocalProtocolError):
             self._http.start_next_cycle()
-            return not self.early_bytes and self.tls.is_quiet and self.line.is_quiet
+            return not self.early_bytes and self.tls.is_drained and self.transport.is_drained
         return False
 
     def close(self) -> None:
         """Closes the connection."""
         if self._sender is not None:
             self._sender.cancel()
-        self.line.close()
+        self.transport.close()

@@ -20,7 +20,7 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 
 
-async def places_of(objects: ObjectStore, server: ExtensionServer) -> tuple[list[Place], bool]:
+async def resolve_endpoints(objects: ObjectStore, server: ExtensionServer) -> tuple[list[Place], bool]:
     """Returns a server's ready endpoints, and whether its pods may sleep. Only then can the list be empty.
 
     Raises: RemoteError, ApiError.
@@ -41,16 +41,18 @@ async def places_of(objects: ObjectStore, server: ExtensionServer) -> tuple[list
         )
     slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
     listed = slices.items
-    found = ready_endpoints(service, listed, ports[0].name)
-    if not found and not service_may_sleep(listed):
+    endpoints = ready_endpoints(service, listed, ports[0].name)
+    if not endpoints and not service_may_sleep(listed):
         # kube-apiserver calls the cluster IP, which falls back on terminating pods.
-        found = ready_endpoints(service, listed, ports[0].name, is_last_resort)
-    if not found and not are_connections_held(slices.items):
+        endpoints = ready_endpoints(service, listed, ports[0].name, is_last_resort)
+    if not endpoints and not are_connections_held(slices.items):
         raise RemoteError(FailureCause.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
-    return found, service_may_sleep(slices.items)
+    return endpoints, service_may_sleep(slices.items)
 
 
-async def way_to(objects: ObjectStore, server: ExtensionServer, place: Place) -> streams.StreamRequest | None:
+async def tunnel_request_for(
+    objects: ObjectStore, server: ExtensionServer, endpoint: Place
+) -> streams.StreamRequest | None:
     """Returns the request for a tunnel to an endpoint, or None to connect directly. Raises: ApiError."""
     if server.service is None:
         return None
@@ -58,19 +60,19 @@ async def way_to(objects: ObjectStore, server: ExtensionServer, place: Place) ->
     # This marks the tunnel as a Service proxy, so the agent does not connect to a port that listens only on
     # the pod's loopback interface, as it would for port forwarding.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
-    port = streams.PortRequest(port=place.port, proxy=right, for_master=True)
-    if place.pod:
-        pods = [await objects.get(POD, namespace, place.pod)]
-    elif node := await _node_at(objects, place.address):
+    port = streams.PortRequest(port=endpoint.port, proxy=right, for_master=True)
+    if endpoint.pod:
+        pods = [await objects.get(POD, namespace, endpoint.pod)]
+    elif node := await _node_at(objects, endpoint.address):
         port.node = node
         return streams.StreamRequest(namespace=namespace, port=port)
     else:
-        having = parse_field_selector(f"status.podIP={place.address}", core.Pod)
-        pods = [each for each in (await objects.list(POD, fields=having)).items if _owns_address(each)]
+        by_address = parse_field_selector(f"status.podIP={endpoint.address}", core.Pod)
+        pods = [each for each in (await objects.list(POD, fields=by_address)).items if _owns_address(each)]
     if not pods:
         return None
     pod = pods[0]
-    port.port = declared_port(pod, place.port)
+    port.port = declared_port(pod, endpoint.port)
     return streams.StreamRequest(namespace=pod.metadata.namespace, pod=pod.metadata.name, port=port)
 
 
@@ -82,7 +84,7 @@ def _owns_address(pod: core.Pod) -> bool:
 async def _node_at(objects: ObjectStore, address: str) -> str:
     """Returns the name of the ready node whose first InternalIP is this address, or ""."""
     for node in (await objects.list(NODE)).items:
-        own = next((each.address for each in node.status.addresses if each.type == "InternalIP"), "")
-        if own == address and is_ready(node):
+        internal_ip = next((each.address for each in node.status.addresses if each.type == "InternalIP"), "")
+        if internal_ip == address and is_ready(node):
             return str(node.metadata.name)
     return ""

@@ -12,47 +12,47 @@ from functools import lru_cache
 
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import load_certificate
-from orchestra.api.requests.tunnel import Connection, TlsTunnel
+from orchestra.api.requests.tunnel import ByteStream, TlsTunnel
 from orchestra.base.go_x509.certificate import Certificate
 from orchestra.base.go_x509.pem import bundle_problem
 from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
 from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 
 
-class Securing:
+class TlsClient:
     """The TLS client for one server. `client_certificate` is the certificate that the master presents."""
 
-    def __init__(self, server: ExtensionServer, own: Tls | None) -> None:
-        self._own = own
+    def __init__(self, server: ExtensionServer, client_certificate: Tls | None) -> None:
+        self._client_certificate = client_certificate
         self._server = server
         # The parsed caBundle. It is empty until the first connection.
         self._trusted: Sequence[Certificate] = ()
 
-    async def secure(self, line: Connection) -> TlsTunnel:
+    async def secure(self, stream: ByteStream) -> TlsTunnel:
         """Performs the handshake, and verifies the server. Raises: RemoteError, ApiError, OSError."""
         server = self._server
-        is_checked_here = bool(server.ca_bundle) and not server.skips_verification
-        if is_checked_here and not self._trusted:
+        verifies_ca_bundle = bool(server.ca_bundle) and not server.skips_verification
+        if verifies_ca_bundle and not self._trusted:
             self._trusted = await asyncio.to_thread(read_bundle, server.ca_bundle)
             if not self._trusted:
                 why = bundle_problem(server.ca_bundle) or "no valid certificate authority data seen"
                 raise RemoteError(FailureCause.CERTIFICATE, f"unable to load root certificates: {why}")
         context = await asyncio.to_thread(
-            _context, not server.ca_bundle and not server.skips_verification, self._own
+            _context, not server.ca_bundle and not server.skips_verification, self._client_certificate
         )
         try:
-            secured = TlsTunnel(line, context, server.host.removesuffix("."))
+            secured = TlsTunnel(stream, context, server.host.removesuffix("."))
             await secured.handshake()
-            if is_checked_here:
-                shown = secured.certificates()
+            if verifies_ca_bundle:
+                chain = secured.certificates()
                 now = datetime.now(UTC)
-                await asyncio.to_thread(verify_server, shown, self._trusted, server.host, now)
+                await asyncio.to_thread(verify_server, chain, self._trusted, server.host, now)
         except Untrusted as error:
             raise RemoteError(
                 FailureCause.CERTIFICATE, f"tls: failed to verify certificate: {error}"
             ) from None
         except ssl.SSLCertVerificationError as error:
-            why = f"x509: {_said_by_go(error)} (there is no caBundle, so the system's authorities count)"
+            why = f"x509: {_go_error_text(error)} (there is no caBundle, so the system's authorities count)"
             raise RemoteError(FailureCause.CERTIFICATE, f"tls: failed to verify certificate: {why}") from None
         except ssl.SSLError as error:
             raise tls_failure(error) from None
@@ -70,20 +70,20 @@ def tls_failure(error: ssl.SSLError) -> RemoteError:
     )
 
 
-def _said_by_go(error: ssl.SSLCertVerificationError) -> str:
+def _go_error_text(error: ssl.SSLCertVerificationError) -> str:
     # OpenSSL's codes for a chain that ends at no trusted certificate.
     is_unknown = error.verify_code in (2, 18, 19, 20, 21)
     return "certificate signed by unknown authority" if is_unknown else error.verify_message.rstrip(".")
 
 
 @lru_cache(8)
-def _context(trusts_system: bool, own: Tls | None) -> ssl.SSLContext:
+def _context(trusts_system: bool, client_certificate: Tls | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # Go accepts RSA keys of 1024 bits, and Python's default security level does not.
     context.set_ciphers("@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES")
     context.set_alpn_protocols(["http/1.1"])
-    if own is not None:
-        load_certificate(context, own)
+    if client_certificate is not None:
+        load_certificate(context, client_certificate)
     if trusts_system:
         context.hostname_checks_common_name = False
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

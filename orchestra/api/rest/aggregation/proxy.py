@@ -6,8 +6,8 @@ from urllib.parse import quote, unquote
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import Headers, HttpRequest
-from orchestra.api.requests.outbound.http_connection import Link, Sending
-from orchestra.api.requests.outbound.pools import BROKEN, Pools
+from orchestra.api.requests.outbound.http_connection import HttpConnection, OutboundRequest
+from orchestra.api.requests.outbound.pools import CONNECTION_ERRORS, ConnectionPools
 from orchestra.api.rest.calls import SILENCE_SECONDS, Call
 from orchestra.api.rest.pods.reverse_proxy import end_to_end, escaped, passed_headers, splice
 from orchestra.base.errors import BadRequest, Unavailable
@@ -25,7 +25,7 @@ _REDIRECTED: Final = "the backend attempted to redirect this request, which is n
 
 
 async def pass_on(
-    call: Call, pools: Pools, service: "apiregistration.APIService", *, is_stream: bool
+    call: Call, pools: ConnectionPools, service: "apiregistration.APIService", *, is_stream: bool
 ) -> None:
     """Streams the server's response to the client. Raises: ApiError, and ConnectionError if it breaks off."""
     request = call.request
@@ -58,7 +58,7 @@ def identity_headers(user: User) -> Headers:
     return headers
 
 
-async def _sending(call: Call) -> Sending:
+async def _sending(call: Call) -> OutboundRequest:
     request = call.request
     target = call.target
     path = request.target.partition("?")[0]
@@ -81,7 +81,7 @@ async def _sending(call: Call) -> Sending:
     headers += (*identity_headers(CALLER.get().user), *[("connection", "Upgrade")] * bool(upgrade))
     query = f"?{target.query.raw}" if target.query.raw else ""
     is_repeatable = request.method in ("GET", "HEAD") and is_whole and not upgrade
-    return Sending(
+    return OutboundRequest(
         request.method,
         escaped(path + query),
         headers,
@@ -91,7 +91,7 @@ async def _sending(call: Call) -> Sending:
     )
 
 
-async def _answer(request: HttpRequest, link: Link) -> None:
+async def _answer(request: HttpRequest, link: HttpConnection) -> None:
     if (
         300 <= link.status < 400
         and link.status != 304
@@ -107,5 +107,5 @@ async def _answer(request: HttpRequest, link: Link) -> None:
         await request.begin(link.status, end_to_end(link.headers))
         while data := await link.read():
             await request.write(data, SILENCE_SECONDS)
-    except BROKEN as error:
+    except CONNECTION_ERRORS as error:
         raise ConnectionAbortedError("the response has broken off") from error

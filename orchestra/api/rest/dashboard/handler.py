@@ -14,7 +14,7 @@ from orchestra.api.rest.server import error_reply
 from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import ApiError, BadRequest, NotSupported, Unauthorized, Unavailable
 from orchestra.base.system.local_sockets import is_local
-from orchestra.security.access.authn.browser_sessions import Sessions
+from orchestra.security.access.authn.browser_sessions import BrowserSessions
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
@@ -45,7 +45,7 @@ class Dashboard:
             return await (self._session(request) if path == "/session" else _file(request, path))
         except ApiError as error:
             if isinstance(error, Unauthorized):
-                self._gate.refused(f"{request.method} {PREFIX}/session", request.peer(), error)
+                self._gate.log_refusal(f"{request.method} {PREFIX}/session", request.peer(), error)
             return error_reply(request, error)
 
     async def _session(self, request: HttpRequest) -> HttpResponse:
@@ -58,11 +58,11 @@ class Dashboard:
             raise BadRequest(
                 "a browser on another machine signs in over TLS only: run `orchestra dashboard` there"
             )
-        sessions = Sessions(self._gate.records)
+        sessions = BrowserSessions(self._gate.credential_cache)
         try:
             async with asyncio.timeout(_SESSION_SECONDS):
                 if request.method == "DELETE":
-                    await sessions.end_own(shown)
+                    await sessions.end_by_token(shown)
                     return HttpResponse(204)
                 return json_reply({"token": await sessions.begin(shown)}, ("cache-control", "no-store"))
         except (StoreUnavailable, TimeoutError):

@@ -1,7 +1,7 @@
 """The routes of metrics.k8s.io and of nodes/proxy."""
 
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.requests.usage import Usage
+from orchestra.api.requests.usage import MetricsService
 from orchestra.api.rest.calls import ANY_VERB, Route
 from orchestra.api.rest.monitoring.kubelet import Kubelet
 from orchestra.api.rest.monitoring.usage import UsageApi
@@ -11,7 +11,9 @@ from orchestra.pb.rest_v1_pb2 import NodeMetrics, PodMetrics
 from orchestra.store.objects import ObjectStore
 
 
-def add_monitoring(routes: Routes, objects: ObjectStore, usage: Usage, pod_streams: PodStreams) -> None:
+def add_monitoring(
+    routes: Routes, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams
+) -> None:
     """Adds the routes that show the agents' measurements."""
     api = UsageApi(usage, objects.clock)
     version = "metrics.k8s.io/v1beta1"

@@ -5,9 +5,9 @@ from typing import Final, cast
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.requests.objects import selectors
+from orchestra.api.requests.objects import parse_selectors
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.requests.usage import Usage
+from orchestra.api.requests.usage import MetricsService
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.proxy import Proxy
@@ -36,7 +36,7 @@ _EXPOSITION: Final = (("content-type", "text/plain; version=0.0.4; charset=utf-8
 class Kubelet:
     """An agent listens on no port. So the master makes a kubelet's pages from what the agent measures."""
 
-    def __init__(self, objects: ObjectStore, usage: Usage, pod_streams: PodStreams) -> None:
+    def __init__(self, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams) -> None:
         self._objects = objects
         self._usage = usage
         self._pod_streams = pod_streams
@@ -66,7 +66,7 @@ class Kubelet:
             return HttpResponse(200, (("content-type", "text/plain; charset=utf-8"),), b"ok")
         if stats.exposition:
             return HttpResponse(200, _EXPOSITION, stats.exposition.encode())
-        _, fields = selectors(POD, "", f"spec.nodeName={target.name}")
+        _, fields = parse_selectors(POD, "", f"spec.nodeName={target.name}")
         encoded = (await self._objects.list_encoded(POD, "", fields=fields)).items
         if page == "pods":
             return await _send_pods(call, encoded)

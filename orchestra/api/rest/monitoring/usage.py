@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.requests.usage import Usage
+from orchestra.api.requests.usage import MetricsService
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
 from orchestra.base.clock import Clock
@@ -27,7 +27,7 @@ _WINDOW_MS_MIN = 1000
 class UsageApi:
     """Answers get and list. What has not been measured yet is missing, as with metrics-server."""
 
-    def __init__(self, usage: Usage, clock: Clock) -> None:
+    def __init__(self, usage: MetricsService, clock: Clock) -> None:
         self._usage = usage
         self._clock = clock
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.pipes import Pipe
 from orchestra.aio.rpc.web import HttpRequest
-from orchestra.api.requests.pod_streams import PodStreams, complete, find_pod
+from orchestra.api.requests.pod_streams import PodStreams, complete_stream_request, find_pod
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.channels import Channel, serve
 from orchestra.api.rest.pods.spdy_connection import OPEN_SECONDS, SpdyLink, choose_version, switched
@@ -63,7 +63,7 @@ class Commands:
         asked.container = query.text("container")
         # After the upgrade an error has no HTTP status any more, so the pod is checked here first.
         pod = await placed_pod(self._objects, call)
-        complete(asked, pod)
+        complete_stream_request(asked, pod)
         wanted = {each for each in (_STDIN, _STDOUT, _STDERR) if query.flag(each)}
         if is_tty := query.flag("tty"):
             wanted.discard(_STDERR)

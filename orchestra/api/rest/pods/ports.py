@@ -80,7 +80,7 @@ class Ports:
         with contextlib.suppress(ConnectionError), contextlib.ExitStack() as held:
             held.callback(data.inbox.discard)
             try:
-                held.callback(CALLER.get().hold())
+                held.callback(CALLER.get().count_stream())
                 async with tunnel_to(self._pod_streams, asked, data.inbox) as tunnel:
                     while piece := await tunnel.read():
                         await data.write(piece)

@@ -13,7 +13,7 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.requests.service_wakeup import in_use
+from orchestra.api.requests.service_wakeup import keep_service_awake
 from orchestra.api.rest.calls import Call
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
@@ -77,7 +77,9 @@ class Proxy:
         async with AsyncExitStack() as stack:
             try:
                 async with asyncio.timeout(HOLD_SECONDS):
-                    await stack.enter_async_context(in_use(self._pod_streams, namespace, target.name))
+                    await stack.enter_async_context(
+                        keep_service_awake(self._pod_streams, namespace, target.name)
+                    )
                     # Endpoints that were just being withdrawn return within moments.
                     while are_connections_held(slices := await self._slices(service)):  # noqa: ASYNC110
                         await asyncio.sleep(_RETRY_SECONDS)

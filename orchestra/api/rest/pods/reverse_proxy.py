@@ -12,9 +12,9 @@ import h11
 from orchestra.aio.pipes import Pipe
 from orchestra.aio.rpc.web import Headers, HttpRequest
 from orchestra.aio.waiting import first_of
-from orchestra.api.requests.http_responses import PACKED, headers_of, next_event
+from orchestra.api.requests.http_responses import ZLIB_WBITS_BY_ENCODING, headers_of, next_event
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.requests.tunnel import Connection, TlsTunnel, tunnel_to
+from orchestra.api.requests.tunnel import ByteStream, TlsTunnel, tunnel_to
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.link_rewriting import HtmlRewriter, Links
 from orchestra.base.errors import BadRequest, Unavailable
@@ -64,7 +64,7 @@ async def exchange(
     head = _head(http, call, prefix, host, has_body=bool(first))
     try:
         async with tunnel_to(pod_streams, asked, Pipe()) as tunnel:
-            port: Connection = tunnel
+            port: ByteStream = tunnel
             if scheme == "https":
                 port = secured = TlsTunnel(tunnel)
                 await secured.handshake()
@@ -132,7 +132,7 @@ def end_to_end(headers: Headers) -> list[tuple[str, str]]:
     return [(name, value) for name, value in headers if name not in dropped]
 
 
-async def _send_body(request: HttpRequest, data: bytes, http: h11.Connection, port: Connection) -> None:
+async def _send_body(request: HttpRequest, data: bytes, http: h11.Connection, port: ByteStream) -> None:
     """Never returns, because the response decides when the exchange ends."""
     while data:
         await port.write(http.send(h11.Data(data)))
@@ -142,7 +142,7 @@ async def _send_body(request: HttpRequest, data: bytes, http: h11.Connection, po
     await asyncio.Event().wait()
 
 
-async def _answer(request: HttpRequest, http: h11.Connection, port: Connection, links: Links) -> None:
+async def _answer(request: HttpRequest, http: h11.Connection, port: ByteStream, links: Links) -> None:
     while not isinstance(head := await next_event(http, port), h11.Response):
         if isinstance(head, h11.InformationalResponse) and head.status_code == 101:
             await splice(request, headers_of(head), http.trailing_data[0], port)
@@ -155,7 +155,7 @@ async def _answer(request: HttpRequest, http: h11.Connection, port: Connection, 
     body = _body(http, port)
     encoding = found.get("content-encoding", "").lower()
     is_page = found.get("content-type", "").partition(";")[0].strip().lower() == "text/html"
-    if is_page and head.status_code != 206 and (not encoding or encoding in PACKED):
+    if is_page and head.status_code != 206 and (not encoding or encoding in ZLIB_WBITS_BY_ENCODING):
         headers = [each for each in headers if each[0] not in ("content-length", "content-encoding")]
         body = _rewritten(body, links, encoding)
     await request.begin(head.status_code, headers)
@@ -163,14 +163,14 @@ async def _answer(request: HttpRequest, http: h11.Connection, port: Connection, 
         await request.write(data)
 
 
-async def _body(http: h11.Connection, port: Connection) -> AsyncIterator[bytes]:
+async def _body(http: h11.Connection, port: ByteStream) -> AsyncIterator[bytes]:
     while isinstance(event := await next_event(http, port), h11.Data):
         yield bytes(event.data)
 
 
 async def _rewritten(body: AsyncIterator[bytes], links: Links, encoding: str) -> AsyncIterator[bytes]:
     page = HtmlRewriter(links)
-    unpacker = zlib.decompressobj(PACKED[encoding]) if encoding else None
+    unpacker = zlib.decompressobj(ZLIB_WBITS_BY_ENCODING[encoding]) if encoding else None
 
     def pieces(data: bytes) -> Iterator[bytes]:
         if unpacker is None:
@@ -187,14 +187,14 @@ async def _rewritten(body: AsyncIterator[bytes], links: Links, encoding: str) ->
     yield page.feed(b"")
 
 
-async def splice(request: HttpRequest, headers: Headers, early: bytes, port: Connection) -> None:
+async def splice(request: HttpRequest, headers: Headers, early: bytes, port: ByteStream) -> None:
     """Switches protocols as the port has, and carries bytes both ways. `early` has come with its headers."""
     await request.switch(headers)
     await request.write(early)
     await first_of(_copy(request, port), _copy(port, request))
 
 
-async def _copy(source: Connection, sink: Connection) -> None:
+async def _copy(source: ByteStream, sink: ByteStream) -> None:
     with suppress(ConnectionError):
         while data := await source.read():
             await sink.write(data)

@@ -14,7 +14,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT
 from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, ACCOUNT_UID, TOKEN_TYPE
 from orchestra.pb import core
-from orchestra.security.pki.service_account_tokens import claimed_secret
+from orchestra.security.pki.service_account_tokens import unverified_secret_binding
 from orchestra.store.informer import latest
 
 # Releases up to 0.5.0 noted in this annotation what the token itself says. Terraform saw it as drift.
@@ -77,7 +77,7 @@ class TokenSecretsReconciler:
         metadata = secret.metadata
         annotations = secret.metadata.annotations
         token = secret.data.get(service_account_files.TOKEN, b"")
-        claimed = claimed_secret(token)
+        claimed = unverified_secret_binding(token)
         if token and claimed is None:
             return DONE
         await self._accounts.wait_revision(int(metadata.resourceVersion))
@@ -102,6 +102,9 @@ class TokenSecretsReconciler:
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
         key = await self._authority.token_key()
         annotations.pop(_FORMER_ANNOTATION, None)
-        if claimed_secret(data.get(service_account_files.TOKEN, b"")) != (key, secret.metadata.uid):
+        if unverified_secret_binding(data.get(service_account_files.TOKEN, b"")) != (
+            key,
+            secret.metadata.uid,
+        ):
             data[service_account_files.TOKEN] = self._authority.token(key, account, secret).encode()
         return filled

@@ -63,8 +63,8 @@ class RevisionHistory:
     ) -> None:
         """Deletes old revisions beyond spec.revisionHistoryLimit.
 
-        `history` is the result of `ensure`. `in_use` has the names or hashes of the revisions that must stay,
-        because existing or future pods use them.
+        `history` is the result of `ensure`. `keep_service_awake` has the names or hashes of the revisions
+        that must stay, because existing or future pods use them.
         """
         for revision in revisions_to_delete(history, in_use, owner.spec.revisionHistoryLimit):
             await unless_gone(self._writes.delete(key_of(owner), revision, unchanged=True))

@@ -18,8 +18,8 @@ from orchestra.objects.strategies.certificate_signing_request import (
 from orchestra.pb import core
 from orchestra.pb.certificates import CertificateSigningRequest, CertificateSigningRequestSpec
 from orchestra.pb.trust_v1_pb2 import Credential
-from orchestra.security.access.authn.credential_cache import Records
-from orchestra.security.access.authn.credentials import TTL_SECONDS_MAX, Credentials
+from orchestra.security.access.authn.credential_cache import CredentialCache
+from orchestra.security.access.authn.credentials import TTL_SECONDS_MAX, CredentialManager
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import SUPERUSERS, Attributes, User
 from orchestra.security.pki.certificates import issue_requested, lookup_key
@@ -42,12 +42,12 @@ async def review_request(
     caller = CALLER.get()
     spec = new.spec
     if old is None:
-        _name_requester(spec, caller.user)
+        _record_requester(spec, caller.user)
         if spec.signerName == CLIENT_SIGNER:
-            applicant = parse_certificate_request(spec.request)
-            if SUPERUSERS in applicant.groups:
+            parsed = parse_certificate_request(spec.request)
+            if SUPERUSERS in parsed.groups:
                 return f"use of {CLIENT_SIGNER} signer with {SUPERUSERS} group is not allowed"
-            if why := client_refusal(applicant, spec.usages):
+            if why := client_refusal(parsed, spec.usages):
                 caller.warn(f"the masters will not sign this request: {why}")
     elif subresource == "approval" or decisions_of(new) != decisions_of(old):
         await require_for_signer("approve", spec.signerName)
@@ -56,7 +56,7 @@ async def review_request(
     return ""
 
 
-def _name_requester(spec: CertificateSigningRequestSpec, user: User) -> None:
+def _record_requester(spec: CertificateSigningRequestSpec, user: User) -> None:
     spec.username = user.name
     spec.groups[:] = user.groups
     spec.ClearField("uid")
@@ -70,18 +70,18 @@ def _name_requester(spec: CertificateSigningRequestSpec, user: User) -> None:
 async def require_for_signer(verb: str, signer: str) -> None:
     """Raises Denied unless the caller may use `verb` on a signer, by its name or as `example.com/*`."""
     caller = CALLER.get()
-    asked = Attributes(verb, CERTIFICATE_SIGNING_REQUEST.group, "signers", name=signer)
-    if not await caller.may(asked._replace(name=f"{signer.partition('/')[0]}/*")):
-        await caller.require(asked)
+    attributes = Attributes(verb, CERTIFICATE_SIGNING_REQUEST.group, "signers", name=signer)
+    if not await caller.may(attributes._replace(name=f"{signer.partition('/')[0]}/*")):
+        await caller.require(attributes)
 
 
 class MasterAuthority:
     """The cluster's certificate authority and token signer. It implements the controllers' `Authority`."""
 
-    def __init__(self, records: Records) -> None:
-        self._records = records
+    def __init__(self, cache: CredentialCache) -> None:
+        self._cache = cache
         self._listeners: list[WeakMethod[Callable[[], None]]] = []
-        records.keys.subscribe(self._changed)
+        cache.keys.subscribe(self._notify_listeners)
 
     def notify(self, method: Callable[[], None]) -> None:
         """Adds a method to call when the keys change.
@@ -91,22 +91,22 @@ class MasterAuthority:
         """
         self._listeners = [*(each for each in self._listeners if each()), WeakMethod(method)]
 
-    def _changed(self) -> None:
+    def _notify_listeners(self) -> None:
         for listener in self._listeners:
             if method := listener():
                 method()
 
     async def token_key(self) -> str:
         """Returns the id of the key that signs new tokens. Raises: NotSupported, Unavailable."""
-        await self._records.keys.ready()
-        return self._records.keys.trust.authorities[-1].id
+        await self._cache.keys.wait_ready()
+        return self._cache.keys.trust.authorities[-1].id
 
     def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
         """Signs the token for a ServiceAccount token Secret. It is valid while that Secret exists.
 
         `key` is the result of `token_key`.
         """
-        now = self._records.now_seconds()
+        now = self._cache.now_seconds()
         claims = Claims(
             key=key,
             namespace=account.metadata.namespace,
@@ -117,16 +117,16 @@ class MasterAuthority:
             expires_seconds=now + TTL_SECONDS_MAX,
         )
         bound = claims._replace(secret=secret.metadata.name, secret_uid=secret.metadata.uid)
-        return sign(bound, self._records.keys.keyring.token_keys[key])
+        return sign(bound, self._cache.keys.keyring.token_keys[key])
 
     def certificates(self) -> bytes:
         """Returns the CA certificates that clients trust, as PEM, or b"" if the cluster has no keys."""
-        keys = self._records.keys
+        keys = self._cache.keys
         return keys.certificate().authorities if keys.trust.keyring_version else b""
 
     def front_proxy_certificates(self) -> bytes:
         """Returns the CA certificates with which aggregated servers verify the masters, as PEM."""
-        return self._records.keys.front_proxy_authorities()
+        return self._cache.keys.front_proxy_authorities()
 
     async def sign(self, request: CertificateSigningRequest) -> bytes:
         """Returns the certificate for an approved request. Raises: ApiError.
@@ -135,22 +135,22 @@ class MasterAuthority:
         it can be revoked.
         """
         try:
-            applicant = parse_certificate_request(request.spec.request)
+            parsed = parse_certificate_request(request.spec.request)
         except ValueError as problem:
             raise BadRequest(f"the request {problem}") from None
-        if why := client_refusal(applicant, request.spec.usages):
+        if why := client_refusal(parsed, request.spec.usages):
             raise BadRequest(why)
-        records = self._records
-        (name,) = applicant.names
-        await records.ready()
+        cache = self._cache
+        (name,) = parsed.names
+        await cache.wait_ready()
         seconds = min(request.spec.expirationSeconds or _SECONDS_MAX, _SECONDS_MAX)
         if seconds >= _LONG_SECONDS:
             seconds -= _BACKDATE_SECONDS
-        begins = max(records.now_seconds() - _BACKDATE_SECONDS, 0)
-        wanted = Credential(type=Credential.USER, name=name, groups=applicant.groups)
-        ends = await Credentials(records).certify(wanted, lookup_key(applicant.key), seconds)
-        signer, chain = records.keys.signer()
+        begins = max(cache.now_seconds() - _BACKDATE_SECONDS, 0)
+        wanted = Credential(type=Credential.USER, name=name, groups=parsed.groups)
+        ends = await CredentialManager(cache).add_user_key(wanted, lookup_key(parsed.key), seconds)
+        signer, chain = cache.keys.signer()
         # The clock may have reached the next second since `begins`.
         validity = begins, min(ends, begins + _BACKDATE_SECONDS + seconds)
         enciphers = "key encipherment" in request.spec.usages
-        return issue_requested(name, applicant.groups, applicant.key, signer, validity, enciphers) + chain
+        return issue_requested(name, parsed.groups, parsed.key, signer, validity, enciphers) + chain

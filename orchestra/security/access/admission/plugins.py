@@ -44,11 +44,11 @@ from orchestra.pb import rbac
 from orchestra.security.access.admission.certificate_signing import require_for_signer, review_request
 from orchestra.security.access.admission.validating_policies import ReadableParameters
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.encryption.encrypted_store import SealedStore
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.audit import REQUEST
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import EVERYTHING, Attributes, User
-from orchestra.security.auth.rules import covers, rights_of
+from orchestra.security.auth.rules import covers, expand_rules
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Plugin, Request
@@ -64,39 +64,39 @@ _RIGHTS_MAX: Final = 5000
 # How many missing rights its error lists.
 _SHOWN_MAX: Final = 10
 # How long it computes before it yields to the event loop.
-_TURN_SECONDS: Final = 0.002
+_TIME_SLICE_SECONDS: Final = 0.002
 
 
-def caller_plugins(gate: Gate, store: SealedStore) -> tuple[Plugin[Any], ...]:
+def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]:
     """Returns the plugins that the API's ObjectStore runs after the built-in ones, in their order."""
     return (
         AuditedObject(gate, store),
         NodeRestriction(gate, store),
         RightToCreate(gate, store),
-        CallerObjects(gate, store),
+        CallerObjectLimit(gate, store),
         NoEscalation(gate, store),
         ReadableParameters(gate),
         TrustBundleAttest(gate, store),
         SigningRequests(gate, store),
         PodSecurityWarnings(gate, store),
-        ForeignAddressWarning(gate, store),
+        OutOfRangeAddressWarning(gate, store),
     )
 
 
-def calling_author(gate: Gate, store: SealedStore) -> Author:
+def calling_author(gate: Gate, store: EncryptedStore) -> Author:
     """Returns the caller of the current call, as webhooks and admission policies see it."""
     caller = CALLER.get()
 
-    def annotate(key: str, value: str, quoted: Kind | None) -> None:
+    def annotate(key: str, value: str, quoted_kind: Kind | None) -> None:
         # `quoted_kind` is set if the value may contain data from an object of that kind.
-        if quoted is None or _audits_objects(gate, store, quoted):
-            caller.add_annotation(key, value)
+        if quoted_kind is None or _audits_objects(gate, store, quoted_kind):
+            caller.add_audit_annotation(key, value)
 
     user = caller.user
     return Author(user.name, user.groups, user.uid, user.extras, annotate, caller.seconds_left)
 
 
-def _audits_objects(gate: Gate, store: SealedStore, kind: Kind) -> bool:
+def _audits_objects(gate: Gate, store: EncryptedStore, kind: Kind) -> bool:
     """Whether the audit log gets the contents of a kind's objects. It never gets encrypted ones."""
     return gate.audit.level == REQUEST and not store.encrypts(kind)
 
@@ -105,7 +105,7 @@ class _CallerPlugin(Plugin[Any]):
     operations: ClassVar[Collection[Operation]] = (CREATE, UPDATE)
     needs_caller = True
 
-    def __init__(self, gate: Gate, store: SealedStore) -> None:
+    def __init__(self, gate: Gate, store: EncryptedStore) -> None:
         self._gate = gate
         self._store = store
 
@@ -120,7 +120,7 @@ class AuditedObject(_CallerPlugin):
     async def admit(self, request: Request) -> None:
         if _audits_objects(self._gate, self._store, request.kind):
             manifest = await request.run_pure_step(lambda: to_manifest(public(request.obj)))
-            CALLER.get().annotate("requestObject", manifest)
+            CALLER.get().add_audit_field("requestObject", manifest)
 
 
 class NodeRestriction(_CallerPlugin):
@@ -138,13 +138,13 @@ class NodeRestriction(_CallerPlugin):
         node = CALLER.get().user.node
         if not node:
             return
-        from orchestra.security.access.authz.node_restriction import refusal
+        from orchestra.security.access.authz.node_restriction import write_refusal
 
-        if why := refusal(node, request):
+        if why := write_refusal(node, request):
             raise request.forbidden(why)
         if request.kind is POD and request.operation is CREATE:
-            nodes = self._gate.policy.cache(NODE)
-            await self._gate.policy.catch_up()
+            nodes = self._gate.authorizer.cache(NODE)
+            await self._gate.authorizer.catch_up()
             owner = nodes.get("", node)
             if owner is None:
                 raise not_found(NODE.resource, node)
@@ -176,7 +176,7 @@ class RightToCreate(_CallerPlugin):
             )
 
 
-class CallerObjects(_CallerPlugin):
+class CallerObjectLimit(_CallerPlugin):
     """Enforces --caller-objects, the limit on objects and replicas, for callers other than cluster-admins."""
 
     subresources = ("", "scale")
@@ -187,11 +187,11 @@ class CallerObjects(_CallerPlugin):
         old = request.old
         user = CALLER.get().user
         limit = self._gate.limits.objects
-        wrong = ""
+        problem = ""
         if not limit or user.is_superuser:
             return
         if kind.scalable and new.spec.replicas > max(limit, 0 if old is None else old.spec.replicas):
-            wrong = f"it asks for more than {limit} replicas"
+            problem = f"it asks for more than {limit} replicas"
         elif old is None:
             prefix = kind.key(new.metadata.namespace, "").encode()
             found = await self._store.range(
@@ -199,10 +199,10 @@ class CallerObjects(_CallerPlugin):
             )
             if found.count >= limit:
                 scope = " in this namespace" if kind.namespaced else ""
-                wrong = f"there are already {limit} {kind.plural}{scope}"
-        if wrong and not await self._gate.allows(user, EVERYTHING):
+                problem = f"there are already {limit} {kind.plural}{scope}"
+        if problem and not await self._gate.allows(user, EVERYTHING):
             raise _forbidden(
-                kind, new, f"exceeded quota: {wrong}, the limit of the master's --caller-objects"
+                kind, new, f"exceeded quota: {problem}, the limit of the master's --caller-objects"
             )
 
 
@@ -242,7 +242,7 @@ class NoEscalation(_CallerPlugin):
             user, Attributes("bind", roles.group, roles.plural, new.metadata.namespace, name)
         ):
             return
-        role = self._gate.policy.role_of(new)
+        role = self._gate.authorizer.role_of(new)
         if role is None and request.dry_run:
             # The same dry run may also create the role, which is then not stored.
             role = request.write_options.planned_object(
@@ -256,24 +256,24 @@ class NoEscalation(_CallerPlugin):
         self, user: User, kind: Kind, new: ApiObject, rules: Sequence[rbac.PolicyRule]
     ) -> None:
         """Raises Forbidden unless the user holds every right that `rules` grant."""
-        held = list(self._gate.policy.rules_of(user, new.metadata.namespace))
+        held = list(self._gate.authorizer.rules_of(user, new.metadata.namespace))
         # Skip the rules that the user holds verbatim. Operators add rules to the role `admin`, which can then
         # exceed _RIGHTS_MAX, and its holders must still be able to bind it.
         same_rules = {rule.SerializeToString() for rule in held}
         others = (rule for rule in rules if rule.SerializeToString() not in same_rules)
-        granted = list(islice(rights_of(others), _RIGHTS_MAX + 1))
+        granted = list(islice(expand_rules(others), _RIGHTS_MAX + 1))
         if len(granted) > _RIGHTS_MAX:
             raise _forbidden(kind, new, f"it grants more than {_RIGHTS_MAX} single rights: split the role")
         missing = []
-        turn_ends = 0.0
+        slice_ends_at = 0.0
         for right in granted:
             if not covers(held, right):
-                missing.append(_words(right))
+                missing.append(_describe_right(right))
             if len(missing) > _SHOWN_MAX:
                 break
             now = perf_counter()
-            if now > turn_ends:
-                turn_ends = now + _TURN_SECONDS
+            if now > slice_ends_at:
+                slice_ends_at = now + _TIME_SLICE_SECONDS
                 await asyncio.sleep(0)
         if missing:
             shown = ", ".join(missing[:_SHOWN_MAX])
@@ -336,23 +336,25 @@ class PodSecurityWarnings(_CallerPlugin):
         pod = new if kind is POD else strategy_of(kind).pod_template(new)
         if pod is None or (kind is POD and old is not None and old.spec == new.spec):
             return
-        namespaces = self._gate.policy.cache(NAMESPACE)
+        namespaces = self._gate.authorizer.cache(NAMESPACE)
         # Waits until the cache has been filled.
         await namespaces.wait_revision(1)
         if (namespace := namespaces.get("", new.metadata.namespace)) is None:
             return
         warn, audit = (level_of(namespace.metadata.labels, mode) for mode in ("warn", "audit"))
         if warn != PRIVILEGED:
-            wrong = await request.run_pure_step(lambda: violations(pod, warn))
-            if wrong:
-                CALLER.get().warn(f"would violate {wrong}")
+            problem = await request.run_pure_step(lambda: violations(pod, warn))
+            if problem:
+                CALLER.get().warn(f"would violate {problem}")
         if audit != PRIVILEGED:
-            wrong = await request.run_pure_step(lambda: violations(pod, audit))
-            if wrong:
-                CALLER.get().add_annotation(f"{LABEL_PREFIX}audit-violations", f"would violate {wrong}")
+            problem = await request.run_pure_step(lambda: violations(pod, audit))
+            if problem:
+                CALLER.get().add_audit_annotation(
+                    f"{LABEL_PREFIX}audit-violations", f"would violate {problem}"
+                )
 
 
-class ForeignAddressWarning(_CallerPlugin):
+class OutOfRangeAddressWarning(_CallerPlugin):
     """Warns of a cluster IP outside of the service range."""
 
     kinds = (SERVICE,)
@@ -361,7 +363,7 @@ class ForeignAddressWarning(_CallerPlugin):
         new = request.obj
         old = request.old
         for address in (each for each in addresses_of(new) if each not in addresses_of(old)):
-            cidrs = self._gate.policy.cache(SERVICE_CIDR)
+            cidrs = self._gate.authorizer.cache(SERVICE_CIDR)
             await cidrs.wait_revision(self._store.revision)
             networks = service_networks(cidrs.list())
             if networks and not any(ip_address(address) in each for each in networks):
@@ -371,7 +373,7 @@ class ForeignAddressWarning(_CallerPlugin):
                 )
 
 
-def _words(right: Attributes) -> str:
+def _describe_right(right: Attributes) -> str:
     """Describes a right for an error message, as in `update deployments.apps/scale web`."""
     resource = ".".join(filter(None, (right.resource, right.group)))
     resource = "/".join(filter(None, (resource, right.subresource)))

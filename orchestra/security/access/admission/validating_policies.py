@@ -31,7 +31,7 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
 
     account = check.service_account
     user = User(author.name, author.groups) if account is None else service_account_user(*account)
-    asked = Attributes(
+    attributes = Attributes(
         check.verb,
         check.group,
         check.resource,
@@ -40,11 +40,11 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
         check.subresource,
         path=check.path,
     )
-    if allows_controller(user, asked):
+    if allows_controller(user, attributes):
         return AccessDecision(True, "allowed by the role of this controller in Kubernetes")
     try:
-        is_allowed = await gate.allows(user, asked)
-        return AccessDecision(is_allowed, gate.policy.reason(user, asked) if is_allowed else "")
+        is_allowed = await gate.allows(user, attributes)
+        return AccessDecision(is_allowed, gate.authorizer.reason(user, attributes) if is_allowed else "")
     except Forbidden as error:
         return AccessDecision(False, error=error.message)
 
@@ -70,9 +70,11 @@ class ReadableParameters(Plugin[Any]):
         )
         if is_same or not spec.HasField(field) or caller.user.is_superuser:
             return
-        asked, lacks = self._for_policy(request.obj) if is_policy else await self._for_binding(spec)
-        if not await caller.may(asked):
-            why = f'Forbidden: user "{caller.user.name}" {lacks}'
+        attributes, missing_text = (
+            self._for_policy(request.obj) if is_policy else await self._for_binding(spec)
+        )
+        if not await caller.may(attributes):
+            why = f'Forbidden: user "{caller.user.name}" {missing_text}'
             raise invalid(
                 request.kind.kind, request.name, [Violation(f"spec.{field}", why, "FieldValueForbidden")]
             )
@@ -82,7 +84,7 @@ class ReadableParameters(Plugin[Any]):
     ) -> tuple[Attributes, str]:
         """Returns the permission that a policy's author needs, and the message for its absence."""
         kind = policy.spec.paramKind
-        return Attributes("get", *_resource(self._gate.policy.kinds, policy), "*", "*"), (
+        return Attributes("get", *_parameter_resource(self._gate.authorizer.kinds, policy), "*", "*"), (
             'must have "get" permission on all objects of the referenced paramKind '
             f"(kind={kind.kind}, apiVersion={kind.apiVersion})"
         )
@@ -92,20 +94,20 @@ class ReadableParameters(Plugin[Any]):
     ) -> tuple[Attributes, str]:
         """Returns the permission that a binding's author needs, and the message for its absence."""
         reference = spec.paramRef
-        policies = self._gate.policy.cache(VALIDATING_ADMISSION_POLICY)
+        policies = self._gate.authorizer.cache(VALIDATING_ADMISSION_POLICY)
         await self._gate.catch_up()
-        group, resource = _resource(self._gate.policy.kinds, policies.get("", spec.policyName))
+        group, resource = _parameter_resource(self._gate.authorizer.kinds, policies.get("", spec.policyName))
         verb = "get" if reference.name else "list"
-        lacks = f'does not have "{verb}" permission on the object referenced by paramRef'
+        missing_text = f'does not have "{verb}" permission on the object referenced by paramRef'
         if resource == "*":
-            lacks = (
+            missing_text = (
                 f'does not have "{verb}" permission for all groups, versions and resources, which it needs '
                 f"while the policy {spec.policyName} or its paramKind cannot be found"
             )
-        return Attributes(verb, group, resource, reference.namespace, reference.name), lacks
+        return Attributes(verb, group, resource, reference.namespace, reference.name), missing_text
 
 
-def _resource(
+def _parameter_resource(
     kinds: Registry, policy: "admissionregistration.ValidatingAdmissionPolicy | None"
 ) -> tuple[str, str]:
     """Returns the group and the resource of a policy's parameters, with "*" for what is not known."""

@@ -22,9 +22,9 @@ from orchestra.base.errors import BadRequest, Unauthorized, Unavailable
 from orchestra.base.system.local_sockets import is_local
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
-from orchestra.security.access.authn.credential_cache import Records
+from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.local_callers import LocalCallers
-from orchestra.security.access.authz.authorizer import Policy
+from orchestra.security.access.authz.authorizer import Authorizer
 from orchestra.security.access.keyring.master_keys import MasterKeys, authority_id
 from orchestra.security.auth import model, node_authorizer
 from orchestra.security.auth.model import AUTHENTICATED, SUPERUSERS, UNSECURED, User
@@ -34,18 +34,19 @@ from orchestra.security.pki.service_account_tokens import API_AUDIENCES, Claims,
 from orchestra.store.informer import Informer
 
 _TOKENS_CACHED: Final = 2048
-_EXTRA: Final = "authentication.kubernetes.io/"
+_EXTRA_PREFIX: Final = "authentication.kubernetes.io/"
 _NEW_TOKEN: Final = "get a new join string with `orchestra token create`"
-_HOW: Final = (
+_HOW_TO_GET_CREDENTIALS: Final = (
     "on a master, run `orchestra token create` for a machine's --join, or `orchestra user create NAME` for a "
     "person's context"
 )
-_NO_TLS: Final = f"this cluster takes calls only over TLS and with credentials: {_HOW}"
-_NO_CREDENTIALS: Final = f"the call has no credentials: {_HOW}"
+_NO_TLS: Final = f"this cluster takes calls only over TLS and with credentials: {_HOW_TO_GET_CREDENTIALS}"
+_NO_CREDENTIALS: Final = f"the call has no credentials: {_HOW_TO_GET_CREDENTIALS}"
 _NOT_THE_OWNER: Final = (
-    f"only root and the master's own user, outside of pods, may call without credentials: {_HOW}"
+    "only root and the master's own user, outside of pods, may call without credentials: "
+    f"{_HOW_TO_GET_CREDENTIALS}"
 )
-_ROOT_UNSEEN: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
+_NOT_ROOT_HINT: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
 
 
 class Identity(NamedTuple):
@@ -79,14 +80,14 @@ class Authenticator:
         self._keys = keys
         self._verify = lru_cache(_TOKENS_CACHED)(lambda token: verify(token, keys.keyring.token_keys))
         self._local = LocalCallers() if trusts_local else None
-        self._attached: tuple[Records, Policy] | None = None
+        self._attached: tuple[CredentialCache, Authorizer] | None = None
 
-    def attach(self, records: Records, policy: Policy) -> None:
+    def attach(self, credential_cache: CredentialCache, authorizer: Authorizer) -> None:
         """Connects the caches of credentials and roles, once the store is open."""
-        self._attached = records, policy
+        self._attached = credential_cache, authorizer
 
     @property
-    def caches(self) -> tuple[Records, Policy]:
+    def caches(self) -> tuple[CredentialCache, Authorizer]:
         """The caches of credentials and of roles. Raises: Unavailable before `attach`."""
         if self._attached is None:
             raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)
@@ -99,20 +100,20 @@ class Authenticator:
         if not self._keys.is_secure and not (origin.has_tls and (token or certificate)):
             return Identity(UNSECURED)
         try:
-            nearby = origin.socket is not None and is_local(origin.socket)
-            if not origin.has_tls and not nearby:
+            is_from_this_machine = origin.socket is not None and is_local(origin.socket)
+            if not origin.has_tls and not is_from_this_machine:
                 raise Unauthorized(_NO_TLS)
             if token:
-                return self.of_token(token)
+                return self.identify_token(token)
             if certificate and origin.authority:
-                return self._of_certificate(certificate, origin.authority)
-            if not nearby or self._local is None:
+                return self._identify_certificate(certificate, origin.authority)
+            if not is_from_this_machine or self._local is None:
                 raise Unauthorized(_NO_CREDENTIALS)
             user = await self._local.user_of(origin)
         except OSError as error:
             raise Unavailable(f"cannot tell where the call comes from: {error}", not_done=True) from error
         if user is None:
-            hint = _ROOT_UNSEEN if os.geteuid() != 0 else ""
+            hint = _NOT_ROOT_HINT if os.geteuid() != 0 else ""
             raise Unauthorized(_NOT_THE_OWNER + hint)
         return Identity(user)
 
@@ -139,26 +140,26 @@ class Authenticator:
             f'the credentials of "{name}" expired at {when}: get new ones with `orchestra {command}`'
         )
 
-    def of_token(self, token: str, audiences: Sequence[str] = ()) -> Identity:
+    def identify_token(self, token: str, audiences: Sequence[str] = ()) -> Identity:
         """Returns the identity behind a stored token or a ServiceAccount's token. Raises: Unauthorized."""
         if not (id_ := token_id(token)):
-            return self._of_service_account(token, audiences)
-        found = self.caches[0].by_id.get(id_)
-        if found is None or not hmac.compare_digest(found.token_hash, token_hash(token)):
-            raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW}")
-        if found.HasField("session") and not found.session.has_begun:
+            return self._identify_service_account(token, audiences)
+        credential = self.caches[0].by_id.get(id_)
+        if credential is None or not hmac.compare_digest(credential.token_hash, token_hash(token)):
+            raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW_TO_GET_CREDENTIALS}")
+        if credential.HasField("session") and not credential.session.has_begun:
             raise UnknownCredential("this is the code of a link to the dashboard, and no token")
-        if found.name == UNSECURED.name and self._keys.is_secure:
+        if credential.name == UNSECURED.name and self._keys.is_secure:
             raise Unauthorized("the session is from before the cluster was closed: run `orchestra dashboard`")
-        return _identity(found)._replace(audiences=_shared(API_AUDIENCES, audiences))
+        return _identity(credential)._replace(audiences=_matching_audiences(API_AUDIENCES, audiences))
 
-    def _of_certificate(self, certificate: bytes, signer: bytes) -> Identity:
+    def _identify_certificate(self, certificate: bytes, signer: bytes) -> Identity:
         """Authenticates a client certificate. `signer` is the CA certificate that TLS verified it with."""
         try:
             subject = subject_of(certificate)
             authority = authority_id(signer)
         except BadRequest as error:
-            raise Unauthorized(f"{error}: {_HOW}") from None
+            raise Unauthorized(f"{error}: {_HOW_TO_GET_CREDENTIALS}") from None
         if self._keys.is_master(subject, authority):
             return Identity(User(subject.name, (SUPERUSERS, AUTHENTICATED)))
         if subject.is_server:
@@ -166,56 +167,56 @@ class Authenticator:
                 f'"{subject.name}" is not a master of this cluster any more: start it on an empty directory '
                 "with --join and the string of `orchestra token create --role master`"
             )
-        found = self.caches[0].by_key.get(subject.public_key)
-        if found is None and subject.name.startswith(model.NODE_PREFIX):
+        credential = self.caches[0].by_key.get(subject.public_key)
+        if credential is None and subject.name.startswith(model.NODE_PREFIX):
             node = subject.name.removeprefix(model.NODE_PREFIX)
             raise UnknownCredential(
                 f'the certificate of node "{node}" was revoked: {_NEW_TOKEN}, and start the agent with --join'
             )
-        again = f"get a new one with `orchestra user create {subject.name}`"
-        if found is None:
-            raise UnknownCredential(f'the certificate of "{subject.name}" was revoked: {again}')
-        if found.type != Credential.NODE and authority not in self._keys.unretired:
+        advice = f"get a new one with `orchestra user create {subject.name}`"
+        if credential is None:
+            raise UnknownCredential(f'the certificate of "{subject.name}" was revoked: {advice}')
+        if credential.type != Credential.NODE and authority not in self._keys.unretired_authority_ids:
             raise Unauthorized(
-                f'the certificate of "{subject.name}" is from a retired authority: revoke it, and {again}'
+                f'the certificate of "{subject.name}" is from a retired authority: revoke it, and {advice}'
             )
-        identity = _identity(found)
-        extra = (f"{_EXTRA}credential-id", f"X509SHA256={hashlib.sha256(certificate).hexdigest()}")
+        identity = _identity(credential)
+        extra = (f"{_EXTRA_PREFIX}credential-id", f"X509SHA256={hashlib.sha256(certificate).hexdigest()}")
         return identity._replace(user=identity.user._replace(extra=(extra,)))
 
-    def _of_service_account(self, token: str, wanted: Sequence[str]) -> Identity:
-        records, policy = self.caches
+    def _identify_service_account(self, token: str, wanted: Sequence[str]) -> Identity:
+        credential_cache, authorizer = self.caches
         try:
             claims = self._verify(token)
         except Unauthorized as error:
             # The signing key may be so new that this master has not received it yet.
             raise UnknownCredential(error.message) from None
-        audiences = _shared(claims.audiences, wanted)
-        if claims.key not in self._keys.unretired:
+        audiences = _matching_audiences(claims.audiences, wanted)
+        if claims.key not in self._keys.unretired_authority_ids:
             raise RetiredToken(
                 f"the token is from a retired authority: get a new one with "
                 f"`orchestra create token {claims.account}`"
             )
         # The objects that must still exist for the token to be valid, as (cache, name, UID).
         bound: list[tuple[Informer, str, str]] = [
-            (policy.cache(SERVICE_ACCOUNT), claims.account, claims.account_uid)
+            (authorizer.cache(SERVICE_ACCOUNT), claims.account, claims.account_uid)
         ]
         if claims.pod:
-            bound.append((policy.cache(POD), claims.pod, claims.pod_uid))
+            bound.append((authorizer.cache(POD), claims.pod, claims.pod_uid))
         if claims.secret:
-            bound.append((policy.cache(SECRET), claims.secret, claims.secret_uid))
+            bound.append((authorizer.cache(SECRET), claims.secret, claims.secret_uid))
         if claims.node and not claims.pod:
-            bound.append((policy.cache(NODE), claims.node, claims.node_uid))
+            bound.append((authorizer.cache(NODE), claims.node, claims.node_uid))
         for cache, name, uid in bound:
-            found = cache.get(claims.namespace, name)
-            if found is None or found.metadata.uid != uid:
+            obj = cache.get(claims.namespace, name)
+            if obj is None or obj.metadata.uid != uid:
                 raise UnknownCredential(f'the token has ended with its {cache.kind.singular} "{name}"')
-        if claims.holder and claims.holder not in records.by_id:
+        if claims.holder and claims.holder not in credential_cache.by_id:
             raise UnknownCredential("the token was revoked together with its pod's node")
         return Identity(_account_user(claims), "", claims.expires_seconds, audiences)
 
 
-def _shared(own: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:
+def _matching_audiences(own: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:
     """Returns the `wanted` audiences that a token with the audiences `own` is valid for.
 
     If `wanted` is empty, the API's audiences are wanted. Raises: Unauthorized if there is no match.
@@ -241,7 +242,8 @@ def _account_user(claims: Claims) -> User:
         "pod-uid": claims.pod_uid,
     }
     return model.service_account_user(claims.namespace, claims.account)._replace(
-        uid=claims.account_uid, extra=tuple((_EXTRA + key, value) for key, value in extra.items() if value)
+        uid=claims.account_uid,
+        extra=tuple((_EXTRA_PREFIX + key, value) for key, value in extra.items() if value),
     )
 
 

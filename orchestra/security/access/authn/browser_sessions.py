@@ -14,8 +14,8 @@ from typing import Final
 from orchestra.base.errors import BadRequest, Forbidden, Unauthorized
 from orchestra.objects.copying import copy_of
 from orchestra.pb.trust_v1_pb2 import Credential
-from orchestra.security.access.authn.credential_cache import CredentialChange, Records
-from orchestra.security.access.authn.credentials import Credentials
+from orchestra.security.access.authn.credential_cache import CredentialCache, CredentialChange
+from orchestra.security.access.authn.credentials import CredentialManager
 from orchestra.security.access.calls import Caller
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, UNSECURED
 from orchestra.security.auth.tokens import TOKEN_RANDOM_BYTES, new_token, token_hash, token_id
@@ -32,7 +32,7 @@ SESSIONS_MAX: Final = 16
 _EXPIRED_MAX: Final = 50
 # A Unix time that is never reached.
 _NEVER: Final = 1 << 62
-_AGAIN: Final = "run `orchestra dashboard` for a new link"
+_NEW_LINK_ADVICE: Final = "run `orchestra dashboard` for a new link"
 
 
 def _new_token(id_: str = "") -> str:
@@ -41,24 +41,24 @@ def _new_token(id_: str = "") -> str:
     return id_ + token[len(id_) :]
 
 
-class Sessions:
+class BrowserSessions:
     """Creates, starts and ends sessions. Every method may raise ApiError.
 
     The nested functions named `plan` return (credentials to write, credentials to remove).
     """
 
-    def __init__(self, records: Records) -> None:
-        self._records = records
+    def __init__(self, cache: CredentialCache) -> None:
+        self._cache = cache
 
-    async def offer(self, caller: Caller, seconds: int) -> str:
+    async def create_code(self, caller: Caller, seconds: int) -> str:
         """Stores a session that has not begun, and returns its code. 0 `seconds` means the default."""
         if not 0 <= seconds <= SECONDS_MAX:
             raise BadRequest(f"a session lasts at most {SECONDS_MAX // 86400} days")
-        records = self._records
+        cache = self._cache
         user = caller.user
         code = _new_token()
-        now = records.now_seconds()
-        ends = min(now + (seconds or DEFAULT_SECONDS), self._end_of(caller))
+        now = cache.now_seconds()
+        ends = min(now + (seconds or DEFAULT_SECONDS), self._credential_expiry(caller))
         new = Credential(
             id=token_id(code),
             type=Credential.USER,
@@ -71,22 +71,22 @@ class Sessions:
         )
 
         def plan() -> CredentialChange:
-            sessions = [each for each in records.by_id.values() if each.HasField("session")]
+            sessions = [each for each in cache.by_id.values() if each.HasField("session")]
             expired = [each for each in sessions if each.expires_seconds <= now][:_EXPIRED_MAX]
             own = [each for each in sessions if each.name == user.name and each.expires_seconds > now]
             own.sort(key=lambda each: (each.session.has_begun, each.created_seconds), reverse=True)
-            return Credentials(records).with_room(new, [*expired, *own[SESSIONS_MAX - 1 :]])
+            return CredentialManager(cache).plan_addition(new, [*expired, *own[SESSIONS_MAX - 1 :]])
 
-        await records.change_credentials(plan)
+        await cache.change_credentials(plan)
         return code
 
-    def _end_of(self, caller: Caller) -> int:
+    def _credential_expiry(self, caller: Caller) -> int:
         """Returns the Unix time at which the caller's own credential expires.
 
         Raises: Forbidden unless the caller is a person with a user credential, or needs no credential.
         """
         user = caller.user
-        own = self._records.by_id.get(caller.credential)
+        own = self._cache.by_id.get(caller.credential)
         if user == caller.actor and (user == UNSECURED or (not own and user.name.startswith(LOCAL_PREFIX))):
             return _NEVER
         if own is None or own.type != Credential.USER or own.HasField("session"):
@@ -96,33 +96,33 @@ class Sessions:
             )
         return own.expires_seconds or _NEVER
 
-    def _stored(self, token: str) -> Credential | None:
-        found = self._records.by_id.get(token_id(token))
+    def _cached_session(self, token: str) -> Credential | None:
+        credential = self._cache.by_id.get(token_id(token))
         if (
-            found is None
-            or not found.HasField("session")
-            or found.expires_seconds <= self._records.now_seconds()
+            credential is None
+            or not credential.HasField("session")
+            or credential.expires_seconds <= self._cache.now_seconds()
         ):
             return None
-        return found if hmac.compare_digest(found.token_hash, token_hash(token)) else None
+        return credential if hmac.compare_digest(credential.token_hash, token_hash(token)) else None
 
     async def _find(self, token: str) -> Credential | None:
         """Returns the session of a token or a code. Another master may have stored it a moment ago."""
-        if token_id(token) and self._stored(token) is None:
-            await self._records.catch_up()
-        return self._stored(token)
+        if token_id(token) and self._cached_session(token) is None:
+            await self._cache.catch_up()
+        return self._cached_session(token)
 
     async def begin(self, code: str) -> str:
         """Exchanges a code for the token of its session."""
         token = _new_token(token_id(code))
 
         def plan() -> CredentialChange:
-            found = self._stored(code)
-            if found is None or found.session.has_begun:
-                raise Unauthorized(f"this link has been used or has expired: {_AGAIN}")
-            begun: Credential = copy_of(found)
+            credential = self._cached_session(code)
+            if credential is None or credential.session.has_begun:
+                raise Unauthorized(f"this link has been used or has expired: {_NEW_LINK_ADVICE}")
+            begun: Credential = copy_of(credential)
             begun.token_hash = token_hash(token)
-            begun.expires_seconds = found.session.ends_seconds
+            begun.expires_seconds = credential.session.ends_seconds
             begun.session.has_begun = True
             return [begun], ()
 
@@ -130,26 +130,26 @@ class Sessions:
         # cannot delay the writes of credentials.
         await self._find(code)
         plan()
-        await self._records.change_credentials(plan)
+        await self._cache.change_credentials(plan)
         return token
 
     async def is_open(self, token: str) -> bool:
         """Whether a token is that of a session which has begun and not ended."""
-        found = await self._find(token)
-        return found is not None and found.session.has_begun
+        credential = await self._find(token)
+        return credential is not None and credential.session.has_begun
 
     async def end(self, id_: str, user: str) -> None:
         """Ends the session with this ID, if it exists and belongs to the user."""
 
         def plan() -> CredentialChange:
-            found = self._records.by_id.get(id_)
-            if found is None or not found.HasField("session") or found.name != user:
+            credential = self._cache.by_id.get(id_)
+            if credential is None or not credential.HasField("session") or credential.name != user:
                 return (), ()
-            return (), [found]
+            return (), [credential]
 
-        await self._records.change_credentials(plan)
+        await self._cache.change_credentials(plan)
 
-    async def end_own(self, token: str) -> None:
+    async def end_by_token(self, token: str) -> None:
         """Ends the session that a token belongs to, if there is one."""
-        if (found := await self._find(token)) is not None:
-            await self.end(found.id, found.name)
+        if (credential := await self._find(token)) is not None:
+            await self.end(credential.id, credential.name)

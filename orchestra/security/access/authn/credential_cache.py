@@ -25,7 +25,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.keyring import store_layout
-from orchestra.security.access.keyring import trust as trusts
+from orchestra.security.access.keyring import trust as trust_record
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -43,10 +43,10 @@ from orchestra.store.objects.guarded_store import GuardedStore
 
 log = get_logger("access")
 
-_END: Final = prefix_end(store_layout.PREFIX)
+_RANGE_END: Final = prefix_end(store_layout.PREFIX)
 _RETRY_MS: Final = (50, 2000)
 # The attempts for one write. Each conflict means that another master has written, so there is progress.
-_TRIES: Final = 64
+_ATTEMPTS_MAX: Final = 64
 
 # The credentials to write, and those to remove.
 CredentialChange = tuple[Sequence[pb.Credential], Sequence[pb.Credential]]
@@ -55,17 +55,17 @@ _CHANGED_MAX: Final = 127
 
 
 @dataclass(slots=True, eq=False)
-class _Wanted:
+class _PendingChange:
     """A caller's change that waits to be written."""
 
     plan: Callable[[], CredentialChange]
     # What the plan returned or raised when it last ran.
     outcome: CredentialChange | OrchestraError = ((), ())
     # Whether `outcome` is final, so that the plan must not run again.
-    is_settled: bool = False
+    is_finished: bool = False
 
 
-class Records:
+class CredentialCache:
     """The cache. It reads this master's own copy of the store, so authentication works without a quorum.
 
     `members` returns the names of the masters in the Raft group, and nothing on an external etcd cluster.
@@ -95,7 +95,7 @@ class Records:
         self._advanced = asyncio.Event()
         self._writing = asyncio.Lock()
         # The changes that wait to be written, as an ordered set.
-        self._wanted: dict[_Wanted, None] = {}
+        self._pending: dict[_PendingChange, None] = {}
         # Whether this process has registered the master's public key in the Trust record.
         self._is_registered = False
 
@@ -105,11 +105,11 @@ class Records:
 
     async def load(self) -> None:
         """Fills the cache. Raises: StoreUnavailable."""
-        found = await self._store.unguarded.range(Range(store_layout.PREFIX, _END, serializable=True))
+        result = await self._store.unguarded.range(Range(store_layout.PREFIX, _RANGE_END, serializable=True))
         self.by_id.clear()
         self.by_key.clear()
         self.by_node.clear()
-        self._take(found.kvs, found.revision)
+        self._apply(result.kvs, result.revision)
         self.on_removal()
 
     async def follow(self) -> None:
@@ -121,30 +121,30 @@ class Records:
                 if not is_loaded:
                     await self.load()
                 with self._store.unguarded.watch(
-                    store_layout.PREFIX, _END, start_revision=self._revision + 1
+                    store_layout.PREFIX, _RANGE_END, start_revision=self._revision + 1
                 ) as watch:
                     async for batch in watch:
                         backoff.reset()
-                        self._take([event.kv for event in batch.events], batch.revision)
+                        self._apply([event.kv for event in batch.events], batch.revision)
             except (Compacted, StoreUnavailable) as error:
                 log.debug("cannot follow the credentials", why=error)
             is_loaded = False
             await asyncio.sleep(backoff.next_ms() / 1000)
 
-    def _take(self, kvs: Sequence[KeyValue], revision: int) -> None:
+    def _apply(self, kvs: Sequence[KeyValue], revision: int) -> None:
         for kv in kvs:
             try:
                 if kv.key == store_layout.TRUST:
                     self.keys.adopt(pb.Trust.FromString(kv.value))
                 elif kv.key.startswith(store_layout.CREDENTIALS):
-                    self._take_credential(kv)
+                    self._apply_credential(kv)
             except (DecodeError, BadRequest) as error:
                 log.warning("ignored a key that no master has written", key=kv.key, why=error)
         self._revision = revision
         self._advanced.set()
         self._advanced = asyncio.Event()
 
-    def _take_credential(self, kv: KeyValue) -> None:
+    def _apply_credential(self, kv: KeyValue) -> None:
         id_ = kv.key.removeprefix(store_layout.CREDENTIALS).decode(errors="replace")
         was_session = id_ in self.by_id and self.by_id[id_].HasField("session")
         self._set(id_, None)
@@ -176,15 +176,15 @@ class Records:
         """
         last = await self._store.get(store_layout.CHANGES)
         revision = 0 if last is None else last.mod_revision
-        await self._reach(revision)
+        await self._wait_for_revision(revision)
         return revision
 
-    async def ready(self) -> None:
+    async def wait_ready(self) -> None:
         """Waits until this master has the newest keys, and so can issue credentials. Raises: ApiError."""
         await self.catch_up()
-        await self.keys.ready()
+        await self.keys.wait_ready()
 
-    async def _reach(self, revision: int) -> None:
+    async def _wait_for_revision(self, revision: int) -> None:
         while self._revision < revision:
             await self._advanced.wait()
 
@@ -193,23 +193,23 @@ class Records:
 
         Concurrent calls share a transaction, so that thousands of machines can join at once.
         """
-        wanted = _Wanted(plan)
-        self._wanted[wanted] = None
+        pending = _PendingChange(plan)
+        self._pending[pending] = None
         try:
             async with self._writing:
-                for _ in range(_TRIES):
-                    if wanted.is_settled:
+                for _ in range(_ATTEMPTS_MAX):
+                    if pending.is_finished:
                         break
-                    await self._write_wanted()
+                    await self._write_pending()
         finally:
-            self._wanted.pop(wanted, None)
-        if not wanted.is_settled:
+            self._pending.pop(pending, None)
+        if not pending.is_finished:
             raise Conflict("other masters keep changing the credentials: try again")
-        if isinstance(wanted.outcome, OrchestraError):
-            raise wanted.outcome
-        return wanted.outcome
+        if isinstance(pending.outcome, OrchestraError):
+            raise pending.outcome
+        return pending.outcome
 
-    async def _write_wanted(self) -> None:
+    async def _write_pending(self) -> None:
         """Tries once to write the oldest pending changes in one transaction."""
         unchanged = Compare(
             store_layout.CHANGES, CompareTarget.MOD, CompareResult.EQUAL, await self.catch_up()
@@ -226,35 +226,35 @@ class Records:
             # The transaction may have been applied, so none of its plans may run again.
             for each in planned:
                 each.outcome = Unavailable("the master cannot tell whether the credentials were stored")
-            self._settle(planned)
+            self._finish(planned)
             raise
-        self._settle(planned)
+        self._finish(planned)
 
-    def _settle(self, planned: Sequence[_Wanted]) -> None:
+    def _finish(self, planned: Sequence[_PendingChange]) -> None:
         for each in planned:
-            each.is_settled = True
-            self._wanted.pop(each, None)
+            each.is_finished = True
+            self._pending.pop(each, None)
 
-    def _plan_together(self) -> tuple[list[_Wanted], dict[str, pb.Credential | None]]:
+    def _plan_together(self) -> tuple[list[_PendingChange], dict[str, pb.Credential | None]]:
         """Runs pending plans in order, each on the cache as the earlier plans would leave it.
 
         Returns the changes that fit into one transaction, and the new credentials by ID (None to delete one).
         The cache is restored afterwards.
         """
-        planned: list[_Wanted] = []
+        planned: list[_PendingChange] = []
         changed: dict[str, pb.Credential | None] = {}
         before: dict[str, pb.Credential | None] = {}
         try:
-            for wanted in islice(self._wanted, _CHANGED_MAX):
+            for pending in islice(self._pending, _CHANGED_MAX):
                 written: Sequence[pb.Credential] = ()
                 removed: Sequence[pb.Credential] = ()
                 try:
-                    wanted.outcome = written, removed = wanted.plan()
+                    pending.outcome = written, removed = pending.plan()
                 except OrchestraError as error:
-                    wanted.outcome = error
+                    pending.outcome = error
                 if planned and len(changed) + len(written) + len(removed) > _CHANGED_MAX:
                     break
-                planned.append(wanted)
+                planned.append(pending)
                 for id_, new in [
                     *((each.id, each) for each in written),
                     *((each.id, None) for each in removed),
@@ -275,7 +275,7 @@ class Records:
         `change` runs again after a conflict. Raises: ApiError.
         """
         keys = self.keys
-        for _ in range(_TRIES):
+        for _ in range(_ATTEMPTS_MAX):
             kv = await self._store.get(store_layout.TRUST)
             stored = pb.Trust.FromString(kv.value if kv else b"")
             keys.adopt(stored)
@@ -295,26 +295,28 @@ class Records:
                 return
         raise Conflict("other masters keep changing the cluster's keys: try again")
 
-    async def touch(self) -> None:
+    async def bump_revision(self) -> None:
         """Advances the store's revision without changing any credential. Raises: ApiError."""
-        await self._reach((await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision)
+        await self._wait_for_revision(
+            (await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision
+        )
 
     async def _commit(self, unchanged: Compare, ops: Sequence[Op]) -> bool:
         commit = await self._store.commit([unchanged], [*ops, Put(store_layout.CHANGES, b"")])
         if commit.succeeded:
-            await self._reach(commit.revision)
+            await self._wait_for_revision(commit.revision)
         return commit.succeeded
 
-    async def maintain(self) -> None:
+    async def maintain_trust(self) -> None:
         """Runs `_confirm_trust` after each change of the Trust record, until it is cancelled."""
         keys = self.keys
         backoff = Backoff(*_RETRY_MS)
         logged = ""
-        await keys.until(lambda: keys.trust.stage != pb.OPEN)
+        await keys.wait_until(lambda: keys.trust.stage != pb.OPEN)
         while True:
             version = keys.trust.version
             try:
-                await self._do_own_part()
+                await self._confirm_trust()
             except OrchestraError as error:
                 if str(error) != logged:
                     logged = str(error)
@@ -322,9 +324,9 @@ class Records:
                 await asyncio.sleep(backoff.next_ms() / 1000)
             else:
                 backoff.reset()
-                await keys.newer_than(version)
+                await keys.wait_for_newer(version)
 
-    async def _do_own_part(self) -> None:
+    async def _confirm_trust(self) -> None:
         """Saves the keys, confirms that in the Trust record, and passes the keyring on to other masters."""
         keys = self.keys
         stage = keys.trust.stage
@@ -332,8 +334,8 @@ class Records:
         encrypted = len(keys.trust.encrypted)
         # A master confirms only what is on its disk, and what all its processes use.
         await keys.save()
-        if keys.share is not None:
-            await keys.share(keys.trust.version)
+        if keys.wait_for_processes is not None:
+            await keys.wait_for_processes(keys.trust.version)
 
         def change(trust: pb.Trust, keyring: pb.Keyring) -> None:
             members = self.members()
@@ -342,13 +344,13 @@ class Records:
             # Register only once. Two masters with the same name on an external etcd cluster would otherwise
             # overwrite each other's key forever.
             if not self._is_registered or keys.name not in trust.masters:
-                trusts.register(trust, keys.name, keys.public_key)
+                trust_record.register_master(trust, keys.name, keys.public_key)
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted
-            trusts.maintain(trust, keyring, members, self.now_seconds())
+            trust_record.distribute_keys(trust, keyring, members, self.now_seconds())
 
         await self.change_trust(change)
         self._is_registered = True

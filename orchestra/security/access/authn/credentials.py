@@ -12,7 +12,7 @@ from typing import Final
 from orchestra.base.errors import AlreadyExists, BadRequest, PreconditionFailed, Unauthorized
 from orchestra.objects.copying import copy_of
 from orchestra.pb.trust_v1_pb2 import Credential
-from orchestra.security.access.authn.credential_cache import CredentialChange, Records
+from orchestra.security.access.authn.credential_cache import CredentialCache, CredentialChange
 from orchestra.security.auth.model import SUPERUSERS
 from orchestra.security.auth.tokens import TOKEN_RANDOM_BYTES, new_token, token_hash, token_id
 from orchestra.security.pki.keys import key_id, load_public
@@ -23,33 +23,33 @@ TTL_SECONDS_MAX: Final = 100 * 365 * 86400
 _NAME_CHARS_MAX: Final = 253
 _GROUPS_MAX: Final = 64
 # An expired credential is kept this long, so that its holder's error can say when it expired.
-_KEPT_SECONDS: Final = 7 * 86400
+_EXPIRED_RETENTION_SECONDS: Final = 7 * 86400
 # A machine that has just joined reserves its name for this long, until its Node object exists.
-_ARRIVAL_SECONDS: Final = 120
+_NAME_RESERVATION_SECONDS: Final = 120
 # The removals in one change. A transaction has at most 128 operations.
 _REMOVALS_MAX: Final = 100
 
 
-class Credentials:
+class CredentialManager:
     """The operations on stored credentials. Every method may raise ApiError."""
 
-    def __init__(self, records: Records) -> None:
-        self._records = records
+    def __init__(self, cache: CredentialCache) -> None:
+        self._cache = cache
 
-    def named(self, type_: int, name: str) -> list[Credential]:
+    def find_by_name(self, type_: int, name: str) -> list[Credential]:
         """Returns the cached credentials with this `Credential.Type` and name."""
         if type_ == Credential.NODE:
-            return [self._records.by_id[id_] for id_ in self._records.by_node.get(name, ())]
-        return [each for each in self._records.by_id.values() if (each.type, each.name) == (type_, name)]
+            return [self._cache.by_id[id_] for id_ in self._cache.by_node.get(name, ())]
+        return [each for each in self._cache.by_id.values() if (each.type, each.name) == (type_, name)]
 
     async def create(self, wanted: Credential, ttl_seconds: int) -> tuple[Credential, str]:
         """Stores a user's credential or a join token, and returns it with its bearer token.
 
         With a `ttl_seconds` of 0 it never expires.
         """
-        _check(wanted, ttl_seconds)
-        records = self._records
-        now = self._records.now_seconds()
+        _validate(wanted, ttl_seconds)
+        cache = self._cache
+        now = self._cache.now_seconds()
         token = new_token(os.urandom(TOKEN_RANDOM_BYTES))
         new: Credential = copy_of(wanted)
         new.id = token_id(token)
@@ -58,24 +58,26 @@ class Credentials:
         new.expires_seconds = now + ttl_seconds if ttl_seconds else 0
 
         def plan() -> CredentialChange:
-            before = self.named(Credential.USER, new.name) if new.type == Credential.USER else []
+            before = self.find_by_name(Credential.USER, new.name) if new.type == Credential.USER else []
             if any(not (0 < each.expires_seconds <= now or each.HasField("session")) for each in before):
                 raise AlreadyExists(
                     f'user "{new.name}" has credentials already: end them first with '
                     f"`orchestra user revoke {new.name}`"
                 )
-            return self.with_room(new, [*before, *(each for each in self._stale(now) if each not in before)])
+            return self.plan_addition(
+                new, [*before, *(each for each in self._long_expired(now) if each not in before)]
+            )
 
-        await records.change_credentials(plan)
+        await cache.change_credentials(plan)
         return new, token
 
-    async def certify(self, wanted: Credential, public_key: bytes, ttl_seconds: int) -> int:
+    async def add_user_key(self, wanted: Credential, public_key: bytes, ttl_seconds: int) -> int:
         """Stores an additional credential for a user's own public key, and returns when it expires.
 
         A second call with the same key, name and groups renews the credential.
         """
-        _check(wanted, ttl_seconds)
-        now = self._records.now_seconds()
+        _validate(wanted, ttl_seconds)
+        now = self._cache.now_seconds()
         new: Credential = copy_of(wanted)
         new.id = key_id(public_key)
         new.public_key = public_key
@@ -83,27 +85,29 @@ class Credentials:
         new.expires_seconds = now + ttl_seconds
 
         def plan() -> CredentialChange:
-            old = self._records.by_id.get(new.id)
+            old = self._cache.by_id.get(new.id)
             if old is None:
-                return self.with_room(new, self._stale(now))
+                return self.plan_addition(new, self._long_expired(now))
             if (old.type, old.name, set(old.groups)) != (new.type, new.name, set(new.groups)):
                 raise AlreadyExists("this key is in use with another name or other groups: make a new one")
             is_extended = old.expires_seconds < new.expires_seconds
             return [new] if is_extended else [], ()
 
-        await self._records.change_credentials(plan)
+        await self._cache.change_credentials(plan)
         return new.expires_seconds
 
-    def _stale(self, now: int) -> list[Credential]:
+    def _long_expired(self, now: int) -> list[Credential]:
         """Returns the credentials that expired so long ago that they can be deleted."""
-        return [c for c in self._records.by_id.values() if 0 < c.expires_seconds < now - _KEPT_SECONDS]
+        return [
+            c for c in self._cache.by_id.values() if 0 < c.expires_seconds < now - _EXPIRED_RETENTION_SECONDS
+        ]
 
-    def with_room(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
+    def plan_addition(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
         """Returns the change that adds a credential and removes others, after checking the limit."""
-        records = self._records
-        if new.id in records.by_id or new.public_key in records.by_key:
+        cache = self._cache
+        if new.id in cache.by_id or new.public_key in cache.by_key:
             raise AlreadyExists("somebody else has this key already: make a new one")
-        if len(records.by_id) - len(removed) >= CREDENTIALS_MAX:
+        if len(cache.by_id) - len(removed) >= CREDENTIALS_MAX:
             raise PreconditionFailed(
                 f"the cluster has {CREDENTIALS_MAX} credentials, which is the limit: revoke some"
             )
@@ -118,85 +122,85 @@ class Credentials:
         load_public(public_key)
         new = Credential(
             id=key_id(public_key), type=Credential.NODE, name=name, public_key=public_key, token=token,
-            created_seconds=self._records.now_seconds(),
+            created_seconds=self._cache.now_seconds(),
         )  # fmt: skip
 
         def plan() -> CredentialChange:
-            before = self.named(Credential.NODE, name)
+            before = self.find_by_name(Credential.NODE, name)
             if any(each.id == new.id for each in before):
                 return (), ()
-            used = self._used(token)
+            used = self._token_after_use(token)
             # A node's credential has no `version` until its agent has confirmed the cluster's certificates.
-            is_arriving = any(
-                not each.version and each.created_seconds > new.created_seconds - _ARRIVAL_SECONDS
+            is_reserved = any(
+                not each.version and each.created_seconds > new.created_seconds - _NAME_RESERVATION_SECONDS
                 for each in before
             )
-            if token and before and (is_taken or is_arriving):
+            if token and before and (is_taken or is_reserved):
                 raise AlreadyExists(
                     f'another machine is node "{name}": give this one its own --name or, if it replaces that '
                     f"one, run `orchestra revoke node/{name}`"
                 )
             # A node that an administrator adds does not replace earlier credentials with its name. When the
             # agents connect, the leader decides which of them keeps the name.
-            written, removed = self.with_room(new, before if token else ())
+            written, removed = self.plan_addition(new, before if token else ())
             return [*written, *used], removed
 
-        await self._records.change_credentials(plan)
+        await self._cache.change_credentials(plan)
 
-    async def use(self, token: str) -> None:
+    async def count_token_use(self, token: str) -> None:
         """Counts one use of the join token with this ID, for a master that joins."""
-        await self._records.change_credentials(lambda: (self._used(token), ()))
+        await self._cache.change_credentials(lambda: (self._token_after_use(token), ()))
 
-    def _used(self, token: str) -> list[Credential]:
+    def _token_after_use(self, token: str) -> list[Credential]:
         """Returns a list with the join token after one more use, or an empty list if `token` is ""."""
         if not token:
             return []
-        found = self._records.by_id.get(token)
-        if found is None or 0 < found.uses_max <= found.uses:
-            state = "was revoked" if found is None else "is used up"
+        credential = self._cache.by_id.get(token)
+        if credential is None or 0 < credential.uses_max <= credential.uses:
+            state = "was revoked" if credential is None else "is used up"
             raise Unauthorized(
                 f"the join token {token} {state}: get a new join string with `orchestra token create`"
             )
-        used: Credential = copy_of(found)
+        used: Credential = copy_of(credential)
         used.uses += 1
         return [used]
 
-    async def confirm(self, id_: str, version: str) -> None:
+    async def confirm_version(self, id_: str, version: str) -> None:
         """Records the version of the cluster's CA certificates that a node has stored."""
 
         def plan() -> CredentialChange:
-            found = self._records.by_id.get(id_)
-            if found is None or found.version == version:
+            credential = self._cache.by_id.get(id_)
+            if credential is None or credential.version == version:
                 return (), ()
-            changed: Credential = copy_of(found)
+            changed: Credential = copy_of(credential)
             changed.version = version
             return [changed], ()
 
         would_write, _ = plan()
         if would_write:
-            await self._records.change_credentials(plan)
+            await self._cache.change_credentials(plan)
 
-    async def revoke(self, is_meant: Callable[[Credential], bool]) -> list[Credential]:
+    async def revoke(self, should_revoke: Callable[[Credential], bool]) -> list[Credential]:
         """Removes the credentials that `should_revoke` selects, and returns all that it has removed.
 
         It also removes the join tokens with which those nodes joined, because a stolen disk may hold both.
         """
-        by_id = self._records.by_id
+        by_id = self._cache.by_id
         revoked = list[Credential]()
 
         def plan() -> CredentialChange:
-            selected = [each for each in by_id.values() if is_meant(each)][: _REMOVALS_MAX // 2]
+            selected = [each for each in by_id.values() if should_revoke(each)][: _REMOVALS_MAX // 2]
             join_token_ids = {each.token for each in selected} & by_id.keys()
             return (), [*selected, *(by_id[id_] for id_ in join_token_ids)]
 
         while True:
-            _, removed = await self._records.change_credentials(plan)
+            _, removed = await self._cache.change_credentials(plan)
             if not removed:
                 return revoked
             revoked += removed
 
 
-def _check(wanted: Credential, ttl_seconds: int) -> None:
+def _validate(wanted: Credential, ttl_seconds: int) -> None:
     if not 0 <= ttl_seconds <= TTL_SECONDS_MAX or wanted.uses_max < 0:
         raise BadRequest("the time to live must be between 0 and 100 years, and the uses at least 0")
     if len(wanted.groups) > _GROUPS_MAX:

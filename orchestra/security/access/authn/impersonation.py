@@ -25,16 +25,16 @@ _GROUP: Final = "authentication.k8s.io"
 _EXTRAS_MAX: Final = 64
 
 
-def impersonated(metadata: Metadata) -> tuple[User | None, tuple[Attributes, ...]]:
+def parse_impersonation(metadata: Metadata) -> tuple[User | None, tuple[Attributes, ...]]:
     """Returns the impersonated user, or None, and the permissions that this needs. Raises: BadRequest."""
-    asked = [(key, unquote(value)) for key, value in metadata if key.startswith("impersonate-")]
-    if not asked:
+    headers = [(key, unquote(value)) for key, value in metadata if key.startswith("impersonate-")]
+    if not headers:
         return None, ()
-    name, uid = (dict(asked).get(key, "") for key in (IMPERSONATE_USER, IMPERSONATE_UID))
-    groups = [value for key, value in asked if key == IMPERSONATE_GROUP]
+    name, uid = (dict(headers).get(key, "") for key in (IMPERSONATE_USER, IMPERSONATE_UID))
+    groups = [value for key, value in headers if key == IMPERSONATE_GROUP]
     extra = tuple(
         (unquote(key.removeprefix(IMPERSONATE_EXTRA)), value)
-        for key, value in asked
+        for key, value in headers
         if key.startswith(IMPERSONATE_EXTRA)
     )
     if not name:

@@ -35,67 +35,71 @@ class LocalCallers:
 
     def __init__(self) -> None:
         self._searching = asyncio.Lock()
-        self._found: WeakKeyDictionary[RequestOrigin, User | None] = WeakKeyDictionary()
+        self._users: WeakKeyDictionary[RequestOrigin, User | None] = WeakKeyDictionary()
         # The PIDs of recent callers, which are searched first. The first caller is often the process that
         # started this master, such as `orchestra up`.
-        self._recent: deque[int] = deque([os.getppid()], maxlen=8)
+        self._recent_pids: deque[int] = deque([os.getppid()], maxlen=8)
 
     async def user_of(self, origin: RequestOrigin) -> User | None:
         """Returns a connection's trusted user, or None if its caller needs credentials. Raises: OSError."""
-        if origin not in self._found:
+        if origin not in self._users:
             async with self._searching:
-                if origin not in self._found:
-                    self._found[origin] = await self._find(origin.socket)
-        return self._found[origin]
+                if origin not in self._users:
+                    self._users[origin] = await self._find(origin.socket)
+        return self._users[origin]
 
     async def _find(self, connected: socket.socket) -> User | None:
         if connected.family == socket.AF_UNIX:
             credentials = connected.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
             pid, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
-            return _user(uid) if uid in (0, os.geteuid()) and _is_ordinary(pid) else None
-        ends = connected.getsockname(), connected.getpeername()
-        return self._ask_last(*ends) or await asyncio.to_thread(self._search, *ends)
+            return _local_user(uid) if uid in (0, os.geteuid()) and _is_host_process(pid) else None
+        addresses = connected.getsockname(), connected.getpeername()
+        return self._check_most_recent(*addresses) or await asyncio.to_thread(self._search, *addresses)
 
-    def _ask_last(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
+    def _check_most_recent(self, local_address: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
         """Checks only the most recent caller's process, on the event loop.
 
         That is faster than a thread, which has to wait for the GIL after each system call if the loop is
         busy.
         """
-        owner = peer_socket_owner(own, peer, falls_back_to_proc=False)
+        owner = peer_socket_owner(local_address, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
             return None
-        return _user(owner.uid) if _vouches(self._recent[0], owner.inode, _DESCRIPTORS_IN_LOOP) else None
+        return (
+            _local_user(owner.uid)
+            if _is_trusted_holder(self._recent_pids[0], owner.inode, _DESCRIPTORS_IN_LOOP)
+            else None
+        )
 
-    def _search(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
+    def _search(self, local_address: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
         """Searches /proc for a host process that holds the client's socket, given both socket addresses."""
-        owner = peer_socket_owner(own, peer)
+        owner = peer_socket_owner(local_address, peer)
         if owner is None or owner.uid not in (0, os.geteuid()):
             return None
         if owner.uid != os.geteuid():
             # The socket is root's, and this master cannot read the file descriptors of root's processes. So
             # it trusts the socket only if all of them are host processes, or have exited since the listing.
-            roots = [pid for pid in _processes() if _field(pid, "status", b"Uid:")[1:2] == [b"0"]]
-            is_trusted = bool(roots) and all(_is_ordinary(pid) or not _tag(pid) for pid in roots)
-            return _user(0) if is_trusted else None
+            roots = [pid for pid in _all_pids() if _proc_field(pid, "status", b"Uid:")[1:2] == [b"0"]]
+            is_trusted = bool(roots) and all(_is_host_process(pid) or not _lock_limits(pid) for pid in roots)
+            return _local_user(0) if is_trusted else None
         for pid in self._candidates():
-            if _vouches(pid, owner.inode):
-                if pid not in self._recent:
-                    self._recent.appendleft(pid)
-                return _user(owner.uid)
+            if _is_trusted_holder(pid, owner.inode):
+                if pid not in self._recent_pids:
+                    self._recent_pids.appendleft(pid)
+                return _local_user(owner.uid)
         return None
 
     def _candidates(self) -> Iterator[int]:
-        yield from tuple(self._recent)
-        yield from _processes()
+        yield from tuple(self._recent_pids)
+        yield from _all_pids()
 
 
-def _processes() -> list[int]:
+def _all_pids() -> list[int]:
     """Returns all PIDs in descending order, which usually puts the newest processes first."""
     return sorted((int(name) for name in os.listdir("/proc") if name.isdecimal()), reverse=True)
 
 
-def _field(pid: int | str, file: str, name: bytes) -> list[bytes]:
+def _proc_field(pid: int | str, file: str, name: bytes) -> list[bytes]:
     """Returns the words after `name` in its line of /proc/PID/FILE, or nothing if the process has exited."""
     try:
         with open(f"/proc/{pid}/{file}", "rb", buffering=0) as opened:
@@ -104,32 +108,36 @@ def _field(pid: int | str, file: str, name: bytes) -> list[bytes]:
         return []
 
 
-def _tag(pid: int | str) -> list[bytes]:
+def _lock_limits(pid: int | str) -> list[bytes]:
     """Returns the soft and the hard RLIMIT_LOCKS of a process, or nothing if it has exited."""
-    return _field(pid, "limits", b"Max file locks")[:2]
+    return _proc_field(pid, "limits", b"Max file locks")[:2]
 
 
 def _has_no_tag(pid: int) -> bool:
     """Whether a process has no tag. A limit that the master also has is the machine's default, not a tag."""
-    tag = _tag(pid)
-    return tag == _UNLIMITED or (bool(tag) and tag[0] == tag[1] and tag == _tag("self"))
+    tag = _lock_limits(pid)
+    return tag == _UNLIMITED or (bool(tag) and tag[0] == tag[1] and tag == _lock_limits("self"))
 
 
-def _is_ordinary(pid: int) -> bool:
+def _is_host_process(pid: int) -> bool:
     """Whether a process has no tag and is outside of any container."""
     if not _has_no_tag(pid):
         return False
     # NSpid has a number for each nested PID namespace, so a process in a container has more than the master.
-    return len(_field(pid, "status", b"NSpid:")) <= len(_field("self", "status", b"NSpid:"))
+    return len(_proc_field(pid, "status", b"NSpid:")) <= len(_proc_field("self", "status", b"NSpid:"))
 
 
-def _vouches(pid: int, inode: int, descriptors_max: int | None = None) -> bool:
+def _is_trusted_holder(pid: int, inode: int, descriptors_max: int | None = None) -> bool:
     """Whether a process is a host process and holds the socket with this inode."""
     # The tag is checked first, so that the file descriptors of pods, which may be millions, are never read.
-    return _has_no_tag(pid) and _holds(pid, f"socket:[{inode}]", descriptors_max) and _is_ordinary(pid)
+    return (
+        _has_no_tag(pid)
+        and _has_open_file(pid, f"socket:[{inode}]", descriptors_max)
+        and _is_host_process(pid)
+    )
 
 
-def _holds(pid: int, link: str, descriptors_max: int | None) -> bool:
+def _has_open_file(pid: int, link: str, descriptors_max: int | None) -> bool:
     try:
         with os.scandir(f"/proc/{pid}/fd") as entries:
             descriptors = [entry.name for entry in islice(entries, descriptors_max)]
@@ -146,7 +154,7 @@ def _holds(pid: int, link: str, descriptors_max: int | None) -> bool:
 
 
 @cache
-def _user(uid: int) -> User:
+def _local_user(uid: int) -> User:
     try:
         name = pwd.getpwuid(uid).pw_name
     except KeyError:

@@ -19,8 +19,8 @@ from orchestra.objects.kinds import (
 )
 from orchestra.pb import rbac
 from orchestra.security.auth.model import Attributes, User
-from orchestra.security.auth.node_authorizer import allows_machine
-from orchestra.security.auth.rules import allows, subject_keys, subjects_of
+from orchestra.security.auth.node_authorizer import allows_node_or_join_token
+from orchestra.security.auth.rules import allows, binding_subject_keys, user_subject_keys
 from orchestra.store.informer import Informer, Informers
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
@@ -35,7 +35,7 @@ _RULES_MAX: Final = 2000
 _ROLES_BYTES_MAX: Final = 512 << 10
 
 
-class Policy:
+class Authorizer:
     """The authorizer of a master.
 
     Each cache starts when a decision first needs it, so a cluster that only superusers call has none. A new
@@ -50,7 +50,7 @@ class Policy:
         self.run = self.informers.run
         # Called when a user may have lost a permission: a cached object was deleted, or an RBAC object
         # changed.
-        self.on_loss: Callable[[], None] = lambda: None
+        self.on_permission_loss: Callable[[], None] = lambda: None
 
     def cache(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
         """Returns the cache of a kind, and starts it if necessary."""
@@ -58,11 +58,11 @@ class Policy:
         if cache is None:
             cache = self._caches[kind] = self.informers.of(kind)
             if kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
-                cache.add_index(_BY_SUBJECT, subjects_of)
+                cache.add_index(_BY_SUBJECT, binding_subject_keys)
 
             def changed(old: ApiObject | None, new: ApiObject | None) -> None:
                 if new is None or (old is not None and kind.group == ROLE.group):
-                    self.on_loss()
+                    self.on_permission_loss()
 
             cache.subscribe(changed)
         return cache
@@ -78,36 +78,38 @@ class Policy:
         for cache in tuple(self._caches.values()):
             await cache.wait_revision(revision)
 
-    def allows(self, user: User, asked: Attributes) -> bool:
+    def allows(self, user: User, attributes: Attributes) -> bool:
         """Whether the user may make the request, according to the caches as they are now."""
         return (
             user.is_superuser
-            or allows_machine(user, asked, self._is_bound)
-            or allows(self.rules_of(user, "" if asked.path else asked.namespace), asked)
+            or allows_node_or_join_token(user, attributes, self._is_bound)
+            or allows(self.rules_of(user, "" if attributes.path else attributes.namespace), attributes)
         )
 
-    def reason(self, user: User, asked: Attributes) -> str:
+    def reason(self, user: User, attributes: Attributes) -> str:
         """Describes the first binding that allows a request, in Kubernetes' words; "" if none is needed."""
         if user.is_superuser or user.node:
             return ""
-        for binding in self._bindings(user, "" if asked.path else asked.namespace):
+        for binding in self._bindings(user, "" if attributes.path else attributes.namespace):
             role = self.role_of(binding)
-            if role is not None and allows(role.rules, asked):
-                own = binding.metadata
+            if role is not None and allows(role.rules, attributes):
+                metadata = binding.metadata
                 reference = binding.roleRef
-                keys = subject_keys(user, own.namespace)
+                keys = user_subject_keys(user, metadata.namespace)
                 subject = next(
-                    s for s, key in zip(binding.subjects, subjects_of(binding), strict=True) if key in keys
+                    s
+                    for s, key in zip(binding.subjects, binding_subject_keys(binding), strict=True)
+                    if key in keys
                 )
                 named = (
-                    f'RoleBinding "{own.name}/{own.namespace}"'
-                    if own.namespace
-                    else f'ClusterRoleBinding "{own.name}"'
+                    f'RoleBinding "{metadata.name}/{metadata.namespace}"'
+                    if metadata.namespace
+                    else f'ClusterRoleBinding "{metadata.name}"'
                 )
-                whom = subject.name
+                subject_name = subject.name
                 if subject.kind == "ServiceAccount":
-                    whom += f"/{subject.namespace or own.namespace}"
-                granted = f'{reference.kind} "{reference.name}" to {subject.kind} "{whom}"'
+                    subject_name += f"/{subject.namespace or metadata.namespace}"
+                granted = f'{reference.kind} "{reference.name}" to {subject.kind} "{subject_name}"'
                 return f"RBAC: allowed by {named} of {granted}"
         return ""
 
@@ -142,17 +144,17 @@ class Policy:
             (ROLE_BINDING, namespace),
         )
         for kind, scope in scopes:
-            for key in subject_keys(user, scope):
-                found = self.cache(kind).by_index(_BY_SUBJECT, key)
-                yield from (binding for binding in found if binding.metadata.namespace == scope)
+            for key in user_subject_keys(user, scope):
+                bindings = self.cache(kind).by_index(_BY_SUBJECT, key)
+                yield from (binding for binding in bindings if binding.metadata.namespace == scope)
 
     def role_of(self, binding: "RoleBindingLike") -> "RoleLike | None":
         """Returns the role that a binding grants, or None if it does not exist."""
         kind: Kind[RoleLike] = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
         return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
 
-    def _is_bound(self, node: str, asked: Attributes) -> bool:
+    def _is_bound(self, node: str, attributes: Attributes) -> bool:
         """Whether an object is bound to a node, or is used by one of its pods other than a mirror pod."""
         from orchestra.security.access.authz.node_restriction import is_bound
 
-        return is_bound(self.cache, node, asked)
+        return is_bound(self.cache, node, attributes)

@@ -35,11 +35,11 @@ _RESIZE_FIELDS: Final = ("capacity", "conditions", "allocatedResources", "alloca
 _MASTERS_PREFIX: Final = "orchestra.dev/"
 
 
-def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, asked: Attributes) -> bool:
+def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, attributes: Attributes) -> bool:
     """Whether the named object is bound to a node, or one of the node's pods uses it."""
-    kind = kinds.BY_PLURAL[asked.resource]
-    namespace = asked.namespace
-    name = asked.name
+    kind = kinds.BY_PLURAL[attributes.resource]
+    namespace = attributes.namespace
+    name = attributes.name
     if kind in (kinds.POD, kinds.RESOURCE_SLICE, kinds.VOLUME_ATTACHMENT):
         found = cache(kind).get(namespace, name)
         return found is not None and found.spec.nodeName == node
@@ -70,7 +70,7 @@ def _uses(pod: core.Pod, kind: Kind, name: str) -> bool:
     return (kind.singular, name) in config_references(pod)
 
 
-def refusal(node: str, request: Request[Any]) -> str:
+def write_refusal(node: str, request: Request[Any]) -> str:
     """Returns why a node may not make a write, or "" if it may. `request.obj` is as the node has sent it."""
     kind = request.kind
     if kind is kinds.NODE:

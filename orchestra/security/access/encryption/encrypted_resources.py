@@ -20,8 +20,8 @@ _BUILT_IN: Final = {kind.resource: kind for kind in KINDS}
 
 def prefixes(trust: pb.Trust) -> tuple[bytes, ...]:
     """Returns the prefixes of the store keys whose values are encrypted. No prefix begins with another."""
-    found = {_prefix(each) for each in (SECRET.resource, *trust.encrypted)}
-    return tuple(sorted(each for each in found if not each.startswith(tuple(found - {each}))))
+    candidates = {_prefix(each) for each in (SECRET.resource, *trust.encrypted)}
+    return tuple(sorted(each for each in candidates if not each.startswith(tuple(candidates - {each}))))
 
 
 def _prefix(resource: str) -> bytes:
@@ -38,14 +38,14 @@ def add_resources(trust: pb.Trust, resources: Iterable[str]) -> None:
     A custom resource may be added before its CustomResourceDefinition exists.
     """
     for resource in resources:
-        _check(resource)
+        _validate(resource)
         if resource not in (SECRET.resource, *trust.encrypted):
             if len(trust.encrypted) >= RESOURCES_MAX:
                 raise BadRequest(f"{RESOURCES_MAX} resources are encrypted, which is the limit: name *.GROUP")
             trust.encrypted.append(resource)
 
 
-def _check(resource: str) -> None:
+def _validate(resource: str) -> None:
     plural, _, group = resource.partition(".")
     if resource == PERSISTENT_VOLUME.resource:
         raise BadRequest(f"{resource} cannot be encrypted: backups read them without the keys")

@@ -37,10 +37,10 @@ from orchestra.store.mvcc.model import (
 
 log = get_logger("access")
 
-_OBJECTS: Final = REGISTRY.encode()
+_OBJECT_PREFIX: Final = REGISTRY.encode()
 # No protobuf message begins with a zero byte, so an unencrypted object never has this prefix.
-_MARK: Final = b"\0sealed1"
-_HEAD_BYTES: Final = len(_MARK) + 2
+_MARKER: Final = b"\0sealed1"
+_HEAD_BYTES: Final = len(_MARKER) + 2
 # How many objects are read and rewritten at once when existing objects are encrypted.
 _PAGE_KEYS: Final = 16
 # How many values of a result are scanned before yielding to the event loop.
@@ -50,25 +50,25 @@ _RETRY_SECONDS: Final = 1.0
 
 def key_number(value: bytes) -> int:
     """Returns the position of a value's key in `Keyring.secret_keys`, from 1, or 0 if it is not encrypted."""
-    return int.from_bytes(value[len(_MARK) : _HEAD_BYTES]) if value.startswith(_MARK) else 0
+    return int.from_bytes(value[len(_MARKER) : _HEAD_BYTES]) if value.startswith(_MARKER) else 0
 
 
-def unsealed(kv: KeyValue, key: bytes) -> bytes:
+def decrypt_value(kv: KeyValue, key: bytes) -> bytes:
     """Returns the plain text of an encrypted value. Raises: ValueError."""
     return unseal(key, kv.value[_HEAD_BYTES:], kv.key)
 
 
-def is_plain(value: bytes) -> bool:
+def is_plaintext_object(value: bytes) -> bool:
     """Whether a value is an unencrypted API object. Values that other programs store are never rewritten."""
     # This is the protobuf tag of field 1, `metadata`.
     return value.startswith(b"\x0a")
 
 
-def _has_sealed(kvs: Sequence[KeyValue]) -> bool:
-    return any(kv.value.startswith(_MARK) and kv.key.startswith(_OBJECTS) for kv in kvs)
+def _has_encrypted(kvs: Sequence[KeyValue]) -> bool:
+    return any(kv.value.startswith(_MARKER) and kv.key.startswith(_OBJECT_PREFIX) for kv in kvs)
 
 
-class SealedStore:
+class EncryptedStore:
     """A `Store` that encrypts.
 
     It supports only the ObjectStore's transactions, which write only in their `success` branch, and do not
@@ -109,21 +109,21 @@ class SealedStore:
         for first in range(0, len(result.kvs), _STEP_KEYS):
             if first:
                 await yield_if_due(for_response=True)
-            if _has_sealed(result.kvs[first : first + _STEP_KEYS]):
-                return await self._opened_all(result)
+            if _has_encrypted(result.kvs[first : first + _STEP_KEYS]):
+                return await self._decrypt_all(result)
         return result
 
     async def txn(self, request: Txn) -> TxnResult:
         """Runs a transaction. It encrypts the objects that need it, and decrypts those that it reads."""
         prefixes = self._prefixes()
         if any(isinstance(op, Put) and op.key.startswith(prefixes) for op in request.success):
-            success = [await self.sealed(op) if isinstance(op, Put) else op for op in request.success]
+            success = [await self.encrypt_put(op) if isinstance(op, Put) else op for op in request.success]
             request = replace(request, success=success)
         result = await self._store.txn(request)
         if not (result.responses and isinstance(result.responses[0], RangeResult)):
             return result
         responses = [
-            await self._opened_all(each) if isinstance(each, RangeResult) else each
+            await self._decrypt_all(each) if isinstance(each, RangeResult) else each
             for each in result.responses
         ]
         return replace(result, responses=responses)
@@ -133,29 +133,29 @@ class SealedStore:
     ) -> Watch:
         """Watches a range of keys, and decrypts the encrypted objects."""
         watch = self._store.watch(key, range_end, start_revision=start_revision, prev_kv=prev_kv)
-        return _OpeningWatch(watch, self) if key.startswith(_OBJECTS) else watch
+        return _DecryptingWatch(watch, self) if key.startswith(_OBJECT_PREFIX) else watch
 
     async def _key(self, number: int) -> bytes:
         """Returns an encryption key, and waits briefly if this master has not received it yet."""
         keys = self._keys
         try:
             async with asyncio.timeout(WAIT_SECONDS):
-                await keys.until(lambda: len(keys.keyring.secret_keys) >= number)
+                await keys.wait_until(lambda: len(keys.keyring.secret_keys) >= number)
         except TimeoutError:
             raise NotProposed("this master does not have the key for Secrets: start one that has") from None
         return keys.keyring.secret_keys[number - 1]
 
-    async def sealed(self, put: Put) -> Put:
+    async def encrypt_put(self, put: Put) -> Put:
         """Returns the put with its value encrypted, if its resource needs that. Raises: NotProposed."""
         # While `orchestra cluster secure` runs, MOVING is the first stage in which all masters have the keys.
         if self._keys.trust.stage < pb.MOVING or not put.key.startswith(self._prefixes()):
             return put
         number = max(len(self._keys.keyring.secret_keys), 1)
         return replace(
-            put, value=_MARK + number.to_bytes(2) + seal(await self._key(number), put.value, put.key)
+            put, value=_MARKER + number.to_bytes(2) + seal(await self._key(number), put.value, put.key)
         )
 
-    async def opened(self, kv: KeyValue) -> KeyValue:
+    async def decrypt(self, kv: KeyValue) -> KeyValue:
         """Returns a key-value pair with its value decrypted.
 
         A damaged value is returned unchanged, and its reader reports it like any other undecodable value.
@@ -164,15 +164,15 @@ class SealedStore:
         if not number:
             return kv
         try:
-            return replace(kv, value=unsealed(kv, await self._key(number)))
+            return replace(kv, value=decrypt_value(kv, await self._key(number)))
         except ValueError as error:
             log.warning("cannot decrypt an object", key=kv.key, why=error)
             return kv
 
-    async def _opened_all(self, result: RangeResult) -> RangeResult:
-        return replace(result, kvs=[await self.opened(kv) for kv in result.kvs])
+    async def _decrypt_all(self, result: RangeResult) -> RangeResult:
+        return replace(result, kvs=[await self.decrypt(kv) for kv in result.kvs])
 
-    async def behind(self) -> AsyncIterator[Sequence[KeyValue]]:
+    async def pages_to_encrypt(self) -> AsyncIterator[Sequence[KeyValue]]:
         """Yields pages of the objects that are unencrypted or use an old key. Raises: StoreUnavailable."""
         for prefix in self._prefixes():
             start: bytes | None = prefix
@@ -181,69 +181,70 @@ class SealedStore:
                 yield [
                     kv
                     for kv in page.kvs
-                    if is_plain(kv.value) or 0 < key_number(kv.value) < len(self._keys.keyring.secret_keys)
+                    if is_plaintext_object(kv.value)
+                    or 0 < key_number(kv.value) < len(self._keys.keyring.secret_keys)
                 ]
                 start = page.kvs[-1].key + b"\0" if page.more else None
 
-    async def reseal(self) -> None:
+    async def keep_encrypted(self) -> None:
         """Runs `encrypt_all` after each change of the cluster's keys or settings, until it is cancelled."""
         keys = self._keys
-        await keys.until(lambda: keys.trust.stage >= pb.MOVING and keys.has_keyring)
+        await keys.wait_until(lambda: keys.trust.stage >= pb.MOVING and keys.has_keyring)
         while True:
             version = keys.trust.version
             try:
-                await self.seal_all()
+                await self.encrypt_all()
             except StoreUnavailable as error:
                 log.info("cannot encrypt the Secrets yet", why=error)
                 await asyncio.sleep(_RETRY_SECONDS)
             else:
-                await keys.newer_than(version)
+                await keys.wait_for_newer(version)
 
-    async def seal_all(self) -> None:
+    async def encrypt_all(self) -> None:
         """Encrypts all objects of the encrypted resources with the newest key. Raises: StoreUnavailable."""
-        async for page in self.behind():
+        async for page in self.pages_to_encrypt():
             await asyncio.gather(*map(self._rewrite, page))
 
     async def _rewrite(self, kv: KeyValue) -> None:
         unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
-        value = (await self.opened(kv)).value
-        if is_plain(value):
+        value = (await self.decrypt(kv)).value
+        if is_plaintext_object(value):
             await self.txn(Txn([unchanged], [Put(kv.key, value, kv.lease)]))
 
 
-class _OpeningWatch:
+class _DecryptingWatch:
     """A `Watch` that decrypts the values in its events."""
 
-    def __init__(self, watch: Watch, store: SealedStore) -> None:
+    def __init__(self, watch: Watch, store: EncryptedStore) -> None:
         self._watch = watch
-        self._opened = store.opened
+        self._decrypt = store.decrypt
         self.request_progress = watch.request_progress
         self.close = watch.close
-        self._is_opening = False
+        self._is_decrypting = False
 
     @property
     def read_revision(self) -> int:
         # While a batch is being decrypted, the inner watch's revision covers events that are not delivered
         # yet.
-        return 0 if self._is_opening else self._watch.read_revision
+        return 0 if self._is_decrypting else self._watch.read_revision
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> WatchBatch:
         batch = await anext(self._watch)
-        opened = self._opened
+        decrypt = self._decrypt
         if not any(
-            each.kv.value.startswith(_MARK) or (each.prev_kv and each.prev_kv.value.startswith(_MARK))
+            each.kv.value.startswith(_MARKER) or (each.prev_kv and each.prev_kv.value.startswith(_MARKER))
             for each in batch.events
         ):
             return batch
-        self._is_opening = True
+        self._is_decrypting = True
         events = [
-            Event(each.type, await opened(each.kv), await opened(each.prev_kv) if each.prev_kv else None)
+            Event(each.type, await decrypt(each.kv), await decrypt(each.prev_kv) if each.prev_kv else None)
             for each in batch.events
         ]
-        self._is_opening = False
+        self._is_decrypting = False
         return WatchBatch(batch.revision, events)
 
     def __enter__(self) -> Self:

@@ -35,10 +35,10 @@ _QUEUED_BYTES_MAX: Final = 16 << 20
 _TEXT_BYTES_MAX: Final = 320
 _GROUPS_MAX: Final = 64
 # The resources whose reads the level `changes` records.
-_SENSITIVE: Final = ("secrets", "snapshots")
+_SENSITIVE_RESOURCES: Final = ("secrets", "snapshots")
 # The resources of etcd's API. The level `changes` omits them, because programs that use that API as a
 # database write thousands of keys a second.
-_BUSY: Final = ("keys", "leases")
+_ETCD_RESOURCES: Final = ("keys", "leases")
 
 
 class AuditSettings(NamedTuple):
@@ -63,32 +63,34 @@ class AuditLog:
     def __init__(self, settings: AuditSettings) -> None:
         self.reconfigure(settings)
         self._lines: list[bytes] = []
-        self._bytes = 0
-        self._lost = 0
-        self._filled = asyncio.Event()
+        self._queued_bytes = 0
+        self._dropped_records = 0
+        self._has_lines = asyncio.Event()
 
     def reconfigure(self, settings: AuditSettings) -> None:
         """Applies new settings. Records that are already queued go to the new path."""
         self._settings = settings
         self.level = settings.level if settings.path else NONE
 
-    def wants(self, asked: Attributes) -> bool:
+    def wants(self, attributes: Attributes) -> bool:
         """Whether the current level records this request if it is allowed."""
         if self.level != CHANGES:
             return self.level != NONE
-        if asked.verb in READ_VERBS:
-            return asked.resource in _SENSITIVE
-        return asked.verb != "connect" and not (asked.group == ORCHESTRA_GROUP and asked.resource in _BUSY)
+        if attributes.verb in READ_VERBS:
+            return attributes.resource in _SENSITIVE_RESOURCES
+        return attributes.verb != "connect" and not (
+            attributes.group == ORCHESTRA_GROUP and attributes.resource in _ETCD_RESOURCES
+        )
 
     def record(
         self,
         method: str,
         source: str,
         user: User,
-        acts_as: User,
-        asked: Attributes,
+        effective_user: User,
+        attributes: Attributes,
         code: str,
-        more: Mapping[str, Any],
+        extra_fields: Mapping[str, Any],
     ) -> None:
         """Queues the event for one call, or counts it as lost if the queue is full.
 
@@ -97,55 +99,55 @@ class AuditLog:
         """
         if self.level == NONE:
             return
-        named = (
-            ("apiGroup", asked.group),
-            ("resource", asked.resource),
-            ("namespace", asked.namespace),
-            ("name", asked.name),
-            ("subresource", asked.subresource),
-            ("key", asked.key),
+        object_ref = (
+            ("apiGroup", attributes.group),
+            ("resource", attributes.resource),
+            ("namespace", attributes.namespace),
+            ("name", attributes.name),
+            ("subresource", attributes.subresource),
+            ("key", attributes.key),
         )
         event = {
             "stageTimestamp": datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z"),
             "stage": "ResponseComplete" if code else "ResponseStarted",
-            "user": _user(user),
-            **({} if acts_as == user else {"impersonatedUser": _user(acts_as)}),
-            "verb": asked.verb,
-            "objectRef": {key: _cut(value) for key, value in named if value},
+            "user": _user_json(user),
+            **({} if effective_user == user else {"impersonatedUser": _user_json(effective_user)}),
+            "verb": attributes.verb,
+            "objectRef": {key: _truncate(value) for key, value in object_ref if value},
             "requestURI": method,
             "sourceIPs": [source.rpartition(":")[0].strip("[]").removeprefix("::ffff:")],
             "responseStatus": {"reason": code or "OK"},
-            **more,
+            **extra_fields,
         }
         self.add_line(json.dumps(event, separators=(",", ":")).encode() + b"\n")
 
     def add_line(self, line: bytes) -> None:
         """Queues an encoded event, or counts it as lost if the queue is full."""
-        if self._bytes + len(line) > _QUEUED_BYTES_MAX:
-            self._lost += 1
+        if self._queued_bytes + len(line) > _QUEUED_BYTES_MAX:
+            self._dropped_records += 1
             return
         self._lines.append(line)
-        self._bytes += len(line)
-        self._filled.set()
+        self._queued_bytes += len(line)
+        self._has_lines.set()
 
     async def run(self) -> None:
         """Writes the queued records in batches. When it is cancelled, it writes the remaining records."""
         try:
             while True:
-                await self._filled.wait()
+                await self._has_lines.wait()
                 await asyncio.sleep(_FLUSH_SECONDS)
-                await in_thread(self._write, self._take())
+                await in_thread(self._write, self._take_lines())
         finally:
-            self._write(self._take())
+            self._write(self._take_lines())
 
-    def _take(self) -> list[bytes]:
-        if self._lost:
-            log.warning("the audit log is too slow, and has lost records", records=self._lost)
+    def _take_lines(self) -> list[bytes]:
+        if self._dropped_records:
+            log.warning("the audit log is too slow, and has lost records", records=self._dropped_records)
         lines = self._lines
         self._lines = []
-        self._bytes = 0
-        self._lost = 0
-        self._filled.clear()
+        self._queued_bytes = 0
+        self._dropped_records = 0
+        self._has_lines.clear()
         return lines
 
     def _write(self, lines: list[bytes]) -> None:
@@ -165,15 +167,15 @@ class AuditLog:
             log.warning("cannot write the audit log", path=path, why=error.strerror, records=len(lines))
 
 
-def _user(user: User) -> dict[str, Any]:
-    extras = {_cut(key): list(map(_cut, values)) for key, values in user.extras.items()}
+def _user_json(user: User) -> dict[str, Any]:
+    extras = {_truncate(key): list(map(_truncate, values)) for key, values in user.extras.items()}
     return {
-        "username": _cut(user.name),
-        **({"uid": _cut(user.uid)} if user.uid else {}),
-        "groups": [_cut(group) for group in user.groups[:_GROUPS_MAX]],
+        "username": _truncate(user.name),
+        **({"uid": _truncate(user.uid)} if user.uid else {}),
+        "groups": [_truncate(group) for group in user.groups[:_GROUPS_MAX]],
         **({"extra": extras} if extras else {}),
     }
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     return text.encode()[:_TEXT_BYTES_MAX].decode(errors="ignore")

@@ -29,9 +29,9 @@ from orchestra.security.auth.flows.fair_queuing import (
     Pacing,
     Seats,
     Ticket,
-    refusal,
+    reject_request,
 )
-from orchestra.security.auth.flows.flow_schemas import Classes, FlowClass
+from orchestra.security.auth.flows.flow_schemas import FlowClass, FlowClassifier
 from orchestra.security.auth.model import Attributes, User
 from orchestra.store.informer import Informer
 
@@ -71,7 +71,7 @@ class FlowControl:
         # The caches of FlowSchemas and of PriorityLevelConfigurations. It is empty before `attach`.
         self._caches: tuple[Informer[Any], ...] = ()
         # None after a change of those objects. The next request rebuilds it.
-        self._classes: Classes | None = None
+        self._classifier: FlowClassifier | None = None
         # Fires when the next delayed step is due.
         self._step_timer: asyncio.TimerHandle | None = None
         # Fires periodically while requests wait for a seat, to free the seats of requests that wait for I/O.
@@ -81,12 +81,12 @@ class FlowControl:
         """Uses the stored FlowSchemas and PriorityLevelConfigurations from now on."""
         self._caches = cache_of(FLOW_SCHEMA), cache_of(PRIORITY_LEVEL_CONFIGURATION)
         for cache in self._caches:
-            cache.subscribe(self._changed)
+            cache.subscribe(self._invalidate_classifier)
 
-    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        self._classes = None
+    def _invalidate_classifier(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        self._classifier = None
 
-    def _configure(self) -> Classes:
+    def _configure(self) -> FlowClassifier:
         schemas = SCHEMAS
         levels = LEVELS
         # An informer is true if it has at least one object.
@@ -94,37 +94,41 @@ class FlowControl:
             schemas = _with_mandatory(self._caches[0], SCHEMAS)
             levels = _with_mandatory(self._caches[1], LEVELS)
         self._seats.configure(levels.values())
-        self._classes = Classes(schemas.values(), levels)
-        return self._classes
+        self._classifier = FlowClassifier(schemas.values(), levels)
+        return self._classifier
 
-    def classify(self, user: User, asked: Attributes) -> FlowClass:
+    def classify(self, user: User, attributes: Attributes) -> FlowClass:
         """Returns a request's FlowSchema and level. Pass the result to `run` without an await in between."""
-        return (self._classes or self._configure()).classify(user, asked)
+        return (self._classifier or self._configure()).classify(user, attributes)
 
     async def run(
-        self, found: FlowClass, user: User, asked: Attributes, serve: Callable[[], Coroutine[Any, Any, T]]
+        self,
+        flow_class: FlowClass,
+        user: User,
+        attributes: Attributes,
+        serve: Callable[[], Coroutine[Any, Any, T]],
     ) -> T:
         """Runs `serve` once the request has a seat, and paces it. Raises: TooManyRequests.
 
         A watch frees its seat as soon as it begins.
         """
         now = time.monotonic()
-        if found.level == EXEMPT:
+        if flow_class.level == EXEMPT:
             self.pacing.note_exempt(now)
             return await serve()
-        flow = self._seats.get_flow(found.level, found.flow_of(user, asked), now)
+        flow = self._seats.get_flow(flow_class.level, flow_class.flow_of(user, attributes), now)
         request = _Request(flow, self)
         token = CURRENT_FLOW_ACCOUNT.set(request)
-        flow.tickets += 1
+        flow.request_count += 1
         try:
             if not self._seats.arrive(request, now):
                 await self._wait_for_seat(request)
-            if asked.verb == "watch":
+            if attributes.verb == "watch":
                 self.unseat(request)
             result: T = await self._paced(request, serve())
             return result
         finally:
-            flow.tickets -= 1
+            flow.request_count -= 1
             self.unseat(request)
             CURRENT_FLOW_ACCOUNT.reset(token)
 
@@ -135,19 +139,19 @@ class FlowControl:
             self._dispatch()
 
     async def _wait_for_seat(self, request: Ticket) -> None:
-        request.waker = asyncio.get_running_loop().create_future()
-        self._watch_idle()
+        request.wakeup = asyncio.get_running_loop().create_future()
+        self._start_idle_timer()
         try:
             async with asyncio.timeout(WAIT_SECONDS_MAX):
-                await request.waker
+                await request.wakeup
         except TimeoutError:
-            raise refusal(request.flow.level, "time-out") from None
+            raise reject_request(request.flow.level, "time-out") from None
 
     def _dispatch(self) -> None:
         for request in self._seats.dispatch(time.monotonic()):
             _wake(request)
 
-    def _watch_idle(self) -> None:
+    def _start_idle_timer(self) -> None:
         if self._idle_timer is None and self._seats.backlog:
             self._idle_timer = asyncio.get_running_loop().call_later(IDLE_SECONDS / 4, self._unseat_idle)
 
@@ -155,7 +159,7 @@ class FlowControl:
         self._idle_timer = None
         self._seats.unseat_idle(time.monotonic())
         self._dispatch()
-        self._watch_idle()
+        self._start_idle_timer()
 
     @types.coroutine
     def _paced(self, request: Ticket, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
@@ -182,10 +186,10 @@ class FlowControl:
                 return result
             finally:
                 error = None
-                request.waits_since = time.monotonic()
-                pacing.charge(flow, lane or pacing.main, began, request.waits_since)
+                request.idle_since = time.monotonic()
+                pacing.charge(flow, lane or pacing.main, began, request.idle_since)
                 if pacing.waiting:
-                    self._resume()
+                    self._resume_next_step()
             try:
                 yield awaited
             except BaseException as raised:  # noqa: BLE001 - the next iteration throws it into `work`
@@ -195,20 +199,20 @@ class FlowControl:
             del awaited
 
     async def _wait_for_loop(self, request: Ticket) -> None:
-        request.waker = asyncio.get_running_loop().create_future()
-        request.waits_since = math.inf
+        request.wakeup = asyncio.get_running_loop().create_future()
+        request.idle_since = math.inf
         self.pacing.wait(request)
-        self._resume()
+        self._resume_next_step()
         try:
-            await request.waker
+            await request.wakeup
         finally:
             self.pacing.stop_waiting(request)
 
-    def _resume(self) -> None:
+    def _resume_next_step(self) -> None:
         """Resumes the next waiting step, now or when it is due."""
         if self._step_timer is not None:
             return
-        due = self.pacing.due
+        due = self.pacing.next_resume_at
         if due is None:
             return
         now = time.monotonic()
@@ -219,11 +223,11 @@ class FlowControl:
 
     def _step_is_due(self) -> None:
         self._step_timer = None
-        self._resume()
+        self._resume_next_step()
 
     def add_metrics(self, metrics: Metrics) -> None:
         """Adds the metrics of each priority level, under kube-apiserver's names."""
-        if self._classes is None:
+        if self._classifier is None:
             self._configure()
         for name, level in self._seats.levels.items():
             for metric, help_, value in (
@@ -245,8 +249,8 @@ class FlowControl:
 
 def _wake(request: Ticket) -> None:
     # The future is already done if the request was cancelled and has not left its queue yet.
-    if not request.waker.done():
-        request.waker.set_result(None)
+    if not request.wakeup.done():
+        request.wakeup.set_result(None)
 
 
 def _with_mandatory(cache: Informer[ObjectT], defaults: Mapping[str, ObjectT]) -> dict[str, ObjectT]:

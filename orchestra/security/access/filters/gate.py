@@ -26,37 +26,37 @@ from orchestra.security.access.authn.authenticator import (
     RetiredToken,
     UnknownCredential,
 )
-from orchestra.security.access.authn.credential_cache import Records
-from orchestra.security.access.authn.impersonation import impersonated
-from orchestra.security.access.authz.authorizer import Policy
+from orchestra.security.access.authn.credential_cache import CredentialCache
+from orchestra.security.access.authn.impersonation import parse_impersonation
+from orchestra.security.access.authz.authorizer import Authorizer
 from orchestra.security.access.filters.audit import AuditLog, AuditSettings
 from orchestra.security.access.filters.flow_control import FlowControl
 from orchestra.security.access.keyring.master_keys import MasterKeys
-from orchestra.security.auth.limits import CallerLimits, Usage
+from orchestra.security.auth.limits import CallerLimits, CallerUsage
 from orchestra.security.auth.model import ANONYMOUS, Attributes, User
 from orchestra.store.kv.contract import StoreUnavailable
 
 log = get_logger("access")
 
 _ANONYMOUS: Final = User(ANONYMOUS)
-_NOTHING: Final = Attributes("")
+_NO_ATTRIBUTES: Final = Attributes("")
 # etcd's clients send their token under this key.
 _ETCD_TOKEN: Final = "token"
 _CATCH_UP_SECONDS: Final = 3.0
 # The shortest and the longest interval between two checks of the open streams.
-_RECHECK_SECONDS: Final = 0.1
-_EXPIRY_SECONDS: Final = 60.0
+_RECHECK_SECONDS_MIN: Final = 0.1
+_RECHECK_SECONDS_MAX: Final = 60.0
 # Anyone can cause any number of authentication failures. Within each period of this length, a failure is
 # logged once for each host and message, and at most _REFUSALS_MAX failures are logged.
 _REFUSALS_SECONDS: Final = 10.0
 _REFUSALS_MAX: Final = 100
 # A caller gets this many TooManyRequests errors a second without delay. Further ones are delayed.
-_PROMPT_REJECTIONS: Final = 25
+_UNDELAYED_REJECTIONS_PER_SECOND: Final = 25
 # The range of that delay. It is random, so that the caller's connections do not all retry at once.
-_REJECTION_SECONDS: Final = (0.5, 1.5)
+_REJECTION_DELAY_SECONDS: Final = (0.5, 1.5)
 
 
-class Known(NamedTuple):
+class AuthenticatedCaller(NamedTuple):
     """The result of authenticating a call, which is cached on its connection.
 
     It is valid for later calls with the same `metadata`, as long as `epoch` equals `Gate.epoch`.
@@ -69,10 +69,10 @@ class Known(NamedTuple):
     # The effective user: the impersonated user if there is one, and otherwise `identity.user`.
     user: User
     # The rights that `identity.user` needs for the impersonation. It is empty without impersonation.
-    rights: tuple[Attributes, ...]
+    impersonation_rights: tuple[Attributes, ...]
     # True for a superuser that does not impersonate and whose credential never expires. Its calls skip
     # authorization and all limits.
-    is_free: bool
+    is_exempt: bool
     # The caller's network address.
     source: str
 
@@ -81,14 +81,14 @@ class OpenStream(Protocol):
     """A streaming call that has passed the checks and is still running."""
 
     @property
-    def rests_on_objects(self) -> bool:
+    def depends_on_objects(self) -> bool:
         """Whether a change to a role or a pod, or the passing of time, can end the stream.
 
         It is false for an agent's session, which ends only if the agent's credential is revoked.
         """
         ...
 
-    async def may_go_on(self) -> bool:
+    async def recheck(self) -> bool:
         """Authenticates and authorizes the caller again, and returns whether the stream may continue."""
         ...
 
@@ -105,7 +105,7 @@ class Gate:
     ) -> None:
         self.keys = keys
         self.audit = audit
-        self.usage = Usage(limits)
+        self.usage = CallerUsage(limits)
         self.limits = limits
         self.flows = FlowControl()
         # The open streams, by the task that serves each.
@@ -115,66 +115,66 @@ class Gate:
         self._authenticator = Authenticator(keys, trusts_local=trusts_local)
         self.is_local = self._authenticator.is_local
         # Limits the audit records of denied calls, because a flood of them would rotate older records away.
-        self.denials = Usage(CallerLimits(requests_per_second=5))
-        self._rejections = Usage(CallerLimits(requests_per_second=_PROMPT_REJECTIONS))
+        self.denials = CallerUsage(CallerLimits(requests_per_second=5))
+        self._rejections = CallerUsage(CallerLimits(requests_per_second=_UNDELAYED_REJECTIONS_PER_SECOND))
         # Wakes `run`.
-        self._doubted = asyncio.Event()
+        self._recheck_needed = asyncio.Event()
         # Whether the next check covers all streams, and not only those with `depends_on_objects`.
-        self._doubts_all = False
+        self._recheck_all = False
         # The streams during whose initial checks the epoch changed. The next check includes them.
-        self._overtaken: set[asyncio.Task[Any]] = set()
+        self._outdated_streams: set[asyncio.Task[Any]] = set()
         # The (host, message) of the authentication failures logged since `_refusals_since`.
         self._refusals: set[tuple[str, str]] = set()
         self._refusals_since = 0.0
-        keys.subscribe(self._doubt)
+        keys.subscribe(self._invalidate_all)
 
     def reconfigure(self, limits: CallerLimits, audit: AuditSettings) -> None:
         """Applies new settings from the next call on. Open streams stay open, and still count."""
         self.limits = self.usage.limits = limits
         self.audit.reconfigure(audit)
 
-    def attach(self, records: Records, policy: Policy) -> None:
+    def attach(self, credential_cache: CredentialCache, authorizer: Authorizer) -> None:
         """Connects the caches of credentials and roles, once the store is open."""
-        self._authenticator.attach(records, policy)
-        self.flows.attach(policy.informers.of)
-        records.on_removal = self._doubt
-        records.on_session_end = policy.on_loss = self._doubt_objects
+        self._authenticator.attach(credential_cache, authorizer)
+        self.flows.attach(authorizer.informers.of)
+        credential_cache.on_removal = self._invalidate_all
+        credential_cache.on_session_end = authorizer.on_permission_loss = self._invalidate_object_dependents
 
     @property
-    def records(self) -> Records:
+    def credential_cache(self) -> CredentialCache:
         """The cache of the cluster's credentials. Raises: Unavailable before `attach`."""
         return self._authenticator.caches[0]
 
     @property
-    def policy(self) -> Policy:
+    def authorizer(self) -> Authorizer:
         """The authorizer, which caches roles and bindings. Raises: Unavailable before `attach`."""
         return self._authenticator.caches[1]
 
-    async def review(self, token: str, audiences: Sequence[str]) -> Identity:
+    async def review_token(self, token: str, audiences: Sequence[str]) -> Identity:
         """Authenticates a token from the body of a request, such as a TokenReview. Raises: Unauthorized.
 
         If `audiences` is empty, the token must be for the cluster's API.
         """
 
         async def find() -> Identity:
-            return self._authenticator.of_token(token, audiences)
+            return self._authenticator.identify_token(token, audiences)
 
-        identity = await self._found(find)
+        identity = await self._find_with_retry(find)
         self._authenticator.check_expiry(identity)
         return identity
 
-    def known(self, context: Context) -> Known | None:
+    def cached_caller(self, context: Context) -> AuthenticatedCaller | None:
         """Returns the caller that is cached on the call's connection, if it is valid for this call."""
-        known: Known | None = context.origin().state
+        caller: AuthenticatedCaller | None = context.origin().state
         if (
-            known is not None
-            and known.epoch == self.epoch
-            and known.metadata == context.invocation_metadata()
+            caller is not None
+            and caller.epoch == self.epoch
+            and caller.metadata == context.invocation_metadata()
         ):
-            return known
+            return caller
         return None
 
-    async def identify(self, context: Context) -> Known:
+    async def identify(self, context: Context) -> AuthenticatedCaller:
         """Authenticates a caller, and remembers the result on its connection for later calls.
 
         Raises: Unauthorized, Unavailable, BadRequest.
@@ -182,49 +182,51 @@ class Gate:
         metadata = context.invocation_metadata()
         epoch = self.epoch
         source = context.peer()
-        identity = await self._found(lambda: self._authenticator.identify(context, _token(metadata)))
-        user, rights = impersonated(metadata)
+        identity = await self._find_with_retry(
+            lambda: self._authenticator.identify(context, _bearer_token(metadata))
+        )
+        user, rights = parse_impersonation(metadata)
         is_free = identity.user.is_superuser and not rights and not identity.expires_seconds
-        known = context.origin().state = Known(
+        caller = context.origin().state = AuthenticatedCaller(
             metadata, epoch, identity, user or identity.user, rights, is_free, source
         )
-        return known
+        return caller
 
-    async def identify_again(self, before: Known, context: Context) -> Known:
+    async def identify_again(self, before: AuthenticatedCaller, context: Context) -> AuthenticatedCaller:
         """Authenticates the caller of an open stream again. Raises: ApiError.
 
         A stream continues after a ServiceAccount token expires, but ends when a stored credential expires.
         """
         try:
-            known = self.known(context) or await self.identify(context)
+            caller = self.cached_caller(context) or await self.identify(context)
         except RetiredToken:
             raise Unavailable("the cluster's authority was replaced: call again with the new token") from None
-        if known.user != before.user and not known.user.is_superuser:
+        if caller.user != before.user and not caller.user.is_superuser:
             # The stream began while the cluster enforced no access control, and `cluster secure` has run.
             raise Unavailable("the cluster was closed: call again")
-        if known.identity.credential:
-            self._authenticator.check_expiry(known.identity)
-        return known
+        if caller.identity.credential:
+            self._authenticator.check_expiry(caller.identity)
+        return caller
 
-    def count(self, known: Known) -> None:
+    def count_request(self, caller: AuthenticatedCaller) -> None:
         """Checks that the credential has not expired, and counts a request against the caller's rate limit.
 
         Raises: Unauthorized, TooManyRequests.
         """
-        self._authenticator.check_expiry(known.identity)
-        self.usage.request(known.identity.user, time.monotonic())
+        self._authenticator.check_expiry(caller.identity)
+        self.usage.count_request(caller.identity.user, time.monotonic())
 
-    async def slow_down(self, user: User) -> None:
+    async def delay_rejection(self, user: User) -> None:
         """Delays a TooManyRequests error for a caller that gets many of them.
 
         A client that retries immediately would otherwise keep the event loop busy with rejections.
         """
         try:
-            self._rejections.request(User(user.name), time.monotonic())
+            self._rejections.count_request(User(user.name), time.monotonic())
         except TooManyRequests:
-            await asyncio.sleep(random.uniform(*_REJECTION_SECONDS))
+            await asyncio.sleep(random.uniform(*_REJECTION_DELAY_SECONDS))
 
-    async def _found(self, find: Callable[[], Awaitable[Identity]]) -> Identity:
+    async def _find_with_retry(self, find: Callable[[], Awaitable[Identity]]) -> Identity:
         """Runs `find`, and retries it once with current caches if the credential is unknown."""
         try:
             return await find()
@@ -232,15 +234,15 @@ class Gate:
             await self.catch_up()
             return await find()
 
-    async def allows(self, user: User, asked: Attributes) -> bool:
+    async def allows(self, user: User, attributes: Attributes) -> bool:
         """Whether a user has a right. A right that was just granted at any master is included.
 
         Raises: Unavailable.
         """
-        if user.is_superuser or self.policy.allows(user, asked):
+        if user.is_superuser or self.authorizer.allows(user, attributes):
             return True
         await self.catch_up()
-        return self.policy.allows(user, asked)
+        return self.authorizer.allows(user, attributes)
 
     async def catch_up(self) -> None:
         """Waits until the caches of credentials and roles have every write so far. Raises: Unavailable."""
@@ -253,7 +255,7 @@ class Gate:
                 "this master cannot check the caller: no majority of masters answers", not_done=True
             ) from error
 
-    def refused(self, method: str, source: str, error: ApiError) -> None:
+    def log_refusal(self, method: str, source: str, error: ApiError) -> None:
         """Logs and audits a call without valid credentials, at a limited rate."""
         now = time.monotonic()
         if now - self._refusals_since > _REFUSALS_SECONDS:
@@ -263,57 +265,59 @@ class Gate:
         if key not in self._refusals and len(self._refusals) < _REFUSALS_MAX:
             self._refusals.add(key)
             log.warning("refused a call", peer=source, method=method, why=error)
-            more = {"annotations": {"reason": error.message}}
-            self.audit.record(method, source, _ANONYMOUS, _ANONYMOUS, _NOTHING, code_of(error).name, more)
+            extra_fields = {"annotations": {"reason": error.message}}
+            self.audit.record(
+                method, source, _ANONYMOUS, _ANONYMOUS, _NO_ATTRIBUTES, code_of(error).name, extra_fields
+            )
 
-    def track(self, task: "asyncio.Task[Any]", stream: OpenStream, epoch: int) -> None:
+    def track_stream(self, task: "asyncio.Task[Any]", stream: OpenStream, epoch: int) -> None:
         """Registers an open stream. `epoch` is the epoch in which the stream's checks began."""
         self.streams[task] = stream
         if epoch != self.epoch:
-            self._overtaken.add(task)
-            self._doubted.set()
+            self._outdated_streams.add(task)
+            self._recheck_needed.set()
 
-    def _doubt(self) -> None:
+    def _invalidate_all(self) -> None:
         """Invalidates the cached callers, and schedules a check of all streams."""
-        self._doubts_all = True
-        self._doubt_objects()
+        self._recheck_all = True
+        self._invalidate_object_dependents()
 
-    def _doubt_objects(self) -> None:
+    def _invalidate_object_dependents(self) -> None:
         """Invalidates the cached callers, and schedules a check of the streams that depend on objects."""
         self.epoch += 1
-        self._doubted.set()
+        self._recheck_needed.set()
 
     async def run(self) -> None:
         """Ends the streams whose callers have lost their credential or a right. It runs until cancelled."""
         while True:
             # The timeout is for credentials that expire.
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_EXPIRY_SECONDS):
-                    await self._doubted.wait()
-            self._doubted.clear()
-            doubts_all, self._doubts_all = self._doubts_all, False
-            overtaken, self._overtaken = self._overtaken, set()
+                async with asyncio.timeout(_RECHECK_SECONDS_MAX):
+                    await self._recheck_needed.wait()
+            self._recheck_needed.clear()
+            recheck_all, self._recheck_all = self._recheck_all, False
+            outdated, self._outdated_streams = self._outdated_streams, set()
             tasks = [
                 task
                 for task, stream in self.streams.items()
-                if doubts_all or task in overtaken or stream.rests_on_objects
+                if recheck_all or task in outdated or stream.depends_on_objects
             ]
             async with asyncio.TaskGroup() as checks:
                 for number, task in enumerate(tasks, 1):
                     checks.create_task(self._recheck(task))
                     if not number % BATCH_SIZE:
                         await asyncio.sleep(0)
-            await asyncio.sleep(_RECHECK_SECONDS)
+            await asyncio.sleep(_RECHECK_SECONDS_MIN)
 
     async def _recheck(self, task: "asyncio.Task[Any]") -> None:
         # The stream may end by itself during the check.
-        if task in self.streams and not await self.streams[task].may_go_on() and task in self.streams:
+        if task in self.streams and not await self.streams[task].recheck() and task in self.streams:
             task.cancel()
 
 
-def _token(metadata: Metadata) -> str:
+def _bearer_token(metadata: Metadata) -> str:
     """Returns the call's token, or "". Credentials in an unknown format are returned as an invalid token."""
-    found = dict(metadata)
-    text = str(found.get(AUTHORIZATION) or found.get(_ETCD_TOKEN) or "")
+    values = dict(metadata)
+    text = str(values.get(AUTHORIZATION) or values.get(_ETCD_TOKEN) or "")
     scheme, _, token = text.partition(" ")
     return (token.strip() if scheme.lower() == "bearer" else "") or text

@@ -26,15 +26,15 @@ from orchestra.base.log import get_logger
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.calls import (
     CALLER,
-    SOURCE,
+    CALLER_ADDRESS,
+    AbortCall,
+    AccessRule,
     Caller,
     Denied,
-    Describe,
-    Refuse,
     any_user,
     no_credentials,
 )
-from orchestra.security.access.filters.gate import Gate, Known
+from orchestra.security.access.filters.gate import AuthenticatedCaller, Gate
 from orchestra.security.auth.flows.flow_schemas import FlowClass
 from orchestra.security.auth.model import (
     ANONYMOUS,
@@ -43,14 +43,14 @@ from orchestra.security.auth.model import (
     UNAUTHENTICATED,
     Attributes,
     User,
-    denial,
+    denial_message,
 )
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT
 
 log = get_logger("access")
 
 # The rules for the services that every RpcServer adds, by the prefix of the method's path.
-_BUILT_IN: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": any_user}
+_BUILT_IN_RULES: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": any_user}
 # The number of distinct rights that one stream may use.
 _RIGHTS_MAX: Final = 16384
 _WARNING_CHARS_MAX: Final = 4096
@@ -75,7 +75,7 @@ class PortGuard:
     `rules` has the access rule of each method by its path, except for health checks and reflection.
     """
 
-    def __init__(self, gate: Gate, rules: Mapping[str, Describe], refuse: Refuse = abort) -> None:
+    def __init__(self, gate: Gate, rules: Mapping[str, AccessRule], refuse: AbortCall = abort) -> None:
         self._gate = gate
         self._rules = rules
         self._refuse = refuse
@@ -117,25 +117,27 @@ class PortGuard:
         gate = self._gate
         path = method.path
         inner = method.handler
-        describe = (
-            next((rule for start, rule in _BUILT_IN.items() if path.startswith(start)), None)
+        access_rule = (
+            next((rule for start, rule in _BUILT_IN_RULES.items() if path.startswith(start)), None)
             or self._rules[path]
         )
-        if describe is no_credentials:
-            return replace(method, handler=partial(_unchecked, method))
+        if access_rule is no_credentials:
+            return replace(method, handler=partial(_run_unauthenticated, method))
         is_stream = method.streams_requests or method.streams_responses
         classify = gate.flows.classify
-        guarded_handler = partial(guarded, gate, self._refuse, path, describe, classify, inner, is_stream)
+        guarded_handler = partial(
+            run_guarded, gate, self._refuse, path, access_rule, classify, inner, is_stream
+        )
         return replace(method, handler=guarded_handler)
 
 
-async def guarded(
+async def run_guarded(
     gate: Gate,
-    refuse: Refuse,
+    refuse: AbortCall,
     path: str,
-    describe: Describe,
+    access_rule: AccessRule,
     classify: Classify | None,
-    behave: Callable[[Any, Context], Awaitable[Any]],
+    handler: Callable[[Any, Context], Awaitable[Any]],
     is_stream: bool,
     request: Any,
     context: Context,
@@ -145,22 +147,22 @@ async def guarded(
     `path` names the call in the audit log. A stream lasts only as long as its caller keeps its rights.
     Flow control does not apply if `classify` is None, or to a stream other than a watch.
     """
-    visit = None
+    call = None
     code = "CANCELLED"
     try:
-        known = gate.known(context) or await gate.identify(context)
-        visit = _Visit(gate, known, context, path, is_stream)
-        CALLER.set(visit)
-        if known.is_free:
-            for asked in describe(request):
-                visit.note(asked)
+        caller = gate.cached_caller(context) or await gate.identify(context)
+        call = _GuardedCall(gate, caller, context, path, is_stream)
+        CALLER.set(call)
+        if caller.is_exempt:
+            for attributes in access_rule(request):
+                call.audit_allowed(attributes)
             gate.flows.pacing.note_exempt(time.monotonic())
             if classify is not None:
                 # The result is unused, but the REST API's `classify` also sets the response's headers.
-                classify(known.user, EVERYTHING)
-            response = await (visit.stream(behave, request) if is_stream else behave(request, context))
+                classify(caller.user, EVERYTHING)
+            response = await (call.stream(handler, request) if is_stream else handler(request, context))
         else:
-            response = await visit.admit(describe, classify, behave, request)
+            response = await call.admit(access_rule, classify, handler, request)
         code = "OK"
         return response
     except Aborted as ended:
@@ -169,21 +171,21 @@ async def guarded(
     except ApiError as error:
         code = code_of(error).name
         if isinstance(error, Unauthorized):
-            gate.refused(path, context.peer(), error)
-        elif isinstance(error, TooManyRequests) and visit is not None and not visit.is_served:
-            await gate.slow_down(visit.actor)
+            gate.log_refusal(path, context.peer(), error)
+        elif isinstance(error, TooManyRequests) and call is not None and not call.is_served:
+            await gate.delay_rejection(call.actor)
         await refuse(context, error)
     finally:
-        if visit is not None and visit.audited is not None:
-            visit.record(visit.audited, code)
+        if call is not None and call.audited is not None:
+            call.record(call.audited, code)
 
 
-async def _unchecked(method: Method, request: Any, context: Context) -> Any:
-    SOURCE.set(context.peer())
+async def _run_unauthenticated(method: Method, request: Any, context: Context) -> Any:
+    CALLER_ADDRESS.set(context.peer())
     return await method.handler(request, context)
 
 
-class _Visit(Caller):
+class _GuardedCall(Caller):
     """The access control state of one call. The handler sees it as `CALLER`."""
 
     __slots__ = (
@@ -191,34 +193,36 @@ class _Visit(Caller):
         "audited", "is_served",
     )  # fmt: skip
 
-    def __init__(self, gate: Gate, known: Known, context: Context, path: str, is_stream: bool) -> None:
+    def __init__(
+        self, gate: Gate, caller: AuthenticatedCaller, context: Context, path: str, is_stream: bool
+    ) -> None:
         self._gate = gate
-        self._known = known
+        self._caller = caller
         self._context = context
         self._path = path
         # The rights that a stream has used, and that its caller must keep. None for a unary call.
-        self._rights: set[Attributes] | None = set() if is_stream else None
+        self._stream_rights: set[Attributes] | None = set() if is_stream else None
         # The error of a failed recheck, with which the stream ends.
         self._ended_by: ApiError | None = None
         # The fields that the handler has added to the audit record.
-        self._more: dict[str, Any] = {}
+        self._audit_fields: dict[str, Any] = {}
         self._verb = ""
         # The request to write to the audit log when a unary call ends, if any.
         self.audited: Attributes | None = None
         # Whether the call has passed its caller's limits and flow control.
-        self.is_served = known.is_free
+        self.is_served = caller.is_exempt
 
     @property
     def user(self) -> User:
-        return self._known.user
+        return self._caller.user
 
     @property
     def actor(self) -> User:
-        return self._known.identity.user
+        return self._caller.identity.user
 
     @property
     def credential(self) -> str:
-        return "" if self._known.rights else self._known.identity.credential
+        return "" if self._caller.impersonation_rights else self._caller.identity.credential
 
     @property
     def verb(self) -> str:
@@ -226,26 +230,26 @@ class _Visit(Caller):
 
     async def admit(
         self,
-        describe: Describe,
+        access_rule: AccessRule,
         classify: Classify | None,
-        behave: Callable[[Any, Context], Awaitable[Any]],
+        handler: Callable[[Any, Context], Awaitable[Any]],
         request: Any,
     ) -> Any:
         """Checks the caller's limits and its impersonation, and serves the request under flow control.
 
         Raises: ApiError.
         """
-        self._gate.count(self._known)
+        self._gate.count_request(self._caller)
         await self._check_impersonation()
-        rights = describe(request)
-        asked = rights[0] if rights else Attributes("post", path=self._path)
-        serve = partial(self._serve, rights, behave, request)
-        if classify is None or (self._rights is not None and asked.verb != "watch"):
+        rights = access_rule(request)
+        attributes = rights[0] if rights else Attributes("post", path=self._path)
+        serve = partial(self._serve, rights, handler, request)
+        if classify is None or (self._stream_rights is not None and attributes.verb != "watch"):
             return await serve()
-        return await self._gate.flows.run(classify(self.user, asked), self.user, asked, serve)
+        return await self._gate.flows.run(classify(self.user, attributes), self.user, attributes, serve)
 
     async def _serve(
-        self, rights: Sequence[Attributes], behave: Callable[[Any, Context], Awaitable[Any]], request: Any
+        self, rights: Sequence[Attributes], handler: Callable[[Any, Context], Awaitable[Any]], request: Any
     ) -> Any:
         """Checks each right that the request needs, and runs its handler."""
         self.is_served = True
@@ -254,61 +258,61 @@ class _Visit(Caller):
             if UNAUTHENTICATED in self.user.groups:
                 raise Denied(f'forbidden: User "{self.user.name}" is not authenticated')
             raise Denied("a join token lets a machine join, and nothing else")
-        for asked in rights:
-            await self.require(asked)
+        for attributes in rights:
+            await self.require(attributes)
         return await (
-            behave(request, self._context) if self._rights is None else self.stream(behave, request)
+            handler(request, self._context) if self._stream_rights is None else self.stream(handler, request)
         )
 
     async def _check_impersonation(self) -> None:
-        for right in self._known.rights:
-            await self._check(self._known.identity.user, right)
+        for right in self._caller.impersonation_rights:
+            await self._check(self._caller.identity.user, right)
 
-    async def _check(self, user: User, asked: Attributes) -> None:
-        if not await self._gate.allows(user, asked):
+    async def _check(self, user: User, attributes: Attributes) -> None:
+        if not await self._gate.allows(user, attributes):
             # The denial replaces the call's usual audit record, unless the caller has had too many denials.
             self.audited = None
             with contextlib.suppress(TooManyRequests):
-                self._gate.denials.request(User(self._known.identity.user.name), time.monotonic())
-                self.record(asked, "PERMISSION_DENIED")
-            raise Denied(denial(user, asked), kind=asked.resource, name=asked.name)
+                self._gate.denials.count_request(User(self._caller.identity.user.name), time.monotonic())
+                self.record(attributes, "PERMISSION_DENIED")
+            raise Denied(denial_message(user, attributes), kind=attributes.resource, name=attributes.name)
 
-    async def may(self, asked: Attributes) -> bool:
-        return await self._gate.allows(self.user, asked)
+    async def may(self, attributes: Attributes) -> bool:
+        return await self._gate.allows(self.user, attributes)
 
-    async def require(self, asked: Attributes) -> None:
-        await self._check(self.user, asked)
-        if self._rights is not None and not self.user.is_superuser:
-            if len(self._rights) >= _RIGHTS_MAX:
+    async def require(self, attributes: Attributes) -> None:
+        await self._check(self.user, attributes)
+        if self._stream_rights is not None and not self.user.is_superuser:
+            if len(self._stream_rights) >= _RIGHTS_MAX:
                 raise TooManyRequests(
                     f"this stream has made {_RIGHTS_MAX} different requests: open a new one"
                 )
-            self._rights.add(asked)
-        self.note(asked)
+            self._stream_rights.add(attributes)
+        self.audit_allowed(attributes)
 
-    def note(self, asked: Attributes) -> None:
+    def audit_allowed(self, attributes: Attributes) -> None:
         """Audits an allowed request: a unary call at its end, and a stream now, as it may last for months."""
-        if not self._gate.audit.wants(asked):
+        if not self._gate.audit.wants(attributes):
             return
-        if self._rights is not None:
-            self.record(asked, "")
+        if self._stream_rights is not None:
+            self.record(attributes, "")
         elif self.audited is None:
-            self.audited = asked
+            self.audited = attributes
 
-    def record(self, asked: Attributes, code: str) -> None:
-        known = self._known
+    def record(self, attributes: Attributes, code: str) -> None:
+        caller = self._caller
         self._gate.audit.record(
-            self._path, known.source, known.identity.user, known.user, asked, code, self._more
+            self._path, caller.source, caller.identity.user, caller.user, attributes, code, self._audit_fields
         )
 
-    async def stream(self, behave: Callable[[Any, Context], Awaitable[Any]], request: Any) -> Any:
+    async def stream(self, handler: Callable[[Any, Context], Awaitable[Any]], request: Any) -> Any:
         """Serves a stream. The Gate cancels it if the caller loses a right. Raises: ApiError."""
         gate = self._gate
         task = cast("asyncio.Task[Any]", asyncio.current_task())
-        release = self.hold()
-        gate.track(task, self, self._known.epoch)
+        release = self.count_stream()
+        gate.track_stream(task, self, self._caller.epoch)
         try:
-            return await behave(request, self._context)
+            return await handler(request, self._context)
         except asyncio.CancelledError:
             if self._ended_by is None:
                 raise
@@ -319,38 +323,38 @@ class _Visit(Caller):
             release()
 
     @property
-    def rests_on_objects(self) -> bool:
+    def depends_on_objects(self) -> bool:
         """Whether a change to a role or a pod, or the passing of time, can end this stream."""
         # An agent's session, possibly relayed by a master, needs only the node's own credential.
         is_session = (
             self.user.node
-            and (not self._known.rights or self.actor.is_superuser)
-            and all(each.verb == CONNECT_AGENT.verb for each in self._rights or ())
+            and (not self._caller.impersonation_rights or self.actor.is_superuser)
+            and all(each.verb == CONNECT_AGENT.verb for each in self._stream_rights or ())
         )
-        return not (self._known.is_free or is_session)
+        return not (self._caller.is_exempt or is_session)
 
-    async def may_go_on(self) -> bool:
+    async def recheck(self) -> bool:
         """Authenticates and authorizes the stream's caller again, and returns whether it still passes."""
         try:
-            known = await self._gate.identify_again(self._known, self._context)
+            caller = await self._gate.identify_again(self._caller, self._context)
             await self._check_impersonation()
-            for asked in tuple(self._rights or ()):
-                await self._check(known.user, asked)
+            for attributes in tuple(self._stream_rights or ()):
+                await self._check(caller.user, attributes)
         except ApiError as error:
             self._ended_by = error
         return self._ended_by is None
 
-    def hold(self) -> Callable[[], None]:
-        if self._known.is_free:
+    def count_stream(self) -> Callable[[], None]:
+        if self._caller.is_exempt:
             return lambda: None
         usage = self._gate.usage
-        user = self._known.identity.user
-        if user.node and self.rests_on_objects:
+        user = self._caller.identity.user
+        if user.node and self.depends_on_objects:
             # A node's higher limit is for the streams of its pods. Its watches count under another name,
             # which has an ordinary user's limit.
             user = User(f"{user.name} (watches)")
-        usage.opened(user)
-        return lambda: usage.closed(user)
+        usage.open_stream(user)
+        return lambda: usage.close_stream(user)
 
     def seconds_left(self) -> float | None:
         return self._context.time_remaining()
@@ -361,15 +365,15 @@ class _Visit(Caller):
         if warning not in before:
             self._context.set_trailing_metadata((*before, warning))
 
-    def annotate(self, key: str, value: Any) -> None:
-        self._more[key] = value
+    def add_audit_field(self, key: str, value: Any) -> None:
+        self._audit_fields[key] = value
 
-    def add_annotation(self, key: str, value: str) -> None:
-        annotations = self._more.setdefault("annotations", {})
+    def add_audit_annotation(self, key: str, value: str) -> None:
+        annotations = self._audit_fields.setdefault("annotations", {})
         if key in annotations or len(annotations) < _ANNOTATIONS_MAX:
             annotations[key] = value[:_ANNOTATION_CHARS_MAX]
 
-    def name_object(self, name: str) -> None:
+    def set_audited_name(self, name: str) -> None:
         if self.audited is not None:
             self.audited = self.audited._replace(name=name)
 
@@ -412,11 +416,11 @@ class WebContext:
         """The warnings to send with the response."""
         return [cast("bytes", text).decode() for key, text in self._trailing if key == WARNING]
 
-    async def guarded(
+    async def run_guarded(
         self,
         gate: Gate,
-        describe: Describe,
-        behave: Callable[[Any, Context], Awaitable[HttpResponse | None]],
+        access_rule: AccessRule,
+        handler: Callable[[Any, Context], Awaitable[HttpResponse | None]],
         argument: Any,
         *,
         is_stream: bool = False,
@@ -424,8 +428,8 @@ class WebContext:
     ) -> HttpResponse | None:
         """Runs `handler` on `argument` if the caller has the rights that `access_rule` returns for it."""
         path = f"{self._request.method} {self._request.target[:_TARGET_CHARS_MAX]}"
-        reply = await guarded(
-            gate, _raise, path, describe, classify, behave, is_stream, argument, cast("Context", self)
+        reply = await run_guarded(
+            gate, _raise, path, access_rule, classify, handler, is_stream, argument, cast("Context", self)
         )
         return cast("HttpResponse | None", reply)
 
@@ -438,10 +442,10 @@ class WebContext:
         if self.has_credentials:
             with contextlib.suppress(ApiError, TimeoutError):
                 async with asyncio.timeout(_PUBLIC_SECONDS):
-                    known = gate.known(context) or await gate.identify(context)
-                    actor = known.identity.user
-                    may_act = all([await gate.allows(actor, right) for right in known.rights])
-                    return known.user if may_act else actor
+                    caller = gate.cached_caller(context) or await gate.identify(context)
+                    actor = caller.identity.user
+                    may_act = all([await gate.allows(actor, right) for right in caller.impersonation_rights])
+                    return caller.user if may_act else actor
         return User(ANONYMOUS, (UNAUTHENTICATED,))
 
     def invocation_metadata(self) -> Metadata:

@@ -24,10 +24,10 @@ from orchestra.base.errors import BadRequest, NotSupported, OrchestraError, Unav
 from orchestra.objects.aggregation import FRONT_PROXY_NAME
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.pb import trust_v1_pb2 as pb
-from orchestra.security.access.keyring import trust as trusts
+from orchestra.security.access.keyring import trust as trust_record
 from orchestra.security.access.keyring.key_file import save_keys
 from orchestra.security.auth.model import MASTER_PREFIX
-from orchestra.security.pki.certificates import Subject, issue, subject_of
+from orchestra.security.pki.certificates import CertificateSubject, issue_certificate, subject_of
 from orchestra.security.pki.front_proxy import front_proxy_authority, front_proxy_client
 from orchestra.security.pki.keys import key_id, new_key, public_key_of, unwrap
 
@@ -48,7 +48,7 @@ class MasterKeys:
         self.hosts = tuple(hosts)
         self._hosts = (CLUSTER_TLS_NAME, *hosts)
         # Waits until the master's other processes use a version of the Trust record. None if there are none.
-        self.share: Callable[[int], Awaitable[None]] | None = None
+        self.wait_for_processes: Callable[[int], Awaitable[None]] | None = None
         # The address and the names of the Service `kubernetes`.
         self._service_hosts: Sequence[str] = ()
         self._private_key = stored.private_key or new_key()
@@ -64,14 +64,14 @@ class MasterKeys:
         self._issued_for: dict[str, bool] | None = None
         # The highest stage that this master confirms. It is lowered if a server cannot switch to TLS.
         self.stage_max = pb.SECURE
-        self._take(stored.trust, stored.keyring)
+        self._set_current(stored.trust, stored.keyring)
 
-    def _take(self, trust: pb.Trust, keyring: pb.Keyring) -> None:
+    def _set_current(self, trust: pb.Trust, keyring: pb.Keyring) -> None:
         """Makes a Trust record and a keyring current, and renews `server_tls` if the authorities changed."""
         self.trust = trust
         self.keyring = keyring
         self.is_secure = trust.stage == pb.SECURE
-        self.unretired = frozenset(each.id for each in trust.authorities if not each.retired)
+        self.unretired_authority_ids = frozenset(each.id for each in trust.authorities if not each.retired)
         self._masters = frozenset(master.public_key for master in trust.masters.values())
         held = {each.id: each.id in keyring.authority_keys for each in trust.authorities}
         if any(held.values()) and held != self._issued_for:
@@ -113,33 +113,33 @@ class MasterKeys:
                 keyring = trust.clear_keyring
             elif own is not None and own.public_key == self.public_key and own.wrapped_keyring:
                 keyring = pb.Keyring.FromString(unwrap(own.wrapped_keyring, self._private_key))
-        self._take(trust, keyring)
+        self._set_current(trust, keyring)
         self._changed.set()
         self._changed = asyncio.Event()
         for listener in self._listeners:
             listener()
 
-    def name_service(self, hosts: Sequence[str]) -> None:
+    def set_service_hosts(self, hosts: Sequence[str]) -> None:
         """Puts the address and the names of the Service `kubernetes` into the certificate."""
         if hosts != self._service_hosts:
             self._service_hosts = hosts
             self._issued_for = None
-            self._take(self.trust, self.keyring)
+            self._set_current(self.trust, self.keyring)
             for listener in self._listeners:
                 listener()
 
-    def stay_open(self) -> None:
+    def reset_to_open(self) -> None:
         """Discards the initial keys of a new master that has joined an open cluster."""
-        self._take(pb.Trust(), pb.Keyring())
+        self._set_current(pb.Trust(), pb.Keyring())
 
-    def stored(self) -> pb.MasterKeys:
+    def to_message(self) -> pb.MasterKeys:
         """Returns the current keys in the format of the key file."""
         return pb.MasterKeys(private_key=self._private_key, trust=self.trust, keyring=self.keyring)
 
     async def save(self) -> None:
         """Writes the key file, if it is out of date. An open cluster has none. Raises: OrchestraError."""
         async with self._saving:
-            stored = self.stored()
+            stored = self.to_message()
             if self.path is not None and self.trust.stage != pb.OPEN and stored != self._saved:
                 await in_thread(save_keys, self.path, stored)
                 self._saved = stored
@@ -148,21 +148,21 @@ class MasterKeys:
         """Registers a function that is called after each change of the keys."""
         self._listeners.append(listener)
 
-    async def until(self, holds: Callable[[], object]) -> None:
+    async def wait_until(self, condition: Callable[[], object]) -> None:
         """Waits until `condition` returns a true value. It is evaluated after each new Trust record."""
-        while not holds():
+        while not condition():
             await self._changed.wait()
 
-    async def newer_than(self, version: int) -> None:
+    async def wait_for_newer(self, version: int) -> None:
         """Waits for a Trust record with a higher version."""
-        await self.until(lambda: self.trust.version > version)
+        await self.wait_until(lambda: self.trust.version > version)
 
     @property
     def has_keyring(self) -> bool:
         """Whether this master has the newest keyring."""
         return 0 < self.trust.keyring_version <= self.keyring.version
 
-    async def ready(self) -> None:
+    async def wait_ready(self) -> None:
         """Waits until this master can issue credentials. Raises: NotSupported, Unavailable."""
         if self.trust.stage < pb.MOVING:
             raise NotSupported(
@@ -172,7 +172,7 @@ class MasterKeys:
             return
         try:
             async with asyncio.timeout(WAIT_SECONDS):
-                await self.until(lambda: self.has_keyring)
+                await self.wait_until(lambda: self.has_keyring)
         except TimeoutError:
             raise Unavailable(
                 "this master does not have the cluster's keys yet: check that a majority of masters runs",
@@ -183,13 +183,13 @@ class MasterKeys:
         """Returns the trusted CA certificates and, given a key, a client certificate. Raises: BadRequest."""
         return identity.Certificate(
             certificate=self._chain(name, public_key) if public_key else b"",
-            authorities=b"".join(each.certificate for each in trusts.trusted(self.trust)),
-            version=trusts.authorities_version(self.trust),
+            authorities=b"".join(each.certificate for each in trust_record.trusted_authorities(self.trust)),
+            version=trust_record.authorities_version(self.trust),
         )
 
     def _chain(self, name: str, public_key: bytes, hosts: Sequence[str] = ()) -> bytes:
         signer, chain = self.signer()
-        return issue(name, public_key, signer, hosts) + chain
+        return issue_certificate(name, public_key, signer, hosts) + chain
 
     def signer(self) -> tuple[bytes, bytes]:
         """Returns the newest authority's private key that this master has, and its cross-certificates.
@@ -216,15 +216,17 @@ class MasterKeys:
 
     def _trusted_keys(self) -> list[bytes]:
         held = self.keyring.authority_keys
-        return [held[each.id] for each in trusts.trusted(self.trust) if each.id in held]
+        return [held[each.id] for each in trust_record.trusted_authorities(self.trust) if each.id in held]
 
-    def is_master(self, subject: Subject, authority: str) -> bool:
+    def is_master(self, subject: CertificateSubject, authority: str) -> bool:
         """Whether a certificate is a master's. `authority` is the ID of the authority that verified it.
 
         Under a current authority the signature is enough, because this master's Trust record may not list a
         new master yet. Under a retired authority, the key must be a listed master's.
         """
-        return subject.is_server and (authority in self.unretired or subject.public_key in self._masters)
+        return subject.is_server and (
+            authority in self.unretired_authority_ids or subject.public_key in self._masters
+        )
 
     def dial_tls(self, address: str) -> Tls | None:
         """Returns the TLS settings for calling another master, or None to use plain text."""
@@ -235,9 +237,9 @@ class MasterKeys:
             # The masters of a new cluster on one machine have no shared token. Until all of them have the
             # keyring, they trust each other as local callers (see `authn/local_callers.py`).
             return None
-        return replace(self.server_tls, check=self._doubt)
+        return replace(self.server_tls, check=self._check_server)
 
-    def _doubt(self, certificate: bytes, authority: bytes) -> str:
+    def _check_server(self, certificate: bytes, authority: bytes) -> str:
         """Returns why a server's certificate is not a master's, or "" if it is."""
         try:
             is_master = self.is_master(subject_of(certificate), authority_id(authority))

@@ -29,14 +29,14 @@ SECRET_KEYS_MAX: Final = 1024
 _FORMER_MAX: Final = 64
 
 
-def trusted(trust: pb.Trust) -> list[pb.Authority]:
+def trusted_authorities(trust: pb.Trust) -> list[pb.Authority]:
     """Returns the authorities that agents and clients trust."""
     return [each for each in trust.authorities if not each.retired and not each.founding]
 
 
 def authorities_version(trust: pb.Trust) -> str:
     """Returns a string that changes whenever the result of `trusted_authorities` does."""
-    return ",".join(each.id[:8] for each in trusted(trust))
+    return ",".join(each.id[:8] for each in trusted_authorities(trust))
 
 
 def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, founding_key: bytes = b"") -> None:
@@ -61,7 +61,7 @@ def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, foundi
         keyring.token_keys[authority.id] = new_key()
 
 
-def _drop_removed(trust: pb.Trust, members: Collection[str]) -> None:
+def _drop_removed_masters(trust: pb.Trust, members: Collection[str]) -> None:
     """Removes the masters that are no longer members, so that they get no new keys."""
     for name in sorted(set(trust.masters) - set(members or trust.masters)):
         del trust.masters[name]
@@ -69,7 +69,7 @@ def _drop_removed(trust: pb.Trust, members: Collection[str]) -> None:
     del trust.former[:-_FORMER_MAX]
 
 
-def exported(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
+def export_keyring(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
     """Returns a copy of the keyring that includes the list of authorities, for a backup's key file."""
     copy: pb.Keyring = copy_of(keyring)
     if trust.authorities:
@@ -80,7 +80,7 @@ def exported(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
 
 def retire_authorities(trust: pb.Trust, members: Collection[str] = ()) -> None:
     """Retires all authorities but the newest, and stops trusting the keys of removed masters."""
-    _drop_removed(trust, members)
+    _drop_removed_masters(trust, members)
     for authority in trust.authorities[:-1]:
         authority.retired = True
 
@@ -94,31 +94,31 @@ def add_secret_key(keyring: pb.Keyring) -> None:
     keyring.secret_keys.append(os.urandom(KEY_BYTES))
 
 
-def publish(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str]) -> None:
+def publish_keyring(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str]) -> None:
     """Gives a changed keyring a new version, and encrypts it for all masters."""
     keyring.version = trust.keyring_version = keyring.version + 1
-    _drop_removed(trust, members)
+    _drop_removed_masters(trust, members)
     for master in trust.masters.values():
         master.wrapped_keyring = b""
     if trust.HasField("clear_keyring"):
         trust.clear_keyring.CopyFrom(keyring)
-    hand_out(trust, keyring)
+    wrap_for_masters(trust, keyring)
 
 
-def hand_out(trust: pb.Trust, keyring: pb.Keyring) -> None:
+def wrap_for_masters(trust: pb.Trust, keyring: pb.Keyring) -> None:
     """Encrypts the keyring for each master that lacks it."""
     for master in trust.masters.values():
         if not master.wrapped_keyring:
             master.wrapped_keyring = wrap(keyring.SerializeToString(), master.public_key)
 
 
-def register(trust: pb.Trust, name: str, public_key: bytes) -> None:
+def register_master(trust: pb.Trust, name: str, public_key: bytes) -> None:
     """Records a master's public key. A different key replaces the master's whole entry."""
     if trust.masters[name].public_key != public_key:
         trust.masters[name].CopyFrom(pb.Master(public_key=public_key))
 
 
-def maintain(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str], now_seconds: int) -> None:
+def distribute_keys(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str], now_seconds: int) -> None:
     """Creates the first keyring, or passes `keyring`, this master's own, on to the masters that lack it.
 
     It retires the founding authority once all initial masters have the keyring.
@@ -128,10 +128,10 @@ def maintain(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str], now
         if len(trust.masters) > len(members) // 2:
             add_authority(trust, keyring, now_seconds)
             add_secret_key(keyring)
-            publish(trust, keyring, members)
+            publish_keyring(trust, keyring, members)
         return
     if keyring.version >= trust.keyring_version:
-        hand_out(trust, keyring)
+        wrap_for_masters(trust, keyring)
     trust.awaited[:] = [
         name
         for name in trust.awaited

@@ -24,7 +24,7 @@ SEATS: Final = 600
 # An upper bound on the queue lengths that a PriorityLevelConfiguration can ask for.
 _QUEUED_MAX: Final = 10_000
 # A flow is "light" if it has recently used less than this fraction of the loop's time, and else "heavy".
-_LIGHT: Final = 0.1
+_LIGHT_USAGE_MAX: Final = 0.1
 
 # How long a request waits for a seat, as in Kubernetes.
 WAIT_SECONDS_MAX: Final = 15.0
@@ -37,7 +37,7 @@ HEAVY_SEATS: Final = 4
 # Unused flows are removed only from a level that has at least this many flows.
 _FLOWS_MIN: Final = 256
 # A flow without requests counts as unused once its recent usage has decayed to this value.
-_FORGOTTEN: Final = 0.001
+_NEGLIGIBLE_USAGE: Final = 0.001
 # The end of the error message, by the `reason` label of Kubernetes' metrics.
 _REASONS: Final = {
     "concurrency-limit": "has no free seat",
@@ -46,10 +46,10 @@ _REASONS: Final = {
 }
 
 # The fractions of the loop's time that the two lanes of `Pacing` may use.
-_QUICK_PART: Final = 0.35
-_MAIN_PART: Final = 0.5
+_QUICK_FRACTION: Final = 0.35
+_MAIN_FRACTION: Final = 0.5
 # The main lane's fraction once a single flow has been the only active one for _ALONE_SECONDS.
-_ALONE_PART: Final = 0.85
+_ALONE_FRACTION: Final = 0.85
 _ALONE_SECONDS: Final = 0.5
 # An unused lane accumulates up to this much credit, so that a burst of short steps does not wait.
 _BURST_SECONDS: Final = 0.04
@@ -58,7 +58,7 @@ _BURST_SECONDS: Final = 0.04
 _STEP_SECONDS_MAX: Final = 0.1
 
 
-class Limits(NamedTuple):
+class LevelLimits(NamedTuple):
     """What a PriorityLevelConfiguration allows, in seats and in waiting requests."""
 
     # The level's own seats.
@@ -77,7 +77,7 @@ def shares_of(level: flowcontrol.PriorityLevelConfiguration) -> int:
     return level.spec.limited.nominalConcurrencyShares or level.spec.exempt.nominalConcurrencyShares
 
 
-def limits_of(level: flowcontrol.PriorityLevelConfiguration, all_shares: int) -> Limits:
+def limits_of(level: flowcontrol.PriorityLevelConfiguration, all_shares: int) -> LevelLimits:
     """Returns the limits of a level, given the shares of all levels together."""
     limited = level.spec.limited
     queuing = limited.limitResponse.queuing
@@ -90,10 +90,10 @@ def limits_of(level: flowcontrol.PriorityLevelConfiguration, all_shares: int) ->
         # would hardly ever do so if it could borrow without a limit.
         borrowable = SEATS if queuing.queues else 0
     queues = (min(n * queuing.queueLengthLimit, _QUEUED_MAX) for n in (queuing.handSize, queuing.queues))
-    return Limits(nominal, lendable, borrowable, *queues)
+    return LevelLimits(nominal, lendable, borrowable, *queues)
 
 
-class Usage:
+class LoopUsage:
     """The event loop time that was recently used, with exponential decay.
 
     The time constant is one second, so the value approximates a fraction of the loop's time, from 0 to 1.
@@ -103,25 +103,25 @@ class Usage:
 
     def __init__(self) -> None:
         # `_usage` is the value as of the time `_updated_at`.
-        self._used = self._at = 0.0
+        self._usage = self._updated_at = 0.0
 
-    def used(self, now: float) -> float:
+    def recent_usage(self, now: float) -> float:
         """Returns the usage, decayed until `now`."""
-        return self._used * math.exp(min(self._at - now, 0.0))
+        return self._usage * math.exp(min(self._updated_at - now, 0.0))
 
-    def use(self, seconds: float, now: float) -> None:
+    def add_usage(self, seconds: float, now: float) -> None:
         """Adds seconds of the loop's time to the usage."""
-        self._used = self.used(now) + seconds
-        self._at = now
+        self._usage = self.recent_usage(now) + seconds
+        self._updated_at = now
 
 
-class Level(Usage):
+class PriorityLevel(LoopUsage):
     """A priority level at one master."""
 
     def __init__(self, name: str) -> None:
         super().__init__()
         self.name = name
-        self.limits = Limits()
+        self.limits = LevelLimits()
         # By the name of the FlowSchema and the value of its distinguisher.
         self.flows: dict[tuple[str, str], Flow] = {}
         # The requests that have a seat. In this module, a dictionary with None values is an ordered set.
@@ -134,26 +134,26 @@ class Level(Usage):
         self.rejected: Counter[str] = Counter()
 
 
-class Flow(Usage):
+class Flow(LoopUsage):
     """The requests of one priority level that are treated as coming from one caller."""
 
     __slots__ = ("level", "queue", "request_count", "seats", "waiting_steps")
 
-    def __init__(self, level: Level) -> None:
+    def __init__(self, level: PriorityLevel) -> None:
         super().__init__()
         self.level = level
         # The number of requests that have not ended.
-        self.tickets = 0
+        self.request_count = 0
         # The number of those requests that have a seat.
         self.seats = 0
         # The requests that wait for a seat, the oldest first.
         self.queue: dict[Ticket, None] = {}
         # The requests whose next step `Pacing` delays, the oldest first.
-        self.steps: deque[Ticket] = deque()
+        self.waiting_steps: deque[Ticket] = deque()
 
     def is_light(self, now: float) -> bool:
         """Whether the flow has recently used little of the loop's time."""
-        return self._used < _LIGHT or self.used(now) < _LIGHT
+        return self._usage < _LIGHT_USAGE_MAX or self.recent_usage(now) < _LIGHT_USAGE_MAX
 
 
 class Ticket:
@@ -162,16 +162,16 @@ class Ticket:
     __slots__ = ("flow", "idle_since", "wakeup")
 
     # The future that `FlowControl` completes to resume the request. It is set before each wait.
-    waker: "Future[None]"
+    wakeup: "Future[None]"
 
     def __init__(self, flow: Flow) -> None:
         self.flow = flow
         # When the request began to wait for I/O, such as a client, a disk or a webhook. It is infinite
         # before the first step, and while `Pacing` delays the request.
-        self.waits_since = math.inf
+        self.idle_since = math.inf
 
 
-def refusal(level: Level, reason: str) -> TooManyRequests:
+def reject_request(level: PriorityLevel, reason: str) -> TooManyRequests:
     """Counts a rejected request, and returns its error. `reason` is the label in Kubernetes' metrics."""
     level.rejected[reason] += 1
     return TooManyRequests(
@@ -190,9 +190,9 @@ class Seats:
     """
 
     def __init__(self) -> None:
-        self.levels: dict[str, Level] = {}
+        self.levels: dict[str, PriorityLevel] = {}
         # The levels with waiting requests. A deleted level stays here until its queues are empty.
-        self.backlog: dict[Level, None] = {}
+        self.backlog: dict[PriorityLevel, None] = {}
         # The number of flows in a level at which its unused flows are removed.
         self._sweep_at = _FLOWS_MIN
 
@@ -200,7 +200,7 @@ class Seats:
         """Applies a new configuration. Requests keep their seats and their positions in the queues."""
         named = {each.metadata.name: each for each in levels}
         shares = sum(map(shares_of, named.values()))
-        self.levels = {name: self.levels.get(name) or Level(name) for name in named}
+        self.levels = {name: self.levels.get(name) or PriorityLevel(name) for name in named}
         for name, each in named.items():
             self.levels[name].limits = limits_of(each, shares)
 
@@ -213,7 +213,7 @@ class Seats:
                 level.flows = {
                     key: each
                     for key, each in level.flows.items()
-                    if each.tickets or each.used(now) > _FORGOTTEN
+                    if each.request_count or each.recent_usage(now) > _NEGLIGIBLE_USAGE
                 }
                 self._sweep_at = max(_FLOWS_MIN, *(2 * len(each.flows) for each in self.levels.values()))
             flow = level.flows[name] = Flow(level)
@@ -228,15 +228,15 @@ class Seats:
             if not self._has_room(level):
                 self._unseat_idle(level, now)
                 if not self._has_room(level):
-                    raise refusal(level, "concurrency-limit")
-        elif flow.queue or not _may_sit(flow, now) or not self._has_room(level):
+                    raise reject_request(level, "concurrency-limit")
+        elif flow.queue or not _may_take_seat(flow, now) or not self._has_room(level):
             # A flow's first waiting request is accepted even if other flows have filled the level's queue.
             if len(flow.queue) >= limits.flow_queue or (flow.queue and level.queued >= limits.level_queue):
-                raise refusal(level, "queue-full")
+                raise reject_request(level, "queue-full")
             flow.queue[ticket] = level.backlog[flow] = self.backlog[level] = None
             level.queued += 1
             return False
-        _seat(ticket)
+        _grant_seat(ticket)
         return True
 
     def leave(self, ticket: Ticket) -> None:
@@ -261,13 +261,13 @@ class Seats:
         """
         for level in sorted(self.backlog, key=lambda each: len(each.seated) / (each.limits.nominal or 1)):
             while self._has_room(level):
-                flows = [each for each in level.backlog if _may_sit(each, now)]
+                flows = [each for each in level.backlog if _may_take_seat(each, now)]
                 if not flows:
                     break
-                flow = min(flows, key=lambda each: (each.seats, each.used(now)))
+                flow = min(flows, key=lambda each: (each.seats, each.recent_usage(now)))
                 ticket = next(iter(flow.queue))
                 self.leave(ticket)
-                _seat(ticket)
+                _grant_seat(ticket)
                 yield ticket
 
     def unseat_idle(self, now: float) -> None:
@@ -275,11 +275,11 @@ class Seats:
         for level in self.backlog:
             self._unseat_idle(level, now)
 
-    def _unseat_idle(self, level: Level, now: float) -> None:
-        for ticket in [each for each in level.seated if now - each.waits_since >= IDLE_SECONDS]:
+    def _unseat_idle(self, level: PriorityLevel, now: float) -> None:
+        for ticket in [each for each in level.seated if now - each.idle_since >= IDLE_SECONDS]:
             self.leave(ticket)
 
-    def _has_room(self, level: Level) -> bool:
+    def _has_room(self, level: PriorityLevel) -> bool:
         """Whether a level can seat one more request.
 
         It can always use its nominal seats, even if it has lent them, and as in Kubernetes at least one seat.
@@ -297,11 +297,11 @@ class Seats:
         return sum(spare) > 0
 
 
-def _may_sit(flow: Flow, now: float) -> bool:
+def _may_take_seat(flow: Flow, now: float) -> bool:
     return flow.seats < HEAVY_SEATS or (flow.seats < LIGHT_SEATS and flow.is_light(now))
 
 
-def _seat(ticket: Ticket) -> None:
+def _grant_seat(ticket: Ticket) -> None:
     level = ticket.flow.level
     level.seated[ticket] = None
     level.dispatched += 1
@@ -313,9 +313,9 @@ class Lane:
 
     __slots__ = ("fraction", "free_at")
 
-    def __init__(self, part: float) -> None:
+    def __init__(self, fraction: float) -> None:
         # The fraction of the loop's time that the steps in this lane may use.
-        self.part = part
+        self.fraction = fraction
         # The earliest time at which the lane's next step may begin.
         self.free_at = 0.0
 
@@ -332,14 +332,14 @@ class Pacing:
     """
 
     def __init__(self) -> None:
-        self.main = Lane(_MAIN_PART)
-        self._quick = Lane(_QUICK_PART)
+        self.main = Lane(_MAIN_FRACTION)
+        self._quick = Lane(_QUICK_FRACTION)
         # The flows with steps that wait for the main lane.
-        self.waiting: dict[Level, dict[Flow, None]] = {}
+        self.waiting: dict[PriorityLevel, dict[Flow, None]] = {}
         # The request that has been resumed and has not taken its step yet.
         self._resumed: Ticket | None = None
         # The flow of the most recent step.
-        self._last: Flow | None = None
+        self._last_flow: Flow | None = None
         # When the steps last changed from one flow to another, or an exempt request arrived.
         self._shared_at = -_ALONE_SECONDS
 
@@ -358,19 +358,19 @@ class Pacing:
     def charge(self, flow: Flow, lane: Lane, began: float, now: float) -> None:
         """Charges a step that ran from `began` until `now` to its flow, its level and its lane."""
         seconds = now - began
-        flow.use(seconds, now)
-        flow.level.use(seconds, now)
-        if flow is not self._last:
-            self._last = flow
+        flow.add_usage(seconds, now)
+        flow.level.add_usage(seconds, now)
+        if flow is not self._last_flow:
+            self._last_flow = flow
             self._shared_at = now
         is_alone = lane is self.main and now - self._shared_at > _ALONE_SECONDS
-        part = _ALONE_PART if is_alone else lane.part
-        lane.free_at = max(lane.free_at, began - _BURST_SECONDS) + min(seconds, _STEP_SECONDS_MAX) / part
+        fraction = _ALONE_FRACTION if is_alone else lane.fraction
+        lane.free_at = max(lane.free_at, began - _BURST_SECONDS) + min(seconds, _STEP_SECONDS_MAX) / fraction
 
     def wait(self, ticket: Ticket) -> None:
         """Queues a request's next step, until `resume` returns the request."""
         flow = ticket.flow
-        flow.steps.append(ticket)
+        flow.waiting_steps.append(ticket)
         self.waiting.setdefault(flow.level, {})[flow] = None
 
     def stop_waiting(self, ticket: Ticket) -> None:
@@ -381,22 +381,22 @@ class Pacing:
             self._remove(ticket)
 
     @property
-    def due(self) -> float | None:
+    def next_resume_at(self) -> float | None:
         """When to call `resume`. None if no step waits, or if a resumed request has yet to run its step."""
         return self.main.free_at if self.waiting and self._resumed is None else None
 
     def resume(self, now: float) -> Ticket:
         """Returns the next request, from the least used flow of the level furthest below its share."""
-        level = min(self.waiting, key=lambda each: each.used(now) / (each.limits.nominal or 1))
-        flow = min(self.waiting[level], key=lambda each: each.used(now))
-        self._resumed = ticket = flow.steps[0]
+        level = min(self.waiting, key=lambda each: each.recent_usage(now) / (each.limits.nominal or 1))
+        flow = min(self.waiting[level], key=lambda each: each.recent_usage(now))
+        self._resumed = ticket = flow.waiting_steps[0]
         self._remove(ticket)
         return ticket
 
     def _remove(self, ticket: Ticket) -> None:
         flow = ticket.flow
-        flow.steps.remove(ticket)
-        if not flow.steps:
+        flow.waiting_steps.remove(ticket)
+        if not flow.waiting_steps:
             flows = self.waiting[flow.level]
             del flows[flow]
             if not flows:

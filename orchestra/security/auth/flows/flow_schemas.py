@@ -19,7 +19,7 @@ from orchestra.security.auth.model import (
 )
 
 _ALL: Final = "*"
-_USERS_KEPT: Final = 4096
+_CACHED_USERS_MAX: Final = 4096
 
 
 class FlowClass(NamedTuple):
@@ -32,11 +32,11 @@ class FlowClass(NamedTuple):
     # The response headers that carry the UIDs of the schema and the level.
     headers: tuple[tuple[str, str], ...]
 
-    def flow_of(self, user: User, asked: Attributes) -> tuple[str, str]:
+    def flow_of(self, user: User, attributes: Attributes) -> tuple[str, str]:
         """Returns the name of a request's flow: the schema's name and the value of its distinguisher."""
         if self.distinguisher == "ByUser":
             return self.schema, user.name
-        return self.schema, asked.namespace if self.distinguisher else ""
+        return self.schema, attributes.namespace if self.distinguisher else ""
 
 
 class _ResourceRule(NamedTuple):
@@ -50,8 +50,8 @@ class _ResourceRule(NamedTuple):
 class _Rule:
     """A rule of a FlowSchema, in a form that is quick to match."""
 
-    def __init__(self, found: FlowClass, rule: flowcontrol.PolicyRulesWithSubjects) -> None:
-        self.found = found
+    def __init__(self, flow_class: FlowClass, rule: flowcontrol.PolicyRulesWithSubjects) -> None:
+        self.flow_class = flow_class
         self._users = {each.user.name for each in rule.subjects if each.kind == "User"}
         self._groups = {each.group.name for each in rule.subjects if each.kind == "Group"}
         self._accounts = {
@@ -61,15 +61,17 @@ class _Rule:
         }
         self._resources = [
             _ResourceRule(
-                _names(each.verbs),
-                _names(each.apiGroups),
-                _names(each.resources),
-                _names(each.namespaces),
+                _name_set(each.verbs),
+                _name_set(each.apiGroups),
+                _name_set(each.resources),
+                _name_set(each.namespaces),
                 each.clusterScope,
             )
             for each in rule.resourceRules
         ]
-        self._paths = [(_names(each.verbs), _starts(each.nonResourceURLs)) for each in rule.nonResourceRules]
+        self._paths = [
+            (_name_set(each.verbs), _path_prefixes(each.nonResourceURLs)) for each in rule.nonResourceRules
+        ]
 
     def has_subject(self, name: str, groups: Sequence[str]) -> bool:
         return not (
@@ -78,17 +80,23 @@ class _Rule:
             and self._accounts.isdisjoint((name, f"{name.rpartition(':')[0]}:{_ALL}"))
         )
 
-    def matches(self, asked: Attributes) -> bool:
-        if asked.path:
-            path = f"{asked.path}/"
-            return any(asked.verb in verbs and path.startswith(starts) for verbs, starts in self._paths)
-        resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
-        for verbs, groups, resources, namespaces, has_cluster in self._resources:
+    def matches(self, attributes: Attributes) -> bool:
+        if attributes.path:
+            path = f"{attributes.path}/"
+            return any(
+                attributes.verb in verbs and path.startswith(prefixes) for verbs, prefixes in self._paths
+            )
+        resource = (
+            f"{attributes.resource}/{attributes.subresource}"
+            if attributes.subresource
+            else attributes.resource
+        )
+        for verbs, groups, resources, namespaces, matches_cluster_scope in self._resources:
             if (
                 resource in resources
-                and asked.verb in verbs
-                and asked.group in groups
-                and (asked.namespace in namespaces if asked.namespace else has_cluster)
+                and attributes.verb in verbs
+                and attributes.group in groups
+                and (attributes.namespace in namespaces if attributes.namespace else matches_cluster_scope)
             ):
                 return True
         return False
@@ -101,16 +109,16 @@ class _Everything:
         return True
 
 
-def _names(names: Sequence[str]) -> Container[str]:
+def _name_set(names: Sequence[str]) -> Container[str]:
     return _Everything() if _ALL in names else frozenset(names)
 
 
-def _starts(urls: Sequence[str]) -> tuple[str, ...]:
+def _path_prefixes(urls: Sequence[str]) -> tuple[str, ...]:
     """Returns the path prefixes to match. A URL also matches all paths below it, even without a wildcard."""
     return tuple("" if url == _ALL else f"{url.removesuffix(_ALL).removesuffix('/')}/" for url in urls)
 
 
-class Classes:
+class FlowClassifier:
     """Matches requests against FlowSchemas, in the order of their precedence.
 
     A schema whose priority level is missing matches nothing. The arguments must include the mandatory schemas
@@ -137,7 +145,7 @@ class Classes:
         self.exempt = by_name[EXEMPT]
         self._catch_all = by_name[CATCH_ALL]
 
-        @lru_cache(_USERS_KEPT)
+        @lru_cache(_CACHED_USERS_MAX)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
             # A caller with a join token is not in system:authenticated, because that group has permissions.
             # It is classified as if it were, so that many joining machines are queued and not rejected.
@@ -146,11 +154,11 @@ class Classes:
 
         self._rules_of = rules_of
 
-    def classify(self, user: User, asked: Attributes) -> FlowClass:
+    def classify(self, user: User, attributes: Attributes) -> FlowClass:
         """Returns the FlowSchema and the priority level of a request."""
         if user.is_superuser:
             return self.exempt
         for rule in self._rules_of(user.name, user.groups):
-            if rule.matches(asked):
-                return rule.found
+            if rule.matches(attributes):
+                return rule.flow_class
         return self._catch_all

@@ -12,7 +12,7 @@ from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.session import Session
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Descriptor
-from orchestra.security.pki.certificates import authority_certificate, issue
+from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.images.blob_server import CONNECTIONS_MAX, BlobServer
 
@@ -37,7 +37,7 @@ async def fetch(server, path=DIGEST, offset=0, tls=None, secret=""):
 
 def node_of(signer):
     key, authority = new_key(), authority_certificate(public_key_of(signer), signer)
-    return Tls(authority, issue("node", public_key_of(key), signer), key, server_name="cluster")
+    return Tls(authority, issue_certificate("node", public_key_of(key), signer), key, server_name="cluster")
 
 
 async def test_a_blob_and_its_rest(tmp_path):

@@ -2,9 +2,9 @@ import pytest
 
 from orchestra.base.errors import TooManyRequests
 from orchestra.pb import rbac
-from orchestra.security.auth.limits import CallerLimits, Usage
+from orchestra.security.auth.limits import CallerLimits, CallerUsage
 from orchestra.security.auth.model import EVERYTHING, UNSECURED, Attributes, User, service_account_user
-from orchestra.security.auth.rules import allows, rights_of
+from orchestra.security.auth.rules import allows, expand_rules
 
 GET = Attributes("get", "", "pods", "default", "web")
 
@@ -38,25 +38,25 @@ def test_a_rule_means_what_it_does_in_kubernetes(fields, asked, allowed):
 
 def test_a_rule_with_names_does_not_cover_one_without():
     named, every = [rule(resourceNames=["web"])], [rule()]
-    assert [allows(every, right) for right in rights_of(named)] == [True]
-    assert [allows(named, right) for right in rights_of(every)] == [False]
+    assert [allows(every, right) for right in expand_rules(named)] == [True]
+    assert [allows(named, right) for right in expand_rules(every)] == [False]
 
 
 def test_a_caller_has_a_burst_and_then_its_rate():
-    usage, ada = Usage(CallerLimits(requests_per_second=4)), User("ada")
+    usage, ada = CallerUsage(CallerLimits(requests_per_second=4)), User("ada")
     for user in (*[ada] * 8, *[UNSECURED] * 100, *(User(str(number)) for number in range(3000))):
-        usage.request(user, 10.0)
+        usage.count_request(user, 10.0)
     with pytest.raises(TooManyRequests) as refused:
-        usage.request(ada, 10.0)
+        usage.count_request(ada, 10.0)
     assert refused.value.retry_after_ms == 250
-    usage.request(ada, 10.25)
+    usage.count_request(ada, 10.25)
 
 
 def test_more_service_accounts_do_not_multiply_a_namespaces_share():
-    usage = Usage(CallerLimits(streams=1))
+    usage = CallerUsage(CallerLimits(streams=1))
     for namespace, name in ("aa", "ab", "ac", "ad", "ba"):
-        usage.opened(service_account_user(namespace, name))
+        usage.open_stream(service_account_user(namespace, name))
     with pytest.raises(TooManyRequests, match="already has 4"):
-        usage.opened(service_account_user("a", "e"))
-    usage.closed(service_account_user("a", "a"))
-    usage.opened(service_account_user("a", "e"))
+        usage.open_stream(service_account_user("a", "e"))
+    usage.close_stream(service_account_user("a", "a"))
+    usage.open_stream(service_account_user("a", "e"))

@@ -7,8 +7,8 @@ import pytest
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import AlreadyExists, Unauthorized
 from orchestra.pb import trust_v1_pb2 as pb
-from orchestra.security.access.authn.credential_cache import Records
-from orchestra.security.access.authn.credentials import Credentials
+from orchestra.security.access.authn.credential_cache import CredentialCache
+from orchestra.security.access.authn.credentials import CredentialManager
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra.store.kv.memory import MemoryStore
@@ -21,7 +21,7 @@ def store():
 
 @pytest.fixture
 async def records(store):
-    made = Records(store, MasterKeys("m1", None, (), pb.MasterKeys()), SystemClock(), tuple)
+    made = CredentialCache(store, MasterKeys("m1", None, (), pb.MasterKeys()), SystemClock(), tuple)
     await made.load()
     following = asyncio.create_task(made.follow())
     yield made
@@ -31,7 +31,7 @@ async def records(store):
 
 async def join_all(records, names, uses_max=0):
     """Returns the type of each join's error, or None."""
-    credentials = Credentials(records)
+    credentials = CredentialManager(records)
     token, _ = await credentials.create(pb.Credential(type=pb.Credential.AGENT_TOKEN, uses_max=uses_max), 60)
     joins = [
         credentials.join_node(name, public_key_of(new_key()), token.id, is_taken=False) for name in names

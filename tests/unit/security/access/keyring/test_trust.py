@@ -26,8 +26,8 @@ def hear(trust, *masters):
 
 def arrive(trust, name, members=NAMES):
     master = MasterKeys(name, None, (), pb.MasterKeys())
-    trusts.register(trust, name, master.public_key)
-    trusts.maintain(trust, pb.Keyring(), members, 0)
+    trusts.register_master(trust, name, master.public_key)
+    trusts.distribute_keys(trust, pb.Keyring(), members, 0)
     hear(trust, master)
     return master
 
@@ -54,7 +54,7 @@ def test_keys_are_made_for_a_majority_and_never_again_for_a_removed_master():
     assert [each.has_keyring for each in (first, second, third)] == [True, True, False]
     keyring = copy_of(first.keyring)
     trusts.add_secret_key(keyring)
-    trusts.publish(trust, keyring, ("m1", "m3"))
+    trusts.publish_keyring(trust, keyring, ("m1", "m3"))
     hear(trust, first, second, third)
     assert [len(each.keyring.secret_keys) for each in (first, second, third)] == [2, 1, 2]
     assert keyring.secret_keys[-1] not in trust.SerializeToString()
@@ -67,7 +67,7 @@ def test_a_node_that_has_missed_fifteen_authorities_still_connects():
     for _ in range(15):
         trusts.add_authority(trust, keyring, 0)
         trusts.retire_authorities(trust)
-    trusts.publish(trust, keyring, ["m1"])
+    trusts.publish_keyring(trust, keyring, ["m1"])
     hear(trust, master)
     assert master.certificate().authorities != issued.authorities
     shake_hands(
@@ -103,7 +103,7 @@ def test_the_front_proxy_has_an_authority_of_its_own_which_follows_a_rotation():
 
     keyring = copy_of(first.keyring)
     trusts.add_authority(trust, keyring, 0)
-    trusts.publish(trust, keyring, NAMES)
+    trusts.publish_keyring(trust, keyring, NAMES)
     hear(trust, first)
     both = first.front_proxy_authorities()
     assert is_taken(first.front_proxy_client(), old)
