@@ -23,9 +23,8 @@ from orchestra.api.requests.insight import INSIGHT, Insight
 from orchestra.api.requests.message_limits import with_value_limit
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.control.agents.delivery.pod_token import PodTokenSigner
-from orchestra.control.agents.delivery.pod_token import no_token
 from orchestra.api.requests.usage import MetricsService
+from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
 from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api

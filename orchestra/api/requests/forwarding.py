@@ -163,8 +163,11 @@ class Forwarding:
         self._channel = None
         self._address = ""
         self._calls.clear()
-        for each in (*channels, *self._siblings):
-            await each.close()
+        siblings = tuple(self._siblings)
+        for channel in channels:
+            await channel.close()
+        for sibling in siblings:
+            await sibling.close()
 
     def _metadata(self) -> Metadata:
         """Returns the metadata that impersonates the caller, whom the leader authorizes and audits again."""

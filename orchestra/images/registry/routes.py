@@ -150,7 +150,7 @@ class Exchange:
         )
 
     def _created(self, part: str, digest: str, *more: tuple[str, str]) -> HttpResponse:
-        CALLER.get().annotate("annotations", {"digest": digest})
+        CALLER.get().add_audit_field("annotations", {"digest": digest})
         return HttpResponse(
             201, [("location", f"/v2/{self._name}/{part}/{digest}"), (_DIGEST, digest), *more]
         )

@@ -38,7 +38,7 @@ class Outbound:
         """Returns the connection pools, and creates them at the first call."""
         if self._pools is None:
             module = await import_in_thread("orchestra.api.requests.outbound.pools")
-            self._pools = self._pools or module.Pools(*self._parts, self.front_proxy)
+            self._pools = self._pools or module.ConnectionPools(*self._parts, self.front_proxy)
         return self._pools
 
     async def send(

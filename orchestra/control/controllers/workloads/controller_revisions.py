@@ -63,7 +63,7 @@ class RevisionHistory:
     ) -> None:
         """Deletes old revisions beyond spec.revisionHistoryLimit.
 
-        `history` is the result of `ensure`. `keep_service_awake` has the names or hashes of the revisions
+        `history` is the result of `ensure`. `in_use` has the names or hashes of the revisions
         that must stay, because existing or future pods use them.
         """
         for revision in revisions_to_delete(history, in_use, owner.spec.revisionHistoryLimit):

@@ -139,11 +139,11 @@ class FlowControl:
             self._dispatch()
 
     async def _wait_for_seat(self, request: Ticket) -> None:
-        request.wakeup = asyncio.get_running_loop().create_future()
+        wakeup = request.wakeup = asyncio.get_running_loop().create_future()
         self._start_idle_timer()
         try:
             async with asyncio.timeout(WAIT_SECONDS_MAX):
-                await request.wakeup
+                await wakeup
         except TimeoutError:
             raise reject_request(request.flow.level, "time-out") from None
 
@@ -199,12 +199,12 @@ class FlowControl:
             del awaited
 
     async def _wait_for_loop(self, request: Ticket) -> None:
-        request.wakeup = asyncio.get_running_loop().create_future()
+        wakeup = request.wakeup = asyncio.get_running_loop().create_future()
         request.idle_since = math.inf
         self.pacing.wait(request)
         self._resume_next_step()
         try:
-            await request.wakeup
+            await wakeup
         finally:
             self.pacing.stop_waiting(request)
 

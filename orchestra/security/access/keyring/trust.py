@@ -52,8 +52,9 @@ def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, foundi
         founding=bool(founding_key),
         created_seconds=now_seconds,
     )
-    if trust.authorities and (before := keyring.authority_keys.get(trust.authorities[-1].id)):
-        authority.cross_certificate = authority_certificate(public_key, before)
+    previous_key = keyring.authority_keys.get(trust.authorities[-1].id) if trust.authorities else None
+    if previous_key:
+        authority.cross_certificate = authority_certificate(public_key, previous_key)
     trust.authorities.append(authority)
     del trust.authorities[:-AUTHORITIES_MAX]
     keyring.authority_keys[authority.id] = key

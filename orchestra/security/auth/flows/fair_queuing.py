@@ -11,13 +11,10 @@ code that a request runs from one suspension to the next.
 import math
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from orchestra.base.errors import TooManyRequests
 from orchestra.pb import flowcontrol
-
-if TYPE_CHECKING:
-    from asyncio import Future
 
 # The seats of all priority levels together. It is kube-apiserver's default.
 SEATS: Final = 600
@@ -156,13 +153,25 @@ class Flow(LoopUsage):
         return self._usage < _LIGHT_USAGE_MAX or self.recent_usage(now) < _LIGHT_USAGE_MAX
 
 
+class Wakeup(Protocol):
+    """The part of `asyncio.Future` that a waiting request uses. This package must not import asyncio."""
+
+    def done(self) -> bool:
+        """Whether the wait is over."""
+        ...
+
+    def set_result(self, result: None, /) -> None:
+        """Ends the wait."""
+        ...
+
+
 class Ticket:
     """The queuing state of one request, from its arrival to its end."""
 
     __slots__ = ("flow", "idle_since", "wakeup")
 
     # The future that `FlowControl` completes to resume the request. It is set before each wait.
-    wakeup: "Future[None]"
+    wakeup: Wakeup
 
     def __init__(self, flow: Flow) -> None:
         self.flow = flow
