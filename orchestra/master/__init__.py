@@ -5,6 +5,7 @@ belongs in its own package, where tests run it without a process. Settings come 
 command line.
 
 Start with `run`. It opens a store `backend` (`embedded_backend` or `etcd_backend`) and assembles the API
-server. `splitting` then either loads `leader/` to run the `control_plane` in the same process, or starts
-further `processes/`.
+server. `splitting` then decides where the `control_plane` (scheduler, controllers and agents' sessions) runs:
+either in the same process, for which it loads `leader/`, or in a child process, for which it loads
+`processes/`.
 """

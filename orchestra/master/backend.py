@@ -1,4 +1,9 @@
-"""The interface to a master's store, which `embedded_backend.py` and `etcd_backend.py` implement."""
+"""The interface between a master and its key-value store, with leader election and the list of masters.
+
+`run.py` assembles a master on top of a `StoreBackend`. There are three implementations: `embedded_backend.py`
+(the masters form a Raft group), `etcd_backend.py` (an external etcd), and `processes/linked_backend.py` (a
+child process of a master, which forwards to its parent).
+"""
 
 from typing import TYPE_CHECKING, Protocol
 
@@ -17,25 +22,27 @@ if TYPE_CHECKING:
 
 
 class StoreBackend(Protocol):
-    """An open store, and the election among the masters that share it."""
+    """An open store, and the leader election among the masters that share it."""
 
     @property
     def store(self) -> Store: ...
 
     @property
-    def gate(self) -> Gate: ...
+    def gate(self) -> Gate:
+        """The access control of this master: it authenticates, limits and authorizes every call."""
+        ...
 
     @property
     def election(self) -> LeaderElection: ...
 
     @property
     def members(self) -> Members | None:
-        """Membership requests of the API. None on etcd, where the masters are not members of a group."""
+        """Lists and changes the Raft group's members. None on etcd, where the masters form no group."""
         ...
 
     @property
     def contact(self) -> GroupContact:
-        """Whether this master is in touch with the others."""
+        """Tracks whether this master can reach the other members of its Raft group."""
         ...
 
     @property
@@ -46,7 +53,7 @@ class StoreBackend(Protocol):
         ...
 
     def addresses(self) -> tuple[str, ...]:
-        """The known API addresses of all masters."""
+        """Returns the known API addresses of all masters, running or not."""
         ...
 
     async def live_addresses(self) -> list[str]:
@@ -54,26 +61,29 @@ class StoreBackend(Protocol):
         ...
 
     def names(self) -> tuple[str, ...]:
-        """The names of all masters; none on etcd."""
+        """Returns the names of all masters. On etcd the result is empty."""
         ...
 
-    def image_holders(self) -> int:
-        """How many masters keep images. A majority of them must have a piece before its push is answered."""
+    def image_replica_count(self) -> int:
+        """Returns how many masters store the images of the built-in registry.
+
+        The registry acknowledges a pushed blob only when a majority of them has it.
+        """
         ...
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
-        """Starts background tasks, and makes this master a candidate. `api_address` is this master's own."""
+        """Starts background tasks, and enters the leader election. `api_address` is this master's own."""
         ...
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Starts tasks that only the leader runs. The supervisor stops them when the term ends.
 
-        `items` reads the images and the volumes for scheduled backups.
+        `items` reads the pushed images and the volume data that scheduled backups include.
         """
         ...
 
     def add_metrics(self, metrics: "Metrics") -> None:
-        """Adds the metrics of the backend's own tasks to a scrape."""
+        """Adds the metrics of the backend to a Prometheus scrape."""
         ...
 
     async def failed(self) -> None:
@@ -81,11 +91,14 @@ class StoreBackend(Protocol):
         ...
 
     def set_cold(self, cold: bool) -> None:
-        """Says whether this master still fills its caches, so that another one had better lead next."""
+        """Sets whether this master's caches are still being filled ("cold").
+
+        An election prefers masters that are not cold, because they can start leading at once.
+        """
         ...
 
     async def transfer_leadership(self) -> None:
-        """Hands leadership to another master before an orderly stop. Bound: it takes at most a second."""
+        """Hands leadership to another master before a graceful stop. It takes at most a second."""
         ...
 
     async def close(self) -> None:

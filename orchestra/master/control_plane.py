@@ -1,10 +1,19 @@
-"""The control plane: the scheduler, the controllers and the agents' sessions, which only the leader runs."""
+"""The control plane: the scheduler, the controllers and the agents' sessions, which only the leader runs.
+
+Every master keeps a `ControlPlane` on standby, with filled ("warm") caches, so that it can take over quickly.
+`LeaderRunner` creates that control plane, takes part in the leader election, and activates the control plane
+when this master wins. `leader/assembly.py` creates the runner.
+
+A term is one period of leadership of one master. Its guards are the comparisons that are added to each
+transaction, so that the store rejects the write once the term is over. An agent is Orchestra's kubelet, and
+the hub (`AgentHub`) holds the streaming session of each agent.
+"""
 
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import ActorStatus, Supervisor
@@ -23,7 +32,7 @@ from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
 from orchestra.control.edge.loader import EdgeLoader
 from orchestra.control.scheduling.scheduler import Scheduler
-from orchestra.master.leader_handover import leave_when_unreached
+from orchestra.master.leader_handover import transfer_when_unreachable
 from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.change_detection import NO_PART
@@ -34,15 +43,15 @@ from orchestra.store.kv.election import NO_TERM, LeaderElection, LeaderTerm
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
 
-if TYPE_CHECKING:
-    pass
-
 log = get_logger("control-plane")
 
 T = TypeVar("T")
 
-# A waiting plane is renewed when its queues hold this many keys more than its objects account for.
-SPARE_KEYS: Final = 20_000
+# On standby no worker empties the controllers' queues, so the keys of deleted objects pile up in them. The
+# control plane is replaced when the queues hold more keys than STALE_KEYS_MAX, plus _KEYS_PER_OBJECT for each
+# cached object.
+STALE_KEYS_MAX: Final = 20_000
+_KEYS_PER_OBJECT: Final = 4
 _CHECK_EVERY_DELETIONS: Final = 256
 
 
@@ -59,11 +68,11 @@ class AgentsEndpoint(Protocol):
 
 
 class ControlPlane:
-    """What a master runs during one term, and keeps warm while it waits for that term.
+    """The informers, scheduler, controllers and agent hub for one term of leadership.
 
-    Until then its caches and their handlers run, but no worker does. So a change of leader takes the same
-    time however many objects there are. Each term has a new one, because the sessions and the memories of an
-    earlier term are outdated. All its writes carry the term's guards.
+    Until the term begins, the informers and their event handlers run, but no worker does. So a change of
+    leader takes the same time however many objects there are. Each term gets a new instance, because the
+    sessions and the in-memory state of an earlier term are outdated. All its writes carry the term's guards.
     """
 
     def __init__(
@@ -76,7 +85,9 @@ class ControlPlane:
         api_endpoints: ApiEndpoints | None = None,
         authority: Authority | None = None,
     ) -> None:
+        # The guards NO_TERM never hold, so every write fails until `catch_up` sets those of a real term.
         self.objects = objects.guarded(NO_TERM)
+        # Whether the masters create the default ServiceCIDR, which holds the cluster's address ranges.
         self._needs_ranges = settings.default_objects
         self.informers = Informers(self.objects, self._report_unreadable)
         # No agent has connected yet: every node gets the full grace period to do so.
@@ -113,26 +124,31 @@ class ControlPlane:
             large_nodes=settings.large_nodes,
         )
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
+        # It loads and starts the controllers for Ingresses and Gateways ("the edge") with the first route.
         self.edge_loader = EdgeLoader(self.controllers.context, self.hub.routes)
-        # It is set when a waiting plane holds so many keys of deleted objects that a new one is cheaper.
-        self.is_worn = asyncio.Event()
+        # Set when the queues hold so many keys of deleted objects that a new control plane is cheaper.
+        self.needs_replacement = asyncio.Event()
         self._deletions = 0
 
-    def warm(self, supervisor: Supervisor) -> None:
-        """Starts the caches and all that follows them. Nothing is written."""
+    def start_caches(self, supervisor: Supervisor) -> None:
+        """Starts the informers and their event handlers, for standby. Nothing is written to the store."""
         for controller in self.controllers.controllers:
             controller.pause()
         self.hub.follow()
-        self.informers.of(POD).before_list = self._prepare
+        self.informers.of(POD).before_list = self._prepare_for_pods
         self.informers.of(POD).set_coalescing(is_on=True)
         self.informers.subscribe_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
         supervisor.start("image-tags", self.hub.tags.run)
         supervisor.start("informers", self.informers.run)
         supervisor.start("scheduler-view", self.scheduler.follow)
+        # `forget` drops a task from the supervisor's status once the task has finished.
         supervisor.forget("scheduler-view")
 
-    async def _prepare(self) -> None:
-        """Runs before the pods are listed: a pod whose node and owner are known costs handlers no work."""
+    async def _prepare_for_pods(self) -> None:
+        """Fills all other caches before pods are listed.
+
+        The event handlers have no work to do for a pod whose node and owner are already cached.
+        """
         for informer in self.informers:
             if informer.kind.is_built_in and informer.kind is not POD:
                 await informer.synced.wait()
@@ -142,24 +158,25 @@ class ControlPlane:
     def _count_deletion(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None:
             self._deletions += 1
-            if not self._deletions % _CHECK_EVERY_DELETIONS:
+            if self._deletions % _CHECK_EVERY_DELETIONS == 0:
                 keys = sum(len(controller.queue) for controller in self.controllers.controllers)
-                if keys > SPARE_KEYS + 4 * sum(map(len, self.informers)):
-                    self.is_worn.set()
+                if keys > STALE_KEYS_MAX + _KEYS_PER_OBJECT * sum(map(len, self.informers)):
+                    self.needs_replacement.set()
 
     async def catch_up(self, term: LeaderTerm) -> None:
-        """Takes over a term. Returns once the caches have all that earlier leaders have written."""
-        # Handlers must not take what the last leader has done to pods for events of this term.
+        """Begins a term. Returns once the caches contain everything that earlier leaders have written."""
+        # Deliver the pending changes of pods first, so that handlers do not mistake the previous leader's
+        # writes for events of this term.
         self.informers.of(POD).set_coalescing(is_on=False)
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
-        revision = await self._retrying(self.objects.newest_revision, "what the newest revision is")
-        await self._retrying(self.hub.lease_extension.load, "how long the leases of nodes are")
+        revision = await self._retry(self.objects.newest_revision, "the newest revision")
+        await self._retry(self.hub.lease_extension.load, "the duration of node leases")
         for informer in self.informers:
             if informer.kind.is_built_in:
                 await informer.catch_up(revision)
             elif informer.synced.is_set() and not informer.has_seen(revision):
-                # Its kind may go meanwhile, so the wait has an end.
+                # The CustomResourceDefinition may be deleted meanwhile, so this wait has a deadline.
                 with contextlib.suppress(DeadlineExceeded):
                     await informer.wait_revision(revision)
 
@@ -178,7 +195,7 @@ class ControlPlane:
         self.hub.rounds.table.cluster = cluster
         if cluster:
             guards = self.objects.guarded_store.guards
-            self.hub.restored_ns = await self._retrying(
+            self.hub.restored_ns = await self._retry(
                 partial(last_restore_ns, self.objects, self.informers, guards, cluster),
                 "whether the store was restored",
             )
@@ -189,11 +206,14 @@ class ControlPlane:
             agents.stop_agents()
 
     def stop(self) -> None:
-        """Ends what handlers have started. Call it after the supervisor has stopped."""
+        """Stops the work that event handlers have started. Call it after the supervisor has stopped."""
         self.hub.stop()
 
     async def release(self) -> None:
-        """Frees the memory of a stopped plane in slices. Its parts refer to each other, so it would stay."""
+        """Frees the memory of a stopped control plane, yielding to the event loop in between.
+
+        Its parts form reference cycles, so dropping the last reference would not free them.
+        """
         for informer in self.informers:
             await informer.clear()
         self.scheduler.release()
@@ -202,13 +222,14 @@ class ControlPlane:
         log.warning("an object cannot be read", why=error)
         self.recorder.record(error.placeholder, "Warning", "Unreadable", error.message)
 
-    async def _retrying(self, ask: Callable[[], Awaitable[T]], what: str) -> T:
+    async def _retry(self, operation: Callable[[], Awaitable[T]], description: str) -> T:
+        """Retries a read from the store until it succeeds. `description` names the result for the log."""
         backoff = Backoff(50, 2000, rng=self.objects.rng)
         while True:
             try:
-                return await ask()
+                return await operation()
             except (ApiError, StoreUnavailable) as error:
-                log.info(f"cannot tell yet {what}", why=error)
+                log.info(f"cannot determine {description} yet", why=error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _ensure_namespaces(self) -> None:
@@ -217,7 +238,7 @@ class ControlPlane:
         await self.objects.ensure_namespaces()
 
     async def _wait_for_ranges(self) -> None:
-        """Returns once a master has stored the cluster's ranges, which each tries from its start on."""
+        """Returns once the default ServiceCIDR exists. Every master tries to create it when it starts."""
         cidrs = self.informers.of(SERVICE_CIDR)
         changed = asyncio.Event()
         cidrs.subscribe(lambda old, new: changed.set())
@@ -227,14 +248,20 @@ class ControlPlane:
 
 
 class LeaderRunner:
-    """Stands for election with a warm control plane, and runs it in the term that this master wins.
+    """Takes part in the leader election, and runs a control plane in each term that this master wins.
 
-    masters: the API addresses of all masters, for agents. leader_tasks: starts more tasks that only the
-    leader runs. api_endpoints: the masters behind the Service `kubernetes`. maintenance: starts reboots and
-    rebalancing. cluster: the id of the store's cluster, which a restore changes. ends_planned_stop: see
-    PlannedStop.ends.
-    members: the masters' group, if they have one. set_cold: see Backend.set_cold. standby: runs while
-    this master does not lead.
+    The optional arguments are:
+
+    - `masters` returns the API addresses of all masters, which are sent to agents.
+    - `api_endpoints` returns the addresses behind the Service `kubernetes`.
+    - `authority` signs approved CertificateSigningRequests.
+    - `leader_tasks` starts further tasks that only the leader runs.
+    - `maintenance` starts node maintenance, such as reboots and the rebalancing of pods.
+    - `cluster` returns the id of the store's cluster, which changes with a restore from a backup.
+    - `consume_planned_stop` returns whether this is the first term after a graceful stop of all masters.
+    - `members` is the masters' Raft group, or None on etcd.
+    - `set_cold` tells the election whether this master's caches are still being filled.
+    - `standby` runs while this master does not lead.
     """
 
     def __init__(
@@ -252,7 +279,7 @@ class LeaderRunner:
         leader_tasks: Callable[[Supervisor, Recorder], None] = lambda supervisor, recorder: None,
         maintenance: Callable[[ControlPlane, Supervisor], None] = lambda plane, supervisor: None,
         cluster: Callable[[], str] = lambda: "",
-        ends_planned_stop: Callable[[], bool] = lambda: False,
+        consume_planned_stop: Callable[[], bool] = lambda: False,
         members: Members | None = None,
         set_cold: Callable[[bool], None] = lambda cold: None,
         standby: Callable[[], Awaitable[None]] | None = None,
@@ -272,35 +299,38 @@ class LeaderRunner:
         self._leader_tasks = leader_tasks
         self._maintenance = maintenance
         self._cluster = cluster
-        self._ends_planned_stop = ends_planned_stop
+        self._consume_planned_stop = consume_planned_stop
         self._supervisor: Supervisor | None = None
         # None while another master leads.
         self.control_plane: ControlPlane | None = None
-        # It is set once the caches of a plane have been filled.
-        self.warmed = asyncio.Event()
+        # Set once the caches of the first control plane have been filled.
+        self.caches_filled = asyncio.Event()
 
     def actors(self) -> Sequence[ActorStatus]:
-        """The status of the control plane's actors; empty while another master leads."""
+        """Returns the status of the control plane's tasks, or nothing while another master leads."""
         return self._supervisor.status() if self._supervisor is not None else ()
 
     async def run(self) -> None:
-        """Returns when the store has closed; the store's owner reports the reason."""
-        winning: asyncio.Future[LeaderTerm] | None = None
+        """Runs one control plane after another, until the store closes. The store's owner reports why."""
+        next_term: asyncio.Future[LeaderTerm] | None = None
         self._set_cold(True)
         try:
             while True:
-                winning = winning or asyncio.ensure_future(self._election.won())
-                if await self._run_plane(winning):
-                    winning = None
+                next_term = next_term or asyncio.ensure_future(self._election.won())
+                if await self._run_plane(next_term):
+                    next_term = None
         except StoreUnavailable as error:
             log.info("stopped standing for election", master=self._name, why=error)
         finally:
-            if winning is not None:
-                winning.cancel()
-                await asyncio.gather(winning, return_exceptions=True)
+            if next_term is not None:
+                next_term.cancel()
+                await asyncio.gather(next_term, return_exceptions=True)
 
-    async def _run_plane(self, winning: "asyncio.Future[LeaderTerm]") -> bool:
-        """Keeps one plane until its term has ended, or until it is worn. Returns whether it had a term."""
+    async def _run_plane(self, next_term: "asyncio.Future[LeaderTerm]") -> bool:
+        """Runs one control plane until its term has ended, or until it needs replacement on standby.
+
+        `next_term` completes when this master wins the election. Returns whether that term was used.
+        """
         plane = ControlPlane(
             self._objects,
             self._name,
@@ -312,30 +342,30 @@ class LeaderRunner:
         )
         try:
             async with Supervisor("control-plane", rng=self._objects.rng) as supervisor:
-                plane.warm(supervisor)
-                supervisor.start("warming", partial(self._note_warmth, plane))
+                plane.start_caches(supervisor)
+                supervisor.start("warming", partial(self._report_when_warm, plane))
                 supervisor.forget("warming")
                 if self._standby is not None:
                     supervisor.start("standby", self._standby)
-                await first_of(asyncio.wait((winning,)), plane.is_worn.wait())
-                if has_won := winning.done():
+                await first_of(asyncio.wait((next_term,)), plane.needs_replacement.wait())
+                if has_won := next_term.done():
                     if self._standby is not None:
                         supervisor.cancel("standby")
-                    await self._run_term(plane, supervisor, winning.result())
+                    await self._run_term(plane, supervisor, next_term.result())
         finally:
             plane.stop()
         self._set_cold(True)
         await plane.release()
         return has_won
 
-    async def _note_warmth(self, plane: ControlPlane) -> None:
+    async def _report_when_warm(self, plane: ControlPlane) -> None:
         await plane.informers.wait_synced()
         self._set_cold(False)
-        self.warmed.set()
+        self.caches_filled.set()
 
     async def _run_term(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
         log.info("leading", master=self._name)
-        plane.liveness.after_planned_stop = self._ends_planned_stop()
+        plane.liveness.after_planned_stop = self._consume_planned_stop()
         self.control_plane = plane
         self._supervisor = supervisor
         try:
@@ -352,5 +382,5 @@ class LeaderRunner:
         self._leader_tasks(supervisor, plane.recorder)
         self._maintenance(plane, supervisor)
         if self._members is not None:
-            supervisor.start("reach", partial(leave_when_unreached, plane.hub, self._members))
+            supervisor.start("reach", partial(transfer_when_unreachable, plane.hub, self._members))
         await plane.run(supervisor, self._agents, self._cluster())

@@ -1,4 +1,9 @@
-"""The embedded store: this master is a member of the masters' Raft group."""
+"""The `StoreBackend` for the embedded store, where each master is a member of one Raft group.
+
+`run.py` calls `open_embedded` unless the master is configured with an external etcd. The backend wraps the
+Raft `Member`, its gRPC transport to the other masters, the optional etcd-compatible API, and scheduled
+backups. An open (insecure) cluster is one without TLS, authentication or encryption of Secrets.
+"""
 
 import asyncio
 from functools import partial
@@ -12,7 +17,7 @@ from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
 from orchestra.base.clock import SystemClock
 from orchestra.base.log import get_logger
-from orchestra.master.membership.bootstrap import bootstrap_of, has_run, make_data_dir
+from orchestra.master.membership.bootstrap import has_run, make_data_dir, prepare_bootstrap
 from orchestra.master.membership.health import MemberHealth
 from orchestra.master.membership.hello import HelloResponder
 from orchestra.master.membership.own_member import OwnMember
@@ -41,6 +46,7 @@ log = get_logger("master")
 
 TRANSFER_SECONDS = 1.0
 STOP_GRACE_SECONDS = 0.5
+# The authorization rules of the peer port: every method needs the right to connect as a Raft peer.
 _PEER_RULES = {
     path_of(method): requires_right(CONNECT_PEER)
     for method in raft_v1_pb2.DESCRIPTOR.services_by_name["Peers"].methods
@@ -48,28 +54,28 @@ _PEER_RULES = {
 
 
 class EmbeddedBackend:
-    """A StoreBackend: the member, its links to the others, and etcd's API."""
+    """A StoreBackend on a Raft member, with its transport to the other masters and the etcd API."""
 
     def __init__(
         self,
         settings: MasterSettings,
         member: Member,
-        links: "GrpcTransport | None",
+        transport: "GrpcTransport | None",
         ask_hello: AskHello = ask_hello,
         gate: Gate | None = None,
     ) -> None:
-        """Wraps an open member. `gate` is None for one that serves no port, as in a simulation."""
+        """Wraps an open member. `gate` is None if the master serves no port, as in a simulation."""
         self._gate = gate
-        self._began_open = gate is not None and not gate.keys.is_secure
+        self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
         self.contact = member.contact
-        self._own = OwnMember(settings, member, ask_hello)
-        self._links = links
+        self._own_member = OwnMember(settings, member, ask_hello)
+        self._transport = transport
         self._etcd: EtcdServer | None = None
         self._health = MemberHealth(member, ask_hello)
         self.members: Members | None = Members(
-            member, member.election, self._health.conditions, links.connected if links else None
+            member, member.election, self._health.conditions, transport.connected if transport else None
         )
         self._backups = self._scheduled_backups()
 
@@ -90,7 +96,7 @@ class EmbeddedBackend:
 
     @property
     def gate(self) -> Gate:
-        """The Gate that admits the calls to this master."""
+        """The access control of this master."""
         assert self._gate is not None
         return self._gate
 
@@ -125,15 +131,15 @@ class EmbeddedBackend:
         """Returns the names of all members that have one."""
         return tuple(info.name for info in self._member.membership() if info.name)
 
-    def image_holders(self) -> int:
-        """Returns the number of members, also of those that are down."""
+    def image_replica_count(self) -> int:
+        """Returns the number of members, including those that are down."""
         return len(self.names())
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Serves etcd's API if that is enabled, and publishes this master's addresses."""
         settings = self._settings
         etcd_address = ""
-        # Set before this member can win an election: the leader's key has its address.
+        # Set this before the member can win an election, because the leader writes its address to the store.
         self._member.api_address = api_address
         if settings.etcd_listen:
             etcd_api = await import_in_thread("orchestra.api.etcd.server")
@@ -141,17 +147,18 @@ class EmbeddedBackend:
                 self._member, progress_seconds=settings.progress_seconds, access=(self.gate, objects)
             )
             etcd_address = settings.etcd_address(await self._etcd.start(settings.etcd_listen))
-        # `forget`: these tasks end by themselves, and are not restarted.
-        supervisor.start("addresses", lambda: self._own.publish(api_address, etcd_address))
+        # These tasks finish by themselves. `forget` then drops them from the supervisor's status.
+        supervisor.start("addresses", lambda: self._own_member.publish(api_address, etcd_address))
         supervisor.forget("addresses")
         if settings.join and not settings.learner:
-            supervisor.start("promotion", self._own.promote)
+            supervisor.start("promotion", self._own_member.promote)
             supervisor.forget("promotion")
-        if self._began_open:
+        if self._started_insecure:
             supervisor.start("old-files", self._replace_plain_files)
             supervisor.forget("old-files")
 
     async def _replace_plain_files(self) -> None:
+        """Waits until an open cluster is made secure, and rewrites the files that held plain Secrets."""
         keys = self.gate.keys
         await keys.wait_until(lambda: keys.is_secure)
         await self._member.snapshots.replace_files(self.gate.credential_cache.bump_revision)
@@ -170,20 +177,24 @@ class EmbeddedBackend:
         latency = self._member.disk_latency
         metrics.counter("orchestra_store_syncs_total", "Writes of the log, each with a sync.", latency.writes)
         metrics.counter(
-            "orchestra_store_sync_seconds_total", "The time that they took.", latency.total_seconds
+            "orchestra_store_sync_seconds_total",
+            "Time spent writing and syncing the log.",
+            latency.total_seconds,
         )
         metrics.counter(
-            "orchestra_store_slow_syncs_total", "Those that took a second or more.", latency.slow_writes
+            "orchestra_store_slow_syncs_total",
+            "Writes of the log that took a second or more.",
+            latency.slow_writes,
         )
         if self._backups is not None:
             self._backups.add_metrics(metrics)
 
     async def failed(self) -> None:
         """Waits until the member fails or is removed from the cluster, and raises the reason."""
-        await first_of(self._member.failed(), self._own.watch_removal())
+        await first_of(self._member.failed(), self._own_member.watch_removal())
 
     def set_cold(self, cold: bool) -> None:
-        """Has this member stand after the others, while it is cold."""
+        """Makes this member wait longer than the others to start an election, while its caches are cold."""
         self._member.set_cold(cold)
 
     async def transfer_leadership(self) -> None:
@@ -199,12 +210,12 @@ class EmbeddedBackend:
             log.info("could not transfer leadership", why=error)
 
     async def close(self) -> None:
-        """Stops serving etcd's API, and closes the member and its links to the other masters."""
+        """Stops serving etcd's API, and closes the member and its connections to the other masters."""
         if self._etcd is not None:
             await self._etcd.stop(STOP_GRACE_SECONDS)
         await self._member.close()
-        if self._links is not None:
-            await self._links.close()
+        if self._transport is not None:
+            await self._transport.close()
 
 
 async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
@@ -216,30 +227,32 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     responder = HelloResponder(is_new=is_new)
     gate = await open_gate(settings, is_new=is_new)
     keys = gate.keys
-    links = None
+    transport = None
     if settings.peer_listen:
         from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
-        links = GrpcTransport(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
-        keys.subscribe(links.tls_changed)
+        transport = GrpcTransport(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
+        keys.subscribe(transport.tls_changed)
     try:
-        if links is not None:
-            await links.listen(settings.peer_listen)
-        bootstrap = await bootstrap_of(settings, keys)
+        if transport is not None:
+            await transport.listen(settings.peer_listen)
+        bootstrap = await prepare_bootstrap(settings, keys)
         if is_new:
-            # Before the store: a data directory without keys would start as an open cluster's.
+            # Save the keys before the store is created. After a crash in between, a store without keys would
+            # be taken for that of an open cluster.
             await asyncio.to_thread(make_data_dir, settings.data_dir)
             await keys.save()
-        member = await Member.open(settings.data_dir, settings.name, bootstrap=bootstrap, transport=links)
+        member = await Member.open(settings.data_dir, settings.name, bootstrap=bootstrap, transport=transport)
     except BaseException:
-        if links is not None:
-            await links.close()
+        if transport is not None:
+            await transport.close()
         raise
     responder.member = member
-    if links is not None:
-        member.report_on_time = links.report_on_time
-        # The stored addresses of a majority may be out of date: members find each other by the new list.
+    if transport is not None:
+        member.report_on_time = transport.report_on_time
+        # The stored peer addresses of a majority may be out of date. The members then find each other by the
+        # addresses in --initial-cluster.
         listed = settings.initial_cluster
         hints = {info.id: (listed[info.name],) for info in member.membership() if info.name in listed}
-        links.identify(member.cluster_id, int(member.member_id, 16), [settings.peer_advertise], hints)
-    return EmbeddedBackend(settings, member, links, partial(ask_hello, tls=keys.dial_tls), gate)
+        transport.identify(member.cluster_id, int(member.member_id, 16), [settings.peer_advertise], hints)
+    return EmbeddedBackend(settings, member, transport, partial(ask_hello, tls=keys.dial_tls), gate)

@@ -1,4 +1,9 @@
-"""An etcd cluster as the store: the masters keep only images, and are elected through a key in etcd."""
+"""The `StoreBackend` for an external etcd cluster (`--store=etcd://...`).
+
+`run.py` calls `open_etcd`. All objects are in etcd, and a master's own disk holds only pushed images and its
+keys. The masters form no Raft group: they elect the leader through a key in etcd, and each running master
+announces its API address in another key (`MasterPresence`).
+"""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -29,14 +34,14 @@ if TYPE_CHECKING:
 
 log = get_logger("master")
 
-NOT_REACHED = "; check that etcd runs, and that these are its client addresses"
+UNREACHABLE_HINT = "; check that etcd runs, and that these are its client addresses"
 
 
 class EtcdBackend:
-    """A StoreBackend."""
+    """A StoreBackend on an external etcd. `stack` owns the connection to etcd and the election."""
 
     members: Members | None = None
-    # The disk is etcd's.
+    # etcd writes the store's data, not the master.
     disk_bytes_written = 0
 
     def __init__(
@@ -48,7 +53,7 @@ class EtcdBackend:
         presence: MasterPresence,
     ) -> None:
         self.gate = gate
-        # The masters form no group that this one could lose touch with.
+        # It never reports a problem, because the masters form no group that this master could lose.
         self.contact = GroupContact()
         self._store = store
         self._election = election
@@ -73,12 +78,12 @@ class EtcdBackend:
         """Returns the API addresses of the masters that announce their presence in etcd."""
         return tuple(sorted(self._presence.masters))
 
-    def image_holders(self) -> int:
-        """Returns how many masters run that keep images. This one counts before it has announced itself."""
+    def image_replica_count(self) -> int:
+        """Returns how many running masters store images. This master counts even before it is announced."""
         return len({self.gate.keys.name, *filter(None, self._presence.masters.values())})
 
     async def live_addresses(self) -> list[str]:
-        """Reads the addresses of `addresses` from etcd itself."""
+        """Returns the same addresses as `addresses()`, but reads them from etcd instead of the cache."""
         with as_api_errors():
             return await self._presence.addresses()
 
@@ -97,17 +102,20 @@ class EtcdBackend:
         supervisor.start("compactor", EtcdCompactor(self._store).run)
 
     def add_metrics(self, metrics: "Metrics") -> None:
-        """None: etcd serves its own."""
+        """Adds nothing: etcd serves its own metrics."""
 
     async def failed(self) -> None:
         """Never returns: an etcd cluster that does not answer may recover."""
         await asyncio.get_running_loop().create_future()
 
     def set_cold(self, cold: bool) -> None:
-        """Does nothing: etcd's election knows no preference."""
+        """Does nothing: the election through etcd cannot prefer masters with warm caches."""
 
     async def transfer_leadership(self) -> None:
-        """Leaves the Service `kubernetes`. `close` resigns, which lets another master lead at once."""
+        """Withdraws this master's address, which removes it from the Service `kubernetes`.
+
+        Leadership is given up later, by `close`, which lets another master lead at once.
+        """
         await self._presence.leave()
 
     async def close(self) -> None:
@@ -123,17 +131,18 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
                 await EtcdStore.open(settings.etcd, access=settings.etcd_access)
             )
         except StoreUnavailable as error:
-            hint = "" if isinstance(error, NotProposed) else NOT_REACHED
+            hint = "" if isinstance(error, NotProposed) else UNREACHABLE_HINT
             scheme = "https" if settings.etcd_access.tls else "etcd"
             raise OrchestraError(f"--store={scheme}://{','.join(settings.etcd)}: {error}{hint}") from error
         port = int(settings.listen.rpartition(":")[2])
         election = EtcdElection(store, settings.name, settings.api_address(port))
         log.info("opened the store", etcd=",".join(settings.etcd), revision=store.revision)
-        # A new cluster stores its keys before its first namespace.
+        # A new cluster stores its cryptographic keys before its first namespace. So without the namespace
+        # `default`, the cluster is new.
         namespaces = await store.range(Range(NAMESPACE.key("", NAMESPACE_DEFAULT).encode(), count_only=True))
         gate = await open_gate(settings, is_new=not namespaces.count)
         presence = MasterPresence(store, settings.name)
-        # The first push must not find the master alone when it is not.
+        # Load the other masters now. Otherwise the first image push would be stored on this master only.
         await presence.load()
         return EtcdBackend(store, election, stack.pop_all(), gate, presence)
     raise AssertionError("unreachable")

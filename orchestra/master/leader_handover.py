@@ -1,7 +1,9 @@
-"""Hands the lead over when no node reaches this master, and others relay their sessions.
+"""Transfers leadership away from a master that no node can reach directly.
 
-The successor is one that nodes are known to reach. Nodes that are off have no session, so they cause no
-hand-over, and the lead does not go round.
+An agent that cannot reach the leader connects to another master, which relays its session. If that is true of
+every session, one of the relaying masters is the better leader. Nodes that are switched off have no session,
+so they cause no transfer, and leadership does not circle among the masters. `control_plane.py` runs this
+check at the leader.
 """
 
 import asyncio
@@ -14,24 +16,26 @@ from orchestra.control.agents.hub import AgentHub
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.contract import StoreUnavailable
 
-# It takes two checks in a row: a link that is back soon changes nothing.
 CHECK_SECONDS: Final = 5.0
+# The problem must be seen in this many consecutive checks, so that a short outage changes nothing.
+_CHECKS_REQUIRED: Final = 2
 
 log = get_logger("master")
 
 
-async def leave_when_unreached(hub: AgentHub, members: Members) -> None:
-    """Runs for as long as this master leads."""
+async def transfer_when_unreachable(hub: AgentHub, members: Members) -> None:
+    """Checks periodically whether all sessions are relayed, and then transfers leadership. Never returns."""
     checks = 0
     while True:
         await asyncio.sleep(CHECK_SECONDS)
         relays = hub.reachability.relaying_masters()
         checks = checks + 1 if relays else 0
-        if checks < 2:
+        if checks < _CHECKS_REQUIRED:
             continue
-        successor = relays[(checks - 2) % len(relays)]
-        log.warning("no node reaches this master: handing the lead over", to=successor)
+        # The busiest relay is tried first. If the transfer fails, the next check tries the next relay.
+        successor = relays[(checks - _CHECKS_REQUIRED) % len(relays)]
+        log.warning("no node reaches this master: transferring leadership", to=successor)
         try:
             await members.move_leader(api.MemberRequest(member=successor))
         except (ApiError, StoreUnavailable) as error:
-            log.info("could not hand the lead over", to=successor, why=error)
+            log.info("could not transfer leadership", to=successor, why=error)

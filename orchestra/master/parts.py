@@ -1,4 +1,8 @@
-"""The parts of one process of a master, as `run.assemble` has put them together."""
+"""Holds the components of one process of a master, after `run.assemble` has created them.
+
+A master is one process by default. It can also split into a parent process, which has the store, and child
+processes for the control plane and the API (see `processes/`). Each of them has its own `MasterParts`.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -12,7 +16,7 @@ from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.settings import MasterSettings
-from orchestra.master.web import WebDoors
+from orchestra.master.web import HttpDispatcher
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.store.objects import ObjectStore
 
@@ -22,13 +26,19 @@ if TYPE_CHECKING:
 
 
 class MasterParts:
-    """What a process starts of these depends on its role. A master that is one process starts all."""
+    """The components of a process. Which of them it starts depends on its role; a single process starts all.
+
+    `live` holds the current settings, which change when the configuration is reloaded. An actor is a task
+    that runs under a `Supervisor`.
+    """
 
     objects: ObjectStore
     network: MasterNetwork
+    # The built-in image registry.
     registry: RegistryService
-    web: WebDoors
+    web: HttpDispatcher
     server: ApiServer
+    # The layer below `objects` that encrypts Secrets at rest.
     secrets: EncryptedStore
 
     def __init__(
@@ -37,27 +47,28 @@ class MasterParts:
         self.backend = backend
         self.live = live
         self.supervisor = supervisor
-        # The Unix time at which the master's first process has started.
+        # The Unix time at which the master (its parent process, if it has several) started.
         self.started_seconds = 0
         # The port of the master's API, once it listens.
         self.port = 0
-        # See PlannedStop.ends.
-        self.ends_planned_stop: Callable[[], bool] = bool
-        # The tasks of this process that run under other supervisors, and those of the first process.
-        self.more_actors: Callable[[], Sequence[ActorStatus]] = tuple
-        self.first_actors: Callable[[], Sequence[ActorStatus]] = tuple
-        # It stops the master's other processes, if there are any.
-        self.stop_others: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
-        # None until this process is to run the control plane.
+        # Returns whether a new term of leadership is the first after a graceful stop. See `planned_stop.py`.
+        self.consume_planned_stop: Callable[[], bool] = lambda: False
+        # Returns the tasks of this process that run under other supervisors than `supervisor`.
+        self.extra_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
+        # In a child process, it returns the tasks of the parent process.
+        self.parent_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
+        # Stops the master's child processes. The default does nothing.
+        self.stop_children: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
+        # Runs the control plane. None until `splitting.load_runner` has loaded it in this process.
         self.runner: LeaderRunner | None = None
 
     def actors(self) -> Sequence[ActorStatus]:
         """Returns the status of all tasks of this process."""
         control_plane = self.runner.actors() if self.runner is not None else ()
-        return (*self.supervisor.status(), *control_plane, *self.more_actors())
+        return (*self.supervisor.status(), *control_plane, *self.extra_actors())
 
     async def own_metrics(self) -> "Metrics":
         """Returns the metrics of this process, with those of its REST API."""
-        figures = await self.server.own_metrics()
-        self.web.add_metrics(figures)
-        return figures
+        metrics = await self.server.own_metrics()
+        self.web.add_metrics(metrics)
+        return metrics

@@ -1,8 +1,10 @@
 """Compiles and matches expensive regular expressions in a child process of the master.
 
-RE2 keeps the interpreter's lock while it compiles, so a thread would not protect the event loop. A pattern of
-a few hundred characters can take minutes. `objects.cel.patterns` calls `ask` from the threads that validate
-objects. The process starts with the first such pattern, and ends when it has been idle for a while.
+RE2 holds the GIL while it compiles, so a thread would not protect the event loop. A pattern of a few hundred
+characters can take minutes. `objects.cel.patterns` calls `compile_and_match` from the threads that validate
+objects. The process starts with the first such pattern, and exits when it has been idle for a while.
+
+This module is also the child's program. Requests and responses are tuples, marshalled over stdin and stdout.
 """
 
 import marshal
@@ -19,32 +21,36 @@ from typing import Final
 from orchestra.base.errors import Unavailable
 from orchestra.objects.pattern_worker_hook import PatternAnswer
 
-# The kernel ends the process when one question has taken this much processor time.
+# The kernel kills the process with SIGPROF when one request has taken this much CPU time.
 CPU_SECONDS_MAX: Final = 3.0
 _IDLE_SECONDS: Final = 30.0
-_PATTERNS_KEPT: Final = 8
+_CACHED_PATTERNS: Final = 8
 
 _lock: Final = threading.Lock()
 _process: "subprocess.Popen[bytes] | None" = None
 
 
-def ask(pattern: bytes, memory: int, text: bytes, matches_max: int) -> PatternAnswer | None:
-    """Compiles a pattern within `memory` bytes, and finds its first matches in a text. It blocks.
+def compile_and_match(
+    pattern: bytes, memory_bytes: int, text: bytes, matches_max: int
+) -> PatternAnswer | None:
+    """Compiles a pattern within a memory limit, and finds its first `matches_max` matches in a text. Blocks.
 
     Returns None if that takes more than CPU_SECONDS_MAX. Raises: Unavailable if the process does not work.
     """
     global _process  # noqa: PLW0603 - a master has one such process
     with _lock:
-        # The first attempt may meet a process that has just ended for being idle.
+        # Try twice, because the process may just have exited for being idle.
         for _ in range(2):
             try:
-                process = _process = _process or _start()
+                if _process is None:
+                    _process = _start()
+                process = _process
             except OSError as error:
                 raise Unavailable(f"the master cannot start its process for patterns: {error}") from None
             assert process.stdin is not None
             assert process.stdout is not None
             with suppress(BrokenPipeError, EOFError):
-                process.stdin.write(marshal.dumps((pattern, memory, text, matches_max)))
+                process.stdin.write(marshal.dumps((pattern, memory_bytes, text, matches_max)))
                 process.stdin.flush()
                 return PatternAnswer(*marshal.load(process.stdout))
             _process = None
@@ -61,24 +67,25 @@ def _start() -> "subprocess.Popen[bytes]":
 
 
 def _serve() -> None:
-    """The child's program: answers questions until its master has gone, or it has been idle."""
+    """The child's program: answers requests until the master has exited, or none has come for a while."""
     import re2
 
     from orchestra.objects.cel.patterns import compile_with_re2
 
-    @lru_cache(_PATTERNS_KEPT)
-    def timed(pattern: bytes, memory: int) -> "tuple[re2._Regexp | str, float]":
+    @lru_cache(_CACHED_PATTERNS)
+    def compile_timed(pattern: bytes, memory_bytes: int) -> "tuple[re2._Regexp | str, float]":
+        """Returns the compiled pattern or an error message, and the CPU seconds that compiling took."""
         began = time.process_time()
-        return compile_with_re2(pattern, memory), time.process_time() - began
+        return compile_with_re2(pattern, memory_bytes), time.process_time() - began
 
     signal.signal(signal.SIGPROF, signal.SIG_DFL)
     while select.select([sys.stdin], [], [], _IDLE_SECONDS)[0]:
         try:
-            pattern, memory, text, matches_max = marshal.load(sys.stdin.buffer)
+            pattern, memory_bytes, text, matches_max = marshal.load(sys.stdin.buffer)
         except EOFError:
             return
         signal.setitimer(signal.ITIMER_PROF, CPU_SECONDS_MAX)
-        regexp, seconds = timed(pattern, memory)
+        regexp, seconds = compile_timed(pattern, memory_bytes)
         if isinstance(regexp, str):
             answer = PatternAnswer(regexp, 0, seconds, [])
         else:

@@ -1,7 +1,8 @@
-"""Remembers that a master was stopped in good order.
+"""Remembers across a restart that a master was stopped gracefully, by a marker file in its data directory.
 
-If it then is the first to lead, the masters were all away on purpose. Nodes may have been shut down meanwhile
-without anybody to tell, so their absence does not count as a crash.
+If such a master is the first to lead after its restart, all masters were down on purpose. Nodes may have been
+shut down meanwhile, with no master to report that to. So the control plane does not treat their absence as a
+crash. `run.py` writes the marker, and the control plane queries it at the start of each term of leadership.
 """
 
 import contextlib
@@ -13,38 +14,39 @@ from orchestra.store.kv.election import LeaderElection
 
 log = get_logger("master")
 
-_FILE: Final = "stopped"
+_MARKER_FILE: Final = "stopped"
 
 
 class PlannedStop:
-    """The note of an orderly stop in a master's data directory. Give `watch` to a supervisor."""
+    """The marker of a graceful stop. The constructor reads and deletes it. Run `watch` as a task."""
 
     def __init__(self, data_dir: Path, name: str, election: LeaderElection) -> None:
-        self._path = data_dir / _FILE
+        self._path = data_dir / _MARKER_FILE
         self._name = name
         self._election = election
-        self._is_last = self._path.exists()
-        # A note that stays can only prevent a failover.
+        # Whether this master was stopped gracefully, and no master is known to have led since.
+        self._is_pending = self._path.exists()
+        # A marker that cannot be deleted is safe: at worst, a missing node's pods are not failed over.
         with contextlib.suppress(OSError):
             self._path.unlink()
 
     async def watch(self) -> None:
-        """Returns once another master has led, since that one has watched the nodes."""
-        while self._is_last:
+        """Discards the marker once another master leads, because that master has been watching the nodes."""
+        while self._is_pending:
             leader = self._election.leader
             if leader is not None and leader.name != self._name:
-                self._is_last = False
+                self._is_pending = False
             else:
                 await self._election.changed()
 
-    def ends(self) -> bool:
-        """Whether the term that this master begins is the first after such a stop."""
-        was_last, self._is_last = self._is_last, False
-        return was_last
+    def consume(self) -> bool:
+        """Returns whether a term that begins now is the first after a graceful stop. True at most once."""
+        was_pending, self._is_pending = self._is_pending, False
+        return was_pending
 
-    def note(self) -> None:
-        """Notes that this master stops in good order. A master on etcd may have no directory for that."""
+    def record(self) -> None:
+        """Writes the marker. That may fail for a master on etcd, which need not have a data directory."""
         try:
             self._path.touch()
         except OSError as error:
-            log.debug("cannot note the master's stop", why=error)
+            log.debug("cannot record the master's graceful stop", why=error)

@@ -1,4 +1,12 @@
-"""Runs a master: its store, its API server and, while it leads, the control plane."""
+"""Runs a master: its store, its API server and, while it leads, the control plane.
+
+`orchestra master` calls `run_master`, which opens the store and calls `serve`. `assemble` creates the
+components and connects them. If the master splits into several processes, each child process calls `assemble`
+too (see `processes/child.py`).
+
+`live` holds the current settings, which change when the configuration is reloaded. The gate (`backend.gate`)
+is the access control that authenticates, limits and authorizes every call.
+"""
 
 import asyncio
 import contextlib
@@ -37,7 +45,7 @@ from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import start_access
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.master.splitting import run_control_plane
-from orchestra.master.web import WebDoors
+from orchestra.master.web import HttpDispatcher
 from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import identity_v1_pb2 as identity
@@ -49,9 +57,10 @@ from orchestra.store.objects import ObjectStore
 log = get_logger("master")
 
 STOP_GRACE_SECONDS = 1.0
-# How long the API server waits for a writable store. After that it starts anyway: it can list the members and
-# tell what is missing.
+# How long the API server waits for a writable store. After that it starts anyway, so that an operator can
+# list the members and see which are missing.
 WRITABLE_SECONDS = 2.0
+# How many of this machine's addresses are offered to clients, if the master advertises none.
 _ADDRESSES_MAX = 8
 
 
@@ -68,37 +77,38 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
             return
         store = backend.store
         if isinstance(store, LocalStore):
+            # Tell the collector how much of the heap the in-memory store accounts for, which is not garbage.
             collector.count_records = lambda: len(store.machine) + len(store.machine.history)
         try:
             with (
-                LoopMonitor() as turns,
+                LoopMonitor() as loop_monitor,
                 live.subscribe(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
-                await serve(backend, live, stop, turns)
+                await serve(backend, live, stop, loop_monitor)
         finally:
             await backend.close()
 
 
 def tune_process() -> None:
-    """Sets what every process of a master needs of the kernel, the allocator and the interpreter."""
+    """Configures the file limit, the allocator and the interpreter, for any process of a master."""
     raise_open_files_limit()
     share_one_heap()
     use_timed_budgets()
-    # While a thread computes, the loop waits this long for the interpreter after each system call.
+    # While a thread computes, the event loop waits this long for the GIL after each system call.
     sys.setswitchinterval(0.0005)
     PatternWorker.ask = _ask_pattern_worker
 
 
 def _ask_pattern_worker(pattern: bytes, memory: int, text: bytes, matches_max: int) -> PatternAnswer | None:
     # Imported here, because most clusters have no expensive pattern.
-    from orchestra.master.pattern_worker import ask
+    from orchestra.master.pattern_worker import compile_and_match
 
-    return ask(pattern, memory, text, matches_max)
+    return compile_and_match(pattern, memory, text, matches_max)
 
 
 async def _open_unless_stopped(settings: MasterSettings, stop: asyncio.Event) -> StoreBackend | None:
-    """The open store; None if `stop` was set first."""
-    opening = asyncio.ensure_future(_open(settings))
+    """Opens the store and returns it, or returns None if `stop` is set first."""
+    opening = asyncio.ensure_future(_open_backend(settings))
     stopping = asyncio.ensure_future(stop.wait())
     try:
         await asyncio.wait((opening, stopping), return_when=asyncio.FIRST_COMPLETED)
@@ -110,7 +120,7 @@ async def _open_unless_stopped(settings: MasterSettings, stop: asyncio.Event) ->
     return None if opening.cancelled() else opening.result()
 
 
-async def _open(settings: MasterSettings) -> StoreBackend:
+async def _open_backend(settings: MasterSettings) -> StoreBackend:
     if settings.etcd:
         from orchestra.master.etcd_backend import open_etcd
 
@@ -124,22 +134,23 @@ async def serve(
     backend: StoreBackend,
     live: LiveSettings[MasterSettings],
     stop: asyncio.Event,
-    turns: LoopMonitor | None = None,
+    loop_monitor: LoopMonitor | None = None,
 ) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
     Raises: OrchestraError when the store fails.
     """
-    async with assemble(backend, live, turns) as parts:
+    async with assemble(backend, live, loop_monitor) as parts:
         settings = live.value
         supervisor = parts.supervisor
         network = parts.network
         server = parts.server
         planned_stop = PlannedStop(settings.data_dir, settings.name, backend.election)
-        parts.ends_planned_stop = planned_stop.ends
+        parts.consume_planned_stop = planned_stop.consume
         parts.registry.start(supervisor)
         await _wait_writable(parts.objects, backend.gate.keys, network)
         supervisor.start("ranges", network.follow)
+        # This task follows the CustomResourceDefinitions, and serves their kinds.
         supervisor.start("definitions", parts.objects.defined.run)
         port = parts.port = await server.start(settings.listen, settings.further_hosts)
         try:
@@ -149,18 +160,20 @@ async def serve(
 
                 await start_virtual_ips(parts)
             supervisor.start("planned-stop", planned_stop.watch, restart=False)
+            # `forget` drops the task from the supervisor's status once it has finished.
             supervisor.forget("planned-stop")
             supervisor.start("control-plane", partial(run_control_plane, parts))
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
-            async with _metrics(settings.metrics_listen, server):
+            async with _serve_metrics(settings.metrics_listen, server):
                 notify.report_ready("serving")
-                await first_of(stop.wait(), backend.failed(), network.settle_later())
+                await first_of(stop.wait(), backend.failed(), network.keep_initializing())
                 if stop.is_set():
-                    planned_stop.note()
+                    planned_stop.record()
                 await backend.transfer_leadership()
         finally:
-            # A control plane in another process must not see agents leave because this server stops.
-            await parts.stop_others()
+            # Stop the children first. Otherwise a control plane in a child process would see its agents
+            # disconnect as this server stops, and take that for a failure of their nodes.
+            await parts.stop_children()
             parts.web.stop()
             await server.stop(STOP_GRACE_SECONDS)
 
@@ -169,14 +182,15 @@ async def serve(
 async def assemble(
     backend: StoreBackend,
     live: LiveSettings[MasterSettings],
-    turns: LoopMonitor | None,
+    loop_monitor: LoopMonitor | None,
     *,
     started_seconds: int = 0,
-    is_first: bool = True,
+    is_parent: bool = True,
 ) -> AsyncIterator[MasterParts]:
-    """Puts the parts of a master's process together. Of them, only access control runs in the block.
+    """Creates the components of a master's process, and yields them.
 
-    `is_first` is false in a process that the master's first one has started, at `started_seconds`.
+    Only access control and the reporting of changes are started here. The caller starts the rest. In a child
+    process `is_parent` is false, and `started_seconds` is the Unix time at which the parent started.
     """
     clock = SystemClock()
     settings = live.value
@@ -185,7 +199,7 @@ async def assemble(
         parts = MasterParts(backend, live, supervisor)
         parts.started_seconds = started_seconds or clock.wall_ns() // NS_PER_SECOND
         objects, secrets, changes = await start_access(
-            backend, settings, supervisor, clock, is_first=is_first
+            backend, settings, supervisor, clock, is_parent=is_parent
         )
         election = backend.election
         gate = backend.gate
@@ -195,19 +209,20 @@ async def assemble(
             started_seconds=parts.started_seconds,
             disk_bytes_written=lambda: backend.disk_bytes_written,
             actors=parts.actors,
-            other_actors=lambda: parts.first_actors(),  # noqa: PLW0108 - it is set later
+            other_actors=lambda: parts.parent_actors(),  # noqa: PLW0108 - the attribute is replaced later
             add_metrics=backend.add_metrics,
-            turns=turns,
+            turns=loop_monitor,
             cluster_address=settings.cluster_address,
         )
         registry = _open_registry(backend, settings, stack)
-        web = WebDoors(backend, objects, registry, lambda: server)
+        web = HttpDispatcher(backend, objects, registry, lambda: server)
         server: ApiServer = ApiServer(
             objects,
             info,
             leader=lambda: election.leader,
             leader_changed=election.changed,
             members=backend.members,
+            # The outer guard sends callers to other masters while this master is cut off from its group.
             guard=Deflection(PortGuard(gate, rules_for(objects.kinds)), backend.contact),
             tls=gate.keys.dial_tls,
             web=web.answer,
@@ -224,10 +239,11 @@ async def assemble(
                 gate,
                 objects,
                 secrets,
-                lambda: _addresses(backend, settings, parts.port, network),
+                lambda: _master_addresses(backend, settings, parts.port, network),
                 backend.members,
             ),
         )
+        # This task reports the writes at this master to the leader, for the dashboard's history.
         supervisor.start("changes", partial(changes.run, server.insight.report_marks))
         parts.objects = objects
         parts.network = network
@@ -245,7 +261,7 @@ def _open_registry(
         backend.store,
         backend.gate,
         # On etcd nothing locks the data directory. Another master may use it too, even one of another
-        # cluster, and each would remove the other's pieces as garbage.
+        # cluster, and each would remove the other's blobs as garbage.
         settings.data_dir / (f"{FOLDER}-{settings.name}" if settings.etcd else FOLDER),
         backend,
         (host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
@@ -255,21 +271,22 @@ def _open_registry(
     return registry
 
 
-def _addresses(
+def _master_addresses(
     backend: StoreBackend, settings: MasterSettings, port: int, network: MasterNetwork
 ) -> list[str]:
-    """Where a new machine or a user finds the masters.
+    """Returns the API addresses that a joining machine or a user is given for the masters.
 
-    Without an advertised address: all of this machine's.
+    If no master advertises an address, these are the addresses of this machine.
     """
-    known = list(dict.fromkeys(filter(None, (*backend.addresses(), settings.api_address(port)))))
-    return known or [
-        host_port(host, port) for host in network.own_addresses()[:_ADDRESSES_MAX] or ["127.0.0.1"]
-    ]
+    advertised = list(dict.fromkeys(filter(None, (*backend.addresses(), settings.api_address(port)))))
+    if advertised:
+        return advertised
+    hosts = network.own_addresses()[:_ADDRESSES_MAX] or ["127.0.0.1"]
+    return [host_port(host, port) for host in hosts]
 
 
 @contextlib.asynccontextmanager
-async def _metrics(listen: str, server: ApiServer) -> AsyncIterator[None]:
+async def _serve_metrics(listen: str, server: ApiServer) -> AsyncIterator[None]:
     """Serves /metrics if an address is given. The code is loaded only then."""
     if not listen:
         yield
@@ -282,11 +299,14 @@ async def _metrics(listen: str, server: ApiServer) -> AsyncIterator[None]:
 
 
 async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: MasterNetwork) -> None:
-    """Waits for the keys, the ranges and the namespaces, which need a majority. Bound: WRITABLE_SECONDS."""
+    """Waits up to WRITABLE_SECONDS for the first writes, which need a majority of the masters.
+
+    They create the cluster's cryptographic keys, its address ranges and the default namespaces.
+    """
     try:
         async with asyncio.timeout(WRITABLE_SECONDS):
             await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
-            await network.settle()
+            await network.initialize()
             await objects.guarded(()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
         why = str(error) or "no majority of masters answers"

@@ -1,4 +1,13 @@
-"""Puts a master's access control together: its keys and gate first, the parts that need the store later."""
+"""Assembles a master's access control, in two steps.
+
+1. A store backend calls `open_gate` while it opens, because the connections between masters already need TLS.
+   It loads the master's key file, and creates the `Gate`, which authenticates, limits and authorizes calls.
+2. `run.assemble` calls `start_access` once the store is open. It connects the gate to the credentials and
+   roles in the store, and creates the object store with admission and encryption at rest.
+
+The keyring holds the cluster's secret keys. The Trust record holds the public side, such as the certificate
+authorities. An open cluster is one without TLS and authentication (`--insecure`).
+"""
 
 import asyncio
 import os
@@ -47,14 +56,15 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     path = settings.key_file
     stored = await asyncio.to_thread(load_keys, path) if path else None
     if is_new and (stored is None or not stored.keyring.version):
-        stored = None if settings.insecure else _first_keys(settings)
-    elif is_new and stored is not None and not _belongs_here(stored, settings):
+        stored = None if settings.insecure else _initial_keys(settings)
+    elif is_new and stored is not None and not _belongs_to_cluster(stored, settings):
         raise OrchestraError(
             f"{path}: has the keys of an earlier cluster: move it away, or restore that cluster's data"
         )
     addresses = [each for each in (settings.advertise, settings.listen, settings.etcd_listen) if each]
     hosts = [host_of(each) for each in addresses if not is_wildcard(each)]
-    # The Service `kubernetes` lists the IP address behind a name, and behind a wildcard.
+    # Collect the hosts for the serving certificate. The Service `kubernetes` lists the IP address behind a
+    # host name or a wildcard, so in those cases the certificate needs all addresses of the machine.
     has_unknown_ip = any(map(is_wildcard, addresses)) or any(ip_problem(host.strip("[]")) for host in hosts)
     hosts += ("localhost", "127.0.0.1", "::1", LOCAL_API_HOST, os.uname().nodename, *settings.tls_names)
     if has_unknown_ip:
@@ -63,15 +73,22 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     return Gate(keys, settings.caller_limits, AuditLog(settings.audit), trusts_local=settings.trusts_local)
 
 
-def _belongs_here(stored: pb.MasterKeys, settings: MasterSettings) -> bool:
-    """Whether keys without a store are from a join that was cut off, or beside a store that is damaged."""
+def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool:
+    """Returns whether a key file that is found without a store belongs to this cluster.
+
+    It does if it remains from an interrupted join, if the store is etcd, or if the store is only damaged.
+    """
     if settings.join_string is not None:
         return key_id(settings.join_string.pin) in stored.keyring.authority_keys
     return bool(settings.join or settings.etcd) or (settings.data_dir / WAL).exists()
 
 
-def _first_keys(settings: MasterSettings) -> pb.MasterKeys:
-    """The authority is made once the store works. Until then, masters that begin together share a token."""
+def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
+    """Returns the initial keys of a new master in a secure cluster. Raises: UsageError.
+
+    The cluster's certificate authority is created once the store works. Until then, masters that found a
+    cluster together trust a temporary authority, which each derives from their shared token.
+    """
     keys = pb.MasterKeys(trust=pb.Trust(stage=pb.SECURE, awaited=sorted(settings.initial_cluster)))
     peers = settings.initial_cluster.values()
     if len(peers) > 1 and settings.founding_token:
@@ -91,26 +108,29 @@ async def start_access(
     supervisor: Supervisor,
     clock: Clock,
     *,
-    is_first: bool = True,
+    is_parent: bool = True,
 ) -> tuple[ObjectStore, EncryptedStore, Changes]:
-    """Connects the gate to the store. Returns the API's objects, the store below them, and their Changes.
+    """Connects the gate to the store, and starts the tasks of access control.
 
-    Only a master's first process confirms the cluster's keys, and writes the audit log.
+    Returns the object store of the APIs, the encrypting store below it, and the admission plugin that records
+    writes for the dashboard's history. `is_parent` is false in the child processes of a master. They neither
+    maintain the cluster's keys nor write the audit log.
+
     Raises: OrchestraError.
     """
     gate = backend.gate
     keys = backend.gate.keys
-    sealed = EncryptedStore(backend.store, keys)
-    changes = Changes(clock, lambda kind: kind is SECRET or sealed.encrypts(kind))
-    plugins = (*controller_plugins(), *caller_plugins(gate, sealed), changes)
+    encrypted_store = EncryptedStore(backend.store, keys)
+    changes = Changes(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
+    plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), changes)
     objects = ObjectStore(
-        sealed,
+        encrypted_store,
         clock=clock,
         rng=random.Random(),
         plugins=plugins,
-        encrypts=sealed.encrypts,
+        encrypts=encrypted_store.encrypts,
         authorize=partial(authorize, gate),
-        author=partial(calling_author, gate, sealed),
+        author=partial(calling_author, gate, encrypted_store),
     )
     records = CredentialCache(backend.store, keys, clock, backend.names)
     policy = Authorizer(objects)
@@ -124,8 +144,8 @@ async def start_access(
     supervisor.start("credentials", records.follow)
     supervisor.start("roles", policy.run)
     supervisor.start("streams", gate.run)
-    if not is_first:
-        return objects, sealed, changes
+    if not is_parent:
+        return objects, encrypted_store, changes
     supervisor.start("keys", records.maintain_trust)
     supervisor.start("audit", gate.audit.run)
     if not keys.is_secure:
@@ -137,4 +157,4 @@ async def start_access(
         log.warning("--insecure is only for a new cluster: this one stays secure")
     if keys.path is None and keys.is_secure:
         log.info("this master has no --key-file: a cluster that begins so keeps its keys in etcd")
-    return objects, sealed, changes
+    return objects, encrypted_store, changes

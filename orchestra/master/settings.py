@@ -1,4 +1,7 @@
-"""The settings of a master, and the addresses derived from them."""
+"""The settings of a master, and the addresses derived from them.
+
+`cli/daemons/master_flags.py` creates them from the flags of `orchestra master`. Addresses are HOST:PORT.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -20,80 +23,95 @@ if TYPE_CHECKING:
     from orchestra.control.node_autoscaler.shapes import Shape
     from orchestra.objects.nodes.maintenance_windows import Window
 
-# How often an idle etcd watch is told of progress; etcd's default.
+# The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0
-# A cluster with fewer nodes leaves most of one core idle.
+# With fewer nodes, a master leaves most of one core idle, so more processes would not help.
 SPLIT_NODES = 250
+# The default interval at which the dashboard's history samples resource usage.
 HISTORY_SECONDS = 30.0
 # These can be listened on, but not connected to from other machines.
 _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
 
 
 @dataclass(frozen=True, slots=True)
-class DemandSettings:
-    """The program that adds and removes nodes, and the shapes that it can provide."""
+class NodeAutoscalerSettings:
+    """The settings of the node autoscaler, which adds and removes nodes through the user's program."""
 
+    # The provider program and its arguments.
     command: tuple[str, ...]
+    # The types of machine that the program can create.
     shapes: "tuple[Shape, ...]"
     # How long a node has to be unneeded before it is drained.
     idle_seconds: float
-    # How long the program may run, an ordered node may take to join, and a drain may last.
+    # The timeout for each of these: a run of the program, the join of a new node, and a drain.
     timeout_seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class MaintenanceSettings:
-    """What the leader does unasked. reboot_window: None for any time. rebalance_seconds: 0 for never."""
+    """The automatic maintenance of nodes that the leader performs."""
 
+    # Whether nodes that need a reboot are rebooted automatically.
     auto_reboot: bool = False
+    # When automatic reboots may start. None means at any time.
     reboot_window: "Window | None" = None
+    # How often pods are rebalanced between nodes, or 0 for never.
     rebalance_seconds: float = 0
-    demand: DemandSettings | None = None
+    # None turns the node autoscaler off.
+    node_autoscaler: NodeAutoscalerSettings | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class MasterSettings:
-    """All settings of a master.
-
-    advertise: the API address for other machines, "" for that in `listen`. initial_cluster: peer addresses by
-    name, for a new cluster of several masters. join: API addresses of running masters. etcd: client addresses
-    of an etcd cluster, empty for the embedded store. node_eviction_grace_ms: how long a node keeps its pods
-    after its agent's stream closed. node_lease_ms: how long an agent without a master runs pods that must
-    never run twice. ranges: what the flags ask for.
-
-    insecure: a new cluster is an open one. key_file: None on etcd, if the keys are to be kept there.
-    founding_token: the secret that the masters of `initial_cluster` share. tls_names: more names and
-    addresses for the certificate. trusts_local: the peer rule holds.
-    """
+    """All settings of a master."""
 
     name: str
     data_dir: Path
+    # The address on which the API listens.
     listen: str
+    # How long a node keeps its pods after its agent's connection has closed.
     node_eviction_grace_ms: int
+    # How long an agent without a master goes on running pods that must never run on two nodes at once.
     node_lease_ms: int = LEASE_MS
+    # The API address that other machines use, or "" for the address in `listen`.
     advertise: str = ""
+    # The address on which Raft listens for other masters ("" for none), and the address that they dial.
     peer_listen: str = ""
     peer_advertise: str = ""
+    # The peer address of each master by name, for a new cluster of several masters.
     initial_cluster: Mapping[str, str] = field(default_factory=dict)
+    # Gives clusters with the same `initial_cluster` different ids, as in etcd. It is not a secret.
     initial_cluster_token: str = ""
+    # The API addresses of running masters, whose cluster this master joins at its first start.
     join: tuple[str, ...] = ()
+    # Whether this master stays a non-voting Raft member after it has joined.
     learner: bool = False
+    # The address on which the embedded store serves etcd's API, or "" for none.
     etcd_listen: str = ""
     progress_seconds: float = PROGRESS_SECONDS
     metrics_listen: str = ""
+    # The client addresses of an external etcd cluster. Empty for the embedded store.
     etcd: tuple[str, ...] = ()
+    # The TLS settings and credentials for that etcd. The default has neither.
     etcd_access: EtcdAccess = OPEN_ACCESS
+    # The pod and Service address ranges that the flags request. The store has the ranges in effect.
     ranges: ClusterRanges = field(default_factory=ClusterRanges)
     maintenance: MaintenanceSettings = field(default_factory=MaintenanceSettings)
+    # Whether a new cluster is created without TLS and authentication. An existing cluster ignores it.
     insecure: bool = False
+    # The file with this master's secret keys. It may be None on etcd, which then holds the keys.
     key_file: Path | None = None
+    # The token for joining, with the pinned certificate authority of the cluster.
     join_string: JoinString | None = None
+    # The secret by which the masters of `initial_cluster` authenticate each other at their first start.
     founding_token: str = field(default="", repr=False)
+    # Additional host names and IP addresses for the serving certificate.
     tls_names: tuple[str, ...] = ()
-    # The HOST:PORT for kubeconfigs, which leads to a working master; "" if the cluster has none.
+    # The address for kubeconfigs, which leads to a working master; "" if the cluster has none.
     cluster_address: str = ""
-    # The addresses that one ready master holds at a time. See `virtual_ip.py`.
+    # Floating IP addresses, each of which is assigned to one ready master at a time. See `virtual_ip.py`.
     virtual_ips: tuple[str, ...] = ()
+    # Whether programs of root and of the master's own user on this machine need no credentials.
     trusts_local: bool = True
     caller_limits: CallerLimits = field(default_factory=CallerLimits)
     audit: AuditSettings = field(default_factory=AuditSettings)
@@ -103,22 +121,22 @@ class MasterSettings:
     processes: int = 1
     # The master is one process until the cluster has this many nodes.
     split_nodes: int = SPLIT_NODES
-    # How often the leader samples what pods and nodes use, or 0 for never.
+    # How often the leader samples the resource usage of pods and nodes, or 0 for never.
     history_seconds: float = HISTORY_SECONDS
 
     def api_address(self, port: int) -> str:
-        """The API address for other machines, "" if it is not known. port: the API server's."""
+        """Returns the API address for other machines, or "" if it is unknown. `port` is the bound port."""
         if self.advertise:
             return self.advertise
         return "" if is_wildcard(self.listen) else f"{host_of(self.listen)}:{port}"
 
     @property
     def further_hosts(self) -> tuple[str, ...]:
-        """The hosts at which the API listens apart from `listen`, on the same port, so that pods reach it."""
+        """Additional hosts on which the API listens, so that pods reach a master that listens on loopback."""
         return (LOCAL_API_HOST,) if host_of(self.listen) in ("127.0.0.1", "localhost") else ()
 
     def etcd_address(self, port: int) -> str:
-        """The address of etcd's API for other machines, "" if it is not known. port: its own."""
+        """Returns the address of the etcd API for other machines, or "". `port` is the bound port."""
         if not is_wildcard(self.etcd_listen):
             return f"{host_of(self.etcd_listen)}:{port}"
         return f"{host_of(self.advertise)}:{port}" if self.advertise else ""

@@ -1,4 +1,10 @@
-"""Decides whether and when a master becomes several processes. `processes/` is loaded only then."""
+"""Decides whether and when a master splits into several processes, and runs the control plane accordingly.
+
+`run.py` starts `run_control_plane`. A master that stays one process runs the control plane (scheduler,
+controllers and agents' sessions) itself. Otherwise it loads `processes/`, which moves the control plane and
+the API into child processes. With `--processes=auto`, the number of processes follows from the machine's
+resources, and the split waits until the cluster has enough nodes. See docs/processes.md.
+"""
 
 import contextlib
 import os
@@ -20,50 +26,54 @@ if TYPE_CHECKING:
 
 log = get_logger("master")
 
-# Several processes need more processor time for the same work, so they gain only with cores of their own.
+# Several processes need more CPU time for the same work, so they help only if each has its own core.
 _CORES_MIN: Final = 4
+# One process each for the store, the control plane and the API.
+_PROCESSES_MIN: Final = 3
 _PROCESSES_MAX: Final = 6
-# In a cluster of the largest size each process may cache all pods.
-_BYTES_EACH: Final = 1 << 30
+# The memory to allow for each process, which may cache all pods of a cluster of the largest size.
+_BYTES_PER_PROCESS: Final = 1 << 30
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 
 
-class Machine(NamedTuple):
-    """What the master may use."""
+class MachineResources(NamedTuple):
+    """The CPU cores and the memory that the master may use."""
 
     cores: float
     memory_bytes: int
 
 
-def processes_for(machine: Machine) -> int:
-    """Returns how many processes the master of a large cluster should be."""
-    count = min(int(machine.cores), machine.memory_bytes // _BYTES_EACH - 1, _PROCESSES_MAX)
-    return count if machine.cores >= _CORES_MIN and count >= 3 else 1
+def process_count_for(machine: MachineResources) -> int:
+    """Returns how many processes the master of a large cluster should run as."""
+    # One process's share of the memory is left for the rest of the machine.
+    count = min(int(machine.cores), machine.memory_bytes // _BYTES_PER_PROCESS - 1, _PROCESSES_MAX)
+    return count if machine.cores >= _CORES_MIN and count >= _PROCESSES_MIN else 1
 
 
-def this_machine(cgroups: Path = _CGROUPS, own: Path = Path("/proc/self/cgroup")) -> Machine:
-    """Returns the machine's cores and memory, within this process's affinity and its control groups."""
+def machine_resources(cgroups: Path = _CGROUPS, own: Path = Path("/proc/self/cgroup")) -> MachineResources:
+    """Returns the machine's cores and memory, limited by this process's CPU affinity and cgroups."""
     cores: list[float] = [len(os.sched_getaffinity(0))]
     memory = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     lines = []
     with contextlib.suppress(OSError):
-        # A group's name may have spaces, and bytes that are not UTF-8.
+        # A cgroup's name may have spaces, and bytes that are not UTF-8.
         lines = os.fsdecode(own.read_bytes()).split("\n")
     for line in filter(None, lines):
+        # A line is ID:CONTROLLERS:PATH.
         controllers, _, path = line.partition(":")[2].partition(":")
         group = Path(path.lstrip("/"))
         for folder in (cgroups / controllers / each for each in (group, *group.parents)):
-            # Each version of control groups has its own files. "max" and -1 mean no limit.
-            cpu = _words(folder / "cpu.max", folder / "cpu.cfs_quota_us", folder / "cpu.cfs_period_us")
+            # cgroup v2 has the quota and the period in one file, and v1 in two. "max" and -1 mean no limit.
+            cpu = _read_words(folder / "cpu.max", folder / "cpu.cfs_quota_us", folder / "cpu.cfs_period_us")
             if len(cpu) == 2 and cpu[0].isdecimal():
                 cores.append(int(cpu[0]) / int(cpu[1]))
-            limits = _words(folder / "memory.max", folder / "memory.limit_in_bytes")
+            limits = _read_words(folder / "memory.max", folder / "memory.limit_in_bytes")
             memory += (int(each) for each in limits if each.isdecimal())
-    return Machine(min(cores), min(memory))
+    return MachineResources(min(cores), min(memory))
 
 
-def _words(*files: Path) -> list[str]:
-    """Returns the words of those files that can be read."""
+def _read_words(*files: Path) -> list[str]:
+    """Returns the whitespace-separated words of all the files. Unreadable files are skipped."""
     words: list[str] = []
     for file in files:
         with contextlib.suppress(OSError):
@@ -74,41 +84,45 @@ def _words(*files: Path) -> list[str]:
 async def load_runner(parts: MasterParts) -> "LeaderRunner":
     """Returns the runner of this process's control plane. The first call loads its code, in a thread."""
     if parts.runner is None:
-        # Meanwhile a master that is ready to lead should win an election. The runner resets this.
+        # While the code loads, elections should prefer masters that are ready to lead. The runner clears this
+        # "cold" flag once its caches are filled.
         parts.backend.set_cold(True)
-        leading = await import_in_thread("orchestra.master.leader.assembly")
-        parts.runner = leading.leader_runner(parts)
+        assembly = await import_in_thread("orchestra.master.leader.assembly")
+        parts.runner = assembly.leader_runner(parts)
     return parts.runner
 
 
 async def run_control_plane(parts: MasterParts) -> None:
-    """Runs the control plane in this process, or in another one as soon as the master is to split."""
+    """Runs the control plane: in this process, or in a child process once the master splits."""
     settings = parts.live.value
     store = parts.backend.store
-    count = settings.processes or (1 if settings.etcd else processes_for(this_machine()))
+    count = settings.processes or (1 if settings.etcd else process_count_for(machine_resources()))
     if count > 1 and not isinstance(parts.server.rpc.engine, Http2Server):
         log.warning("this master stays one process with the engine grpcio: unset ORCHESTRA_RPC_ENGINE")
         count = 1
     if count == 1:
-        await (await load_runner(parts)).run()
+        runner = await load_runner(parts)
+        await runner.run()
         return
     async with Supervisor("own-plane") as own:
-        is_small = (await _count_nodes(store))[0] < settings.split_nodes
+        node_count, _ = await _count_nodes(store)
+        is_small = node_count < settings.split_nodes
         if is_small:
             own.start("control-plane", (await load_runner(parts)).run)
-            await _until_nodes(store, settings.split_nodes)
+            await _wait_for_node_count(store, settings.split_nodes)
         parent = await import_in_thread("orchestra.master.processes.parent")
         await parent.Parent(parts, count, own.stop if is_small else None).run()
 
 
 async def _count_nodes(store: Store) -> tuple[int, int]:
-    """Returns the number of nodes and its revision. It needs no majority."""
+    """Returns the number of nodes, and the revision of that count. This local read needs no majority."""
     prefix = NODE.prefix.encode()
     found = await store.range(Range(prefix, prefix_end(prefix), count_only=True, serializable=True))
     return found.count, found.revision
 
 
-async def _until_nodes(store: Store, wanted: int) -> None:
+async def _wait_for_node_count(store: Store, wanted: int) -> None:
+    """Returns once the cluster has at least `wanted` nodes."""
     prefix = NODE.prefix.encode()
     while True:
         count, revision = await _count_nodes(store)
@@ -119,5 +133,6 @@ async def _until_nodes(store: Store, wanted: int) -> None:
             store.watch(prefix, prefix_end(prefix), start_revision=revision + 1) as watch,
         ):
             async for batch in watch:
+                # Version 1 means that the key was created. Then count again.
                 if any(event.kv.version == 1 for event in batch.events):
                     break

@@ -1,12 +1,13 @@
-"""Keeps the address of `--virtual-ip` on one ready master, so that a static kubeconfig survives any other.
+"""Assigns the address of `--virtual-ip` to one ready master, so that a kubeconfig survives a master's loss.
 
 The masters that have the flag elect a holder through the store: a key with a lease names it. Renewing a lease
 writes nothing. The holder need not be the leader, so the address stays where it is when the leader changes.
 
 No two machines have the address at once. After each renewal of the lease, the holder gives the address a
-lifetime that ends before the lease can. So the kernel has removed it from a killed, frozen or isolated master
-by the time that another one is elected. Before the first election, the masters check that no machine outside
-the cluster has the address. `run.py` loads this module only for a master with the flag.
+lifetime in the kernel that ends before the lease can expire. So the kernel has removed the address from a
+killed, frozen or isolated master by the time that another master is elected. Before the first election, the
+masters check that no machine outside the cluster has the address. `run.py` loads this module only for a
+master with the flag.
 """
 
 import asyncio
@@ -42,7 +43,8 @@ _KERNEL_DELAY_SECONDS: Final = 1.0
 # The holder gives up this long before the lifetime ends, while it can still close its clients' connections.
 _RELEASE_SECONDS: Final = 0.2
 _REVOKE_SECONDS: Final = 1.0
-# An announcement may be lost. So the first renewals each send one, and after them every twentieth.
+# The ARP or NDP announcement of the address may be lost. So each of the first renewals sends an announcement,
+# and after them every twentieth does.
 _FIRST_ANNOUNCEMENTS: Final = 6
 _RENEWALS_PER_ANNOUNCEMENT: Final = 20
 # Lets a socket bind an address that the machine does not have yet. Source: ip(7).
@@ -50,9 +52,10 @@ _IP_FREEBIND: Final = 15
 _NO_LINK: Final = "it is in none of this machine's Ethernet networks: give --virtual-ip an address of one"
 
 
-class _Tenure(NamedTuple):
-    """A won election."""
+class _Ownership(NamedTuple):
+    """The state of a master that has won the election for an address."""
 
+    # The network interface that gets the address.
     link: Link
     lease: int
     # When the lease was requested, on the event loop's clock. It lasts at least LEASE_SECONDS from then.
@@ -62,9 +65,10 @@ class _Tenure(NamedTuple):
 
 
 class VirtualIp:
-    """One master's part in the election for one address.
+    """Takes part in the election for one address, and holds the address while this master is the winner.
 
-    `candidate` identifies this master, also after a restart. `problem` says why it cannot serve, or "".
+    `candidate` identifies this master, also after a restart. `problem` returns why this master is not ready
+    to serve, or "" if it is ready.
     """
 
     def __init__(
@@ -77,19 +81,20 @@ class VirtualIp:
         self._problem = problem
         # Whether a master of this cluster is known to have held the address.
         self._was_held = False
-        self._reported = ""
+        # The last reason that was logged for why this master cannot hold the address.
+        self._logged_reason = ""
 
     async def run(self) -> None:
         """Holds the address whenever it is elected, until it is cancelled. Raises: OSError."""
         while True:
             try:
-                if tenure := await self._campaign():
-                    await self._hold(tenure)
+                if ownership := await self._campaign():
+                    await self._hold(ownership)
             except (StoreUnavailable, Compacted, LeaseNotFound) as error:
                 log.debug("cannot take part in the election now", why=error)
             await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _campaign(self) -> _Tenure | None:
+    async def _campaign(self) -> _Ownership | None:
         """Waits until no other master holds the address, and tries once to become its holder."""
         found = await self._until_vacant()
         link = await self._usable_link()
@@ -100,42 +105,45 @@ class VirtualIp:
         unchanged = Compare(
             self._key, CompareTarget.MOD, CompareResult.EQUAL, found.kvs[0].mod_revision if found.kvs else 0
         )
-        # The loser's lease has no key, and expires by itself.
+        # If another master wins, this lease has no key attached, and expires by itself.
         result = await self._store.txn(Txn([unchanged], [Put(self._key, self._candidate, lease)]))
         self._was_held = True
-        return _Tenure(link, lease, granted_at, result.revision) if result.succeeded else None
+        return _Ownership(link, lease, granted_at, result.revision) if result.succeeded else None
 
     async def _until_vacant(self) -> RangeResult:
-        """Waits until the key is absent or this master's own, and returns what the store has."""
+        """Waits until the key is absent or names this master, and returns the last read of the key."""
         while True:
             found = await self._store.range(Range(self._key))
             if not found.kvs or found.kvs[0].value == self._candidate:
                 return found
             self._was_held = True
-            # Say now, and not only when the holder has failed, that this master could not take over.
-            self._report("" if self._address.find_link() else _NO_LINK)
+            # If this master could not take over, log that now, and not only when the holder has failed.
+            self._log_unusable("" if self._address.find_link() else _NO_LINK)
             await self._until_key_changes(found.revision)
 
     async def _usable_link(self) -> Link | None:
         """Returns the interface for the address. Otherwise it logs why not, pauses, and returns None."""
         link = self._address.find_link()
-        obstacle = "" if link else _NO_LINK
-        # A failover does not probe: that takes time, and a switch may answer for the failed holder.
-        if link and not self._was_held and (owner := await self._address.find_other_owner(link)):
-            if (await self._store.range(Range(self._key))).kvs:
-                return None  # Another master has been elected during the probe.
-            obstacle = f"another machine ({owner}) has it: give --virtual-ip an unused address"
-        self._report(obstacle)
-        if obstacle:
+        reason = "" if link else _NO_LINK
+        # Probe for another owner only before the first election. In a failover the probe would cost time, and
+        # a switch may still answer for the failed holder.
+        if link and not self._was_held:
+            owner = await self._address.find_other_owner(link)
+            if owner:
+                if (await self._store.range(Range(self._key))).kvs:
+                    return None  # Another master has been elected during the probe.
+                reason = f"another machine ({owner}) has it: give --virtual-ip an unused address"
+        self._log_unusable(reason)
+        if reason:
             await asyncio.sleep(_RECHECK_SECONDS)
             return None
         return link
 
-    def _report(self, obstacle: str) -> None:
+    def _log_unusable(self, reason: str) -> None:
         """Logs why this master cannot hold the address, unless that is "" or has just been logged."""
-        if obstacle and obstacle != self._reported:
-            log.error(f"this master cannot hold the virtual IP {self._address.ip}, because {obstacle}")
-        self._reported = obstacle
+        if reason and reason != self._logged_reason:
+            log.error(f"this master cannot hold the virtual IP {self._address.ip}, because {reason}")
+        self._logged_reason = reason
 
     async def _until_key_changes(self, revision: int) -> None:
         with self._store.watch(self._key, start_revision=revision + 1) as watch:
@@ -143,11 +151,11 @@ class VirtualIp:
                 if batch.events:
                     return
 
-    async def _hold(self, tenure: _Tenure) -> None:
-        """Has the address until the lease cannot be renewed, and then hands it over."""
-        log.info("taking the virtual IP", address=self._address.ip, interface=tenure.link.name)
+    async def _hold(self, ownership: _Ownership) -> None:
+        """Holds the address until the lease or the key is lost, and then releases it for another master."""
+        log.info("taking the virtual IP", address=self._address.ip, interface=ownership.link.name)
         try:
-            await first_of(self._keep_assigned(tenure), self._until_key_changes(tenure.revision))
+            await first_of(self._keep_assigned(ownership), self._until_key_changes(ownership.revision))
         finally:
             log.info("giving up the virtual IP", address=self._address.ip)
             try:
@@ -157,41 +165,44 @@ class VirtualIp:
             # Only now may another master take over. Without a majority, the lease expires instead.
             with contextlib.suppress(StoreUnavailable, LeaseNotFound, TimeoutError):
                 async with asyncio.timeout(_REVOKE_SECONDS):
-                    await self._store.lease_revoke(tenure.lease)
+                    await self._store.lease_revoke(ownership.lease)
 
-    async def _keep_assigned(self, tenure: _Tenure) -> None:
-        """Renews the lease and then the address, over and over. Returns when a renewal comes too late."""
+    async def _keep_assigned(self, ownership: _Ownership) -> None:
+        """Keeps renewing the lease and then the address's lifetime. Returns when a renewal is too late."""
         now = asyncio.get_running_loop().time
-        renewed_at = tenure.granted_at
+        renewed_at = ownership.granted_at
         renewals = 0
         while True:
             lifetime = int(renewed_at + LEASE_SECONDS - _KERNEL_DELAY_SECONDS - now())
             if lifetime < 1:
                 return
-            self._address.assign(tenure.link, lifetime)
+            self._address.assign(ownership.link, lifetime)
             if renewals < _FIRST_ANNOUNCEMENTS or renewals % _RENEWALS_PER_ANNOUNCEMENT == 0:
-                self._address.announce(tenure.link)
+                self._address.announce(ownership.link)
             try:
                 async with asyncio.timeout(lifetime - _RELEASE_SECONDS):
                     await asyncio.sleep(_RENEWAL_SECONDS)
-                    renewed_at = await self._renew(tenure.lease)
+                    renewed_at = await self._renew(ownership.lease)
             except TimeoutError:
                 return
             renewals += 1
 
     async def _renew(self, lease: int) -> float:
-        """Renews the lease as soon as this master is ready. Returns when it asked. Raises: LeaseNotFound."""
+        """Renews the lease as soon as this master is ready, and returns the time of the request.
+
+        Raises: LeaseNotFound.
+        """
         while True:
-            asked_at = asyncio.get_running_loop().time()
+            requested_at = asyncio.get_running_loop().time()
             if not self._problem():
                 with contextlib.suppress(StoreUnavailable):
                     await self._store.lease_keep_alive(lease)
-                    return asked_at
+                    return requested_at
             await asyncio.sleep(_RETRY_SECONDS)
 
 
 def _close_connections(ip: IPv4Address | IPv6Address) -> None:
-    """Ends the connections to an address. Once it has moved, their watches would wait in silence."""
+    """Shuts down the connections to an address. After it has moved, clients' watches would hang silently."""
     for connection in tcp_connections():
         if connection.own.ip == ip:
             # An OSError means that the connection has ended by itself.
@@ -207,7 +218,7 @@ def prepare_machine(settings: MasterSettings) -> None:
 
 
 async def start_virtual_ips(parts: MasterParts) -> None:
-    """Lets the API server listen on the addresses too, and stands for election. Raises: OrchestraError."""
+    """Makes the API listen on the virtual IPs, and starts an election for each. Raises: OrchestraError."""
     settings = parts.live.value
     backend = parts.backend
     candidate = f"{settings.name} {settings.api_address(parts.port)}"

@@ -1,4 +1,8 @@
-"""Sends each HTTP request on a master's port to the image registry, the dashboard or the REST API."""
+"""Routes each plain HTTP request on a master's port to the image registry, the dashboard or the REST API.
+
+`run.assemble` gives `HttpDispatcher.answer` to the API server, which calls it for every request that is not a
+gRPC call.
+"""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -15,8 +19,11 @@ if TYPE_CHECKING:
     from orchestra.api.rest.server import RestApi
 
 
-class WebDoors:
-    """The doors that speak plain HTTP. The REST API loads with its first request, not at the start."""
+class HttpDispatcher:
+    """Dispatches HTTP requests by path. The REST API and the dashboard are imported at their first request.
+
+    `server` is a function because the API server is created after this object.
+    """
 
     def __init__(
         self,
@@ -33,11 +40,13 @@ class WebDoors:
         self._dashboard: HttpHandler | None = None
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
-        """Answers a request that is no gRPC call."""
+        """Returns the response to a request, or None if the handler has already streamed its response."""
         if request.target.startswith("/v2"):
             return await self._registry.answer(request)
         if request.target.startswith("/dashboard"):
-            return await (self._dashboard or await self._open_dashboard())(request)
+            dashboard = self._dashboard or await self._open_dashboard()
+            return await dashboard(request)
+        # Send a browser to the dashboard.
         if (
             request.target == "/"
             and "text/html" in request.header("accept")
@@ -47,11 +56,12 @@ class WebDoors:
         return await self._answer_rest(request)
 
     async def _answer_rest(self, request: HttpRequest) -> HttpResponse | None:
-        return await (self._rest or await self._open_rest()).answer(request)
+        rest = self._rest or await self._open_rest()
+        return await rest.answer(request)
 
     async def _open_dashboard(self) -> HttpHandler:
-        door = await import_in_thread("orchestra.api.rest.dashboard.handler")
-        answer: HttpHandler = door.Dashboard(self._answer_rest, self._backend.gate).answer
+        module = await import_in_thread("orchestra.api.rest.dashboard.handler")
+        answer: HttpHandler = module.Dashboard(self._answer_rest, self._backend.gate).answer
         self._dashboard = answer
         return answer
 
@@ -68,9 +78,12 @@ class WebDoors:
     async def _open_rest(self) -> "RestApi":
         assembly = await import_in_thread("orchestra.api.rest.assembly")
         contact = self._backend.contact
+        # A concurrent request may have created it during the import.
         if self._rest is None:
             self._rest = assembly.rest_api(
                 self._objects, self._server(), self._backend.gate, lambda: contact.problem
             )
+            # When this master loses contact with the others, its watches end, and clients reconnect
+            # elsewhere.
             contact.on_loss.append(self._rest.end_watches)
         return self._rest

@@ -24,7 +24,7 @@ class PatternAnswer(NamedTuple):
 class PatternWorker:
     """Holds the function that sends a regular expression to the worker process."""
 
-    # `orchestra.master.pattern_worker.ask` in a master. None in other programs, which compile every
+    # `pattern_worker.compile_and_match` in a master. None in other programs, which compile every
     # expression themselves. The arguments are the expression, RE2's memory limit in bytes, the text, and the
     # largest number of matches to find. The result is None if the worker exceeds its CPU time limit.
     ask: ClassVar[Callable[[bytes, int, bytes, int], PatternAnswer | None] | None] = None

@@ -93,7 +93,7 @@ def test_routes_are_read_from_the_kernel():
         subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
         routes, uplinks = machine_networks.routes(), machine_networks.uplink_networks()
     assert {
-        (str(each.network), each.is_agents, each.is_direct)
+        (str(each.network), each.is_agent_route, each.is_direct)
         for each in routes
         if not each.network.is_link_local and not each.network.is_loopback
     } == {

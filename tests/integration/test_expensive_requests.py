@@ -28,7 +28,7 @@ def compiled_here(monkeypatch) -> Iterator[list[int]]:
         if event == "return" and frame.f_code is patterns.compile_with_re2.__code__:
             sizes.append(getattr(result, "programsize", 0))
 
-    monkeypatch.setattr(PatternWorker, "ask", pattern_worker.ask)
+    monkeypatch.setattr(PatternWorker, "ask", pattern_worker.compile_and_match)
     threading.setprofile(note)
     yield sizes
     threading.setprofile(None)

@@ -11,7 +11,7 @@ from typing import Any
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
-from orchestra.master.settings import DemandSettings, MaintenanceSettings
+from orchestra.master.settings import MaintenanceSettings, NodeAutoscalerSettings
 
 FLAGS = (
     Flag("auto-reboot", "Reboot nodes that have /run/reboot-required, one at a time.", type="bool"),
@@ -61,7 +61,7 @@ def maintenance_settings(options: Any) -> MaintenanceSettings:
     )
 
 
-def _autoscaler_settings(options: Any) -> DemandSettings | None:
+def _autoscaler_settings(options: Any) -> NodeAutoscalerSettings | None:
     """Returns the settings of the node autoscaler, or None if it is off. Raises: UsageError."""
     if not options.node_provider and not options.node_shapes:
         return None
@@ -87,4 +87,4 @@ def _autoscaler_settings(options: Any) -> DemandSettings | None:
     except ValueError as error:
         raise UsageError(f"--node-shapes: {options.node_shapes}: {error}") from None
     command = os.path.abspath(program), *arguments
-    return DemandSettings(command, shapes, options.node_idle_time, options.node_provider_timeout)
+    return NodeAutoscalerSettings(command, shapes, options.node_idle_time, options.node_provider_timeout)

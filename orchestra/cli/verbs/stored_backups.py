@@ -1,8 +1,8 @@
 """Lists and downloads scheduled backups, for `orchestra snapshot` and `orchestra fleet up --restore`.
 
 With --backup-to, the masters (control plane servers) regularly write backups to a "location": a folder, or a
-folder in an S3-compatible bucket. A `Place` is an opened location. Each backup's file name has the time when
-it was taken, and a "series" ID, which tells the backups of different clusters apart.
+folder in an S3-compatible bucket. A `BackupDestination` is an opened location. Each backup's file name has
+the time when it was taken, and a "series" ID, which tells the backups of different clusters apart.
 """
 
 import contextlib
@@ -16,7 +16,7 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.daemons.backup_flags import location_of
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.master.backups.destinations import Place, open_place
+from orchestra.master.backups.destinations import BackupDestination, open_destination
 from orchestra.master.backups.plan import SUFFIX, backups_among
 from orchestra.store.persistence.errors import StorageError
 
@@ -26,7 +26,7 @@ async def print_backups(session: Session, output_format: str) -> None:
     if len(session.arguments) != 1:
         raise UsageError("exactly one FOLDER or s3://BUCKET/FOLDER is required: the masters' --backup-to")
     location = location_of(session.arguments[0], session.options)
-    async with open_place(location) as storage:
+    async with open_destination(location) as storage:
         found = backups_among(await storage.sizes())
     rows = [
         (each.name, each.series, f"{datetime.fromtimestamp(each.taken, UTC):%Y-%m-%dT%H:%M:%SZ}", each.size)
@@ -68,7 +68,7 @@ async def local_backup(
     if must_be_named and not name:
         raise UsageError(f"all masters need the same backup: name one of `orchestra snapshot list {text}`")
     with tempfile.TemporaryDirectory() as download_dir:
-        async with open_place(location) as storage:
+        async with open_destination(location) as storage:
             if not name:
                 name = await _newest_backup_name(storage, text)
                 session.warn(f"The newest backup is {name}")
@@ -84,7 +84,7 @@ async def local_backup(
             raise OrchestraError(str(error).replace(download_dir, str(location))) from error
 
 
-async def _newest_backup_name(storage: Place, location_text: str) -> str:
+async def _newest_backup_name(storage: BackupDestination, location_text: str) -> str:
     found = backups_among(await storage.sizes())
     if not found:
         raise OrchestraError(

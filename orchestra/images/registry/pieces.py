@@ -25,7 +25,7 @@ class Masters(Protocol):
 
     def addresses(self) -> tuple[str, ...]: ...
 
-    def image_holders(self) -> int: ...
+    def image_replica_count(self) -> int: ...
 
 
 class Pieces:
@@ -45,7 +45,7 @@ class Pieces:
 
     async def spread(self, record: ImageRecord) -> None:
         """Copies a piece from this disk until a majority has it."""
-        if copies := self._masters.image_holders() // 2:
+        if copies := self._masters.image_replica_count() // 2:
             async with asyncio.timeout(SPREAD_SECONDS_MAX):
                 await (await self._peers()).send(record.digest, record.size, copies)
 

@@ -1,4 +1,9 @@
-"""Compares the images and volumes that a backup holds with those that its store knows. This blocks."""
+"""Reports which images, volumes and custom objects a backup file contains, and which are missing from it.
+
+A backup is a snapshot of the store, followed by an optional archive (the annex) with the blobs of pushed
+images and the data of volumes. This module compares the annex with the images and volumes that the snapshot
+lists. `worker.py` and the `orchestra snapshot` commands call it. It blocks.
+"""
 
 from contextlib import closing
 from pathlib import Path
@@ -19,10 +24,12 @@ from orchestra.store.replication.backups.backup import store_of
 
 
 class Count(NamedTuple):
-    """How many images or volumes a backup holds, how many its store knows, and the bytes of those held."""
+    """How much of one category, images or volumes, a backup contains."""
 
+    # How many are in the annex, and how many the snapshot of the store lists.
     held: int
     known: int
+    # The size of their data in the annex.
     bytes: int
 
 
@@ -31,14 +38,14 @@ class Contents(NamedTuple):
 
     images: Count
     volumes: Count
-    # What was to be saved and could not be read, each with its reason.
+    # A message for each image or volume that should have been saved but could not be read.
     problems: list[str]
     # The number of objects, by the name of each CustomResourceDefinition.
     custom: dict[str, int]
 
 
 def contents_of(file: Path) -> Contents:
-    """Describes a backup that has been checked. Raises: StorageError."""
+    """Describes a backup file whose checksums the caller has verified. Raises: StorageError."""
     store = store_of(file)
     with closing(Annex(SystemDisk(), file)) as annex:
         pieces = annex.items(BACKUP_ITEM_PREFIX)
@@ -46,15 +53,18 @@ def contents_of(file: Path) -> Contents:
     records = records_in(store)
     failed = {each.name: each.problem for each in pieces if each.problem}
     held = {each.name for each in pieces} - failed.keys()
-    # Only the manifests say which tag needs which piece, so a repository counts as a whole.
+    # Only the manifests record which tag needs which blob. So if one blob of a repository is missing, all its
+    # tags count as missing.
     lacking = {each.repository for each in records if BACKUP_ITEM_PREFIX + each.digest not in held}
     tags = [each for each in records if each.kind == TAGS]
-    broken = {
-        each.repository: why for each in records if (why := failed.get(BACKUP_ITEM_PREFIX + each.digest))
-    }
+    broken = {}
+    for record in records:
+        if problem := failed.get(BACKUP_ITEM_PREFIX + record.digest):
+            broken[record.repository] = problem
     problems = [f"a part of the image {name}: {why}" for name, why in broken.items()]
     for item in volumes:
-        if item.problem and (saved := saved_volume(item.name)):
+        saved = saved_volume(item.name) if item.problem else None
+        if saved:
             problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {item.problem}")
     names = _volume_items(store) | {each.name for each in volumes}
     return Contents(
@@ -66,22 +76,23 @@ def contents_of(file: Path) -> Contents:
 
 
 def _custom_objects(store: KvStateMachine) -> dict[str, int]:
-    def found(prefix: str) -> RangeResult:
+    def keys_under(prefix: str) -> RangeResult:
         return store.range(Range(prefix.encode(), prefix_end(prefix.encode()), keys_only=True))
 
     counts = {}
-    for kv in found(CUSTOM_RESOURCE_DEFINITION.prefix).kvs:
+    for kv in keys_under(CUSTOM_RESOURCE_DEFINITION.prefix).kvs:
         name = kv.key.decode(errors="replace").rpartition("/")[2]
         plural, _, group = name.partition(".")
-        counts[name] = found(f"{REGISTRY}{group}/{plural}/").count
+        counts[name] = keys_under(f"{REGISTRY}{group}/{plural}/").count
     return counts
 
 
 def _volume_items(store: KvStateMachine) -> set[str]:
+    """Returns the names that the store's PersistentVolumes would have in the annex."""
     prefix = PERSISTENT_VOLUME.prefix.encode()
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs
-    found = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)
-    return {saved.item for saved in map(saved_as, found) if saved}
+    volumes = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)
+    return {saved.item for saved in map(saved_as, volumes) if saved}
 
 
 def _bytes(items: list[AnnexItem]) -> int:

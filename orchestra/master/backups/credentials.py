@@ -1,4 +1,7 @@
-"""Credentials for an S3-like store, from a file or the environment. No metadata service is ever asked."""
+"""Loads the credentials for backups to an S3-compatible store, from a file or from the environment.
+
+Unlike AWS' own libraries, it never queries an instance metadata service.
+"""
 
 import os
 import re
@@ -13,7 +16,7 @@ _FILE_BYTES_MAX = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
-class Credentials:
+class S3Credentials:
     """The keys that sign requests to an S3-like store."""
 
     access_key: str
@@ -22,12 +25,12 @@ class Credentials:
     token: str = field(repr=False)
 
 
-def load_credentials(file: str) -> Credentials:
+def load_credentials(file: str) -> S3Credentials:
     """Reads credentials from `file`, or from the environment if that is "".
 
     Raises: OrchestraError, whose message contains none of the values.
     """
-    values = _values_in(Path(file)) if file else os.environ
+    values = _read_variables(Path(file)) if file else os.environ
     access_key, secret_key, token = (values.get(name, "").strip() for name in _NAMES)
     if not (access_key and secret_key):
         raise OrchestraError(
@@ -35,10 +38,10 @@ def load_credentials(file: str) -> Credentials:
             if file
             else f"s3:// needs credentials: set --s3-credentials-file, or ${_NAMES[0]} and ${_NAMES[1]}"
         )
-    return Credentials(access_key, secret_key, token)
+    return S3Credentials(access_key, secret_key, token)
 
 
-def _values_in(path: Path) -> dict[str, str]:
+def _read_variables(path: Path) -> dict[str, str]:
     """Reads NAME=VALUE lines: an environment file, or the profile `default` of AWS' own file."""
     try:
         with path.open(encoding="utf-8", errors="replace") as file:
@@ -50,6 +53,8 @@ def _values_in(path: Path) -> dict[str, str]:
     for line in map(str.strip, lines):
         if line.startswith("["):
             profile = line
-        elif profile == "[default]" and (match := re.fullmatch(r"(?:export )?(\w+)\s*=\s*(.*)", line)):
-            values[match[1].upper()] = match[2].strip("\"'")
+        elif profile == "[default]":
+            match = re.fullmatch(r"(?:export )?(\w+)\s*=\s*(.*)", line)
+            if match:
+                values[match[1].upper()] = match[2].strip("\"'")
     return values

@@ -1,6 +1,7 @@
-"""The places where backups are kept: a folder on this machine, or one in an S3-like store.
+"""The destinations where backups are kept: a folder on this machine, or a folder in an S3-compatible store.
 
-Their methods block on file I/O, so a master calls them only in a child process.
+`worker.py` and the `orchestra snapshot` commands use them. Although the methods are coroutines, they block on
+file I/O, so a master calls them only in a child process.
 """
 
 import contextlib
@@ -17,7 +18,7 @@ from orchestra.store.persistence.disk import SystemDisk
 _CHUNK_BYTES = 1 << 20
 
 
-class Place(Protocol):
+class BackupDestination(Protocol):
     """A flat collection of named files that holds backups."""
 
     async def sizes(self) -> dict[str, int]:
@@ -33,8 +34,8 @@ class Place(Protocol):
     async def delete(self, name: str) -> None: ...
 
 
-class Folder:
-    """A Place that is a folder on this machine."""
+class LocalFolder:
+    """A BackupDestination that is a folder on this machine."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -43,7 +44,7 @@ class Folder:
         """Returns the size of each file in the folder, by name."""
         found = {}
         for path in self._path.iterdir():
-            # A master may be deleting it.
+            # A master may be deleting the file right now.
             with contextlib.suppress(FileNotFoundError):
                 if path.is_file():
                     found[path.name] = path.stat().st_size
@@ -51,9 +52,10 @@ class Folder:
 
     async def put(self, name: str, source: Path) -> None:
         """Copies a file into the folder under a temporary name, syncs it, and renames it."""
-        # A master that was killed may have left partial files of the same series.
-        for left in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
-            left.unlink(missing_ok=True)
+        # A master that was killed may have left partial files. Remove only this cluster's, whose names are
+        # the same up to the timestamp.
+        for leftover in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
+            leftover.unlink(missing_ok=True)
         disk = SystemDisk()
         partial = self._path / f".{name}.{os.getpid()}.part"
         try:
@@ -69,7 +71,7 @@ class Folder:
     async def get(self, name: str, target: Path) -> None:
         """Copies a file from the folder to `target`."""
         with (self._path / name).open("rb") as reader, target.open("wb") as writer:
-            # A trial has to read what is on the disk, not what is in the kernel's cache.
+            # Verifying a backup has to read what is on the disk, not what is in the page cache.
             if hasattr(os, "posix_fadvise"):
                 os.posix_fadvise(reader.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             shutil.copyfileobj(reader, writer)
@@ -80,16 +82,16 @@ class Folder:
 
 
 @contextlib.asynccontextmanager
-async def open_place(location: Location, *, create: bool = False) -> AsyncIterator[Place]:
-    """Opens the Place at a location for the block. With `create`, a missing folder is made.
+async def open_destination(location: Location, *, create: bool = False) -> AsyncIterator[BackupDestination]:
+    """Opens the destination at a location for the block. With `create`, a missing folder is created.
 
-    Raises: OrchestraError, also for failures in the place's methods.
+    Raises: OrchestraError, also for an OSError inside the block.
     """
     try:
         if isinstance(location, Path):
             if create and not location.exists():
                 SystemDisk().make_directory(location)
-            yield Folder(location)
+            yield LocalFolder(location)
         else:
             from orchestra.master.backups.s3 import open_bucket
 

@@ -1,6 +1,8 @@
-"""Hands the storing and the trial restore of one backup to a child process of the master.
+"""Runs the last steps of a scheduled backup in a child process: storing it, and restoring it as a test.
 
-A trial takes as much memory as the store, and a mounted folder can hang. Neither may affect the master.
+The trial restore takes as much memory as the store, and a mounted folder can hang. Neither may affect the
+master. `scheduled.py` calls `run_in_child`. The child's program is `worker.py`; it reads the pickled job from
+stdin, and writes the pickled outcome to stdout.
 """
 
 import asyncio
@@ -18,32 +20,34 @@ _EXIT_SECONDS = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Job:
-    """Everything that the child process needs to store and try one backup."""
+class BackupJob:
+    """Everything that the child process needs to store and verify one backup."""
 
     # The new backup. The job may use the folder that it is in as scratch space.
     file: Path
     backup: Backup
-    # The scheduled time that the backup is taken for.
+    # The scheduled time that the backup is taken for, in Unix seconds.
     due: int
     location: Location
+    # How many backups to keep. 0 keeps all.
     keep: int
+    # The master's key file, with which the trial restore decrypts Secrets.
     key_file: Path
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class BackupOutcome:
     """The result of a job that has succeeded."""
 
-    # The backup that was stored and restored on trial.
+    # The backup that was stored and has passed its trial restore.
     backup: Backup
     # Why older backups were not deleted, or "" if nothing prevented it.
     warning: str = ""
-    # What the cluster has and the settings leave out, such as "2 volumes (--backup-volumes)".
+    # The data that the settings exclude from backups, such as "2 volumes (--backup-volumes)", or "".
     left_out: str = ""
 
 
-async def run_in_child(job: Job) -> Outcome:
+async def run_in_child(job: BackupJob) -> BackupOutcome:
     """Runs a job in a child process. Cancelling kills the child. Raises: OrchestraError, OSError."""
     pipe = asyncio.subprocess.PIPE
     child = await asyncio.create_subprocess_exec(
@@ -62,14 +66,14 @@ async def run_in_child(job: Job) -> Outcome:
     finally:
         child.stdin.close()
         if child.returncode is None:
-            # It may have ended just now, or hang in a mount where no signal reaches it.
+            # The child may have exited just now, or hang in a mount where no signal reaches it.
             with contextlib.suppress(ProcessLookupError, TimeoutError):
                 child.kill()
                 await asyncio.wait_for(child.communicate(), _EXIT_SECONDS)
     if code:
         why = "was killed, perhaps for lack of memory" if code < 0 else "has failed: see the master's log"
-        raise OrchestraError(f"the process that stores and tries it {why}")
-    outcome: Outcome | str = pickle.loads(answer)
+        raise OrchestraError(f"the process that stores and verifies the backup {why}")
+    outcome: BackupOutcome | str = pickle.loads(answer)
     if isinstance(outcome, str):
         raise OrchestraError(outcome)
     return outcome

@@ -1,6 +1,7 @@
-"""Pure functions that decide when a backup is due, and which backups are deleted.
+"""Pure functions that decide when a scheduled backup is due, and which old backups are deleted.
 
-Times are whole seconds since the epoch.
+`scheduled.py` and `worker.py` call them. A series is the set of backups of one cluster; several clusters may
+share a folder. Times are whole seconds since the epoch.
 """
 
 import re
@@ -22,7 +23,7 @@ class Backup:
     """A scheduled backup. Backups sort by the time at which they were taken."""
 
     taken: int
-    # Twelve hexadecimal digits that tell this cluster's backups from those of other clusters.
+    # Twelve hexadecimal digits that distinguish this cluster's backups from those of other clusters.
     series: str
     size: int = field(default=0, compare=False)
 
@@ -33,7 +34,7 @@ class Backup:
 
 
 def backups_among(sizes: Mapping[str, int]) -> list[Backup]:
-    """Returns the scheduled backups among some files, oldest first. It recognizes them by name."""
+    """Returns the scheduled backups among files, oldest first. `sizes` maps file names to sizes in bytes."""
     found = []
     for name, size in sizes.items():
         if match := _NAME.fullmatch(name):
@@ -52,7 +53,7 @@ def due_time(schedule: Schedule, last: int, now: int) -> int | None:
     `last` is the time of the last good backup, or 0 if there is none.
     """
     if not last:
-        # The first backup is due at once, so that a wrong setting shows while somebody is watching.
+        # The first backup is due at once, so that a wrong setting fails while the operator is still watching.
         return 0
     if last > now + SKEW_SECONDS:
         # A clock that was years ahead must not stop backups for years.
@@ -67,6 +68,9 @@ def stored_for(due: int, new: Backup, stored: Iterable[Backup]) -> Backup | None
 
 
 def expired(good: Backup, stored: Iterable[Backup], keep: int) -> list[Backup]:
-    """Returns the backups to delete once `good` has passed its trial: only older ones of its series."""
+    """Returns the backups to delete once the backup `good` has passed its trial restore.
+
+    Only older backups of the same series expire. `keep` backups remain, including `good`; 0 keeps all.
+    """
     older = [each for each in stored if each.series == good.series and each.taken < good.taken]
     return sorted(older, reverse=True)[keep - 1 :] if keep else []

@@ -1,4 +1,9 @@
-"""Records the last scheduled backup in the store, so that the next leader goes on from there."""
+"""Records the last scheduled backup in the store, so that the next leader continues the schedule.
+
+`scheduled.py` reads and writes the record. A series is the set of backups of one cluster: its random name is
+part of each file name, and retention deletes only backups of the same series. `guards` are the comparisons
+that make a write fail once this master no longer leads.
+"""
 
 import contextlib
 import json
@@ -18,20 +23,22 @@ KEY = b"/orchestra/backups"
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
-    """A cluster's series of backups, and its last good backup."""
+class BackupProgress:
+    """A cluster's series of backups, and its last good backup. The field names are the stored JSON keys."""
 
+    # The id of the cluster that wrote the record. A restored cluster has another id.
     cluster: str
     # A random name for the series. The cluster's id would not do: an empty cluster with the same
-    # --initial-cluster has the same id, and would delete the backups of the lost one.
+    # --initial-cluster has the same id, and would delete the backups of the cluster that it replaces.
     series: str
-    # The time, the size and the keyring version of the last good backup. All are 0 before the first.
+    # Of the last good backup: its Unix time, its size in bytes, and the version of the cluster's secret keys
+    # at that time. All are 0 before the first backup.
     taken: int = 0
     size: int = 0
     keyring_version: int = 0
 
 
-async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -> Progress:
+async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -> BackupProgress:
     """Reads the progress from the store. In a new or a restored cluster it begins a new series.
 
     Raises: StoreUnavailable.
@@ -41,16 +48,16 @@ async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -
             fields = json.loads(kv.value)
             if fields["cluster"] == cluster and re.fullmatch("[0-9a-f]{12}", fields["series"]):
                 numbers = (int(fields[name]) for name in ("taken", "size", "keyring_version"))
-                return Progress(cluster, fields["series"], *numbers)
+                return BackupProgress(cluster, fields["series"], *numbers)
         except (ValueError, KeyError, TypeError) as error:
             log.warning("cannot read the record of backups: a new series begins", why=error)
-    progress = Progress(cluster, secrets.token_hex(6))
+    progress = BackupProgress(cluster, secrets.token_hex(6))
     await save_progress(store, progress, guards)
     return progress
 
 
 async def last_taken(store: Store, cluster: str) -> int:
-    """Returns the time of the last good backup by this master's own copy of the store, or 0."""
+    """Returns the Unix time of the last good backup, or 0. It reads this master's local copy of the store."""
     for kv in (await store.range(Range(KEY, serializable=True))).kvs:
         # The leader replaces a record that cannot be read, and warns of it.
         with contextlib.suppress(ValueError, KeyError, TypeError):
@@ -59,7 +66,7 @@ async def last_taken(store: Store, cluster: str) -> int:
     return 0
 
 
-async def save_progress(store: Store, progress: Progress, guards: Sequence[Compare]) -> None:
+async def save_progress(store: Store, progress: BackupProgress, guards: Sequence[Compare]) -> None:
     """Writes the progress, if the `guards` of the leader's term still hold. Raises: StoreUnavailable."""
     if not (await store.txn(Txn(guards, [Put(KEY, json.dumps(asdict(progress)).encode())]))).succeeded:
         raise StoreUnavailable("another master leads")

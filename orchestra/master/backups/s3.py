@@ -1,4 +1,4 @@
-"""A folder in an S3-like store, as a place for backups."""
+"""Stores backups in a folder of an S3-compatible bucket. `destinations.py` loads it for an s3:// location."""
 
 import base64
 import contextlib
@@ -24,8 +24,10 @@ _TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)
 # A part is held in memory. S3 takes at most 5 GB in one request, and 10,000 parts.
 PART_BYTES = 16 << 20
 _PARTS_MAX = 10_000
+# Limits on the listing of a folder: the number of pages, and the size of one response.
 _PAGES_MAX = 200
 _PAGE_BYTES_MAX = 8 << 20
+# The advice that is added to the message for each of S3's error codes.
 _REMEDIES = {
     "InvalidAccessKeyId": "check the access key",
     "SignatureDoesNotMatch": "check the secret key and --s3-region",
@@ -38,7 +40,7 @@ _REMEDIES = {
 
 
 class Bucket:
-    """A Place that is a folder in a bucket of an S3-like store."""
+    """A BackupDestination that is a folder in an S3 bucket."""
 
     def __init__(self, client: S3Client, address: BucketAddress) -> None:
         self._client = client
@@ -51,7 +53,7 @@ class Bucket:
         found: dict[str, int] = {}
         for _ in range(_PAGES_MAX):
             async with self._request("list", "GET", "", params=query) as response:
-                sizes, token = _page(await _body(response))
+                sizes, token = _parse_listing(await _read_body(response))
             found.update((key.removeprefix(prefix), size) for key, size in sizes.items())
             if not token:
                 return found
@@ -61,6 +63,7 @@ class Bucket:
     async def put(self, name: str, source: Path) -> None:
         """Uploads a file, in parts if it is large. The object appears only when it is whole."""
         size = source.stat().st_size
+        # The division rounds up.
         part_bytes = max(PART_BYTES, -(-size // _PARTS_MAX))
         with source.open("rb") as file:
             if size <= part_bytes:
@@ -69,8 +72,9 @@ class Bucket:
                 await self._put_parts(name, iter(partial(file.read, part_bytes), b""))
 
     async def _put_parts(self, name: str, parts: Iterable[bytes]) -> None:
+        """Uploads an object with S3's multipart API. After a failure, it deletes the uploaded parts."""
         async with self._request("write", "POST", name, b"", params={"uploads": ""}) as response:
-            upload = {"uploadId": fromstring(await _body(response)).findtext("{*}UploadId", "")}
+            upload = {"uploadId": fromstring(await _read_body(response)).findtext("{*}UploadId", "")}
         try:
             listing = Element("CompleteMultipartUpload")
             for number, data in enumerate(parts, 1):
@@ -79,15 +83,15 @@ class Bucket:
                 SubElement(part, "ETag").text = await self._send(name, data, partNumber=str(number), **upload)
             async with self._request("write", "POST", name, tostring(listing), params=upload) as response:
                 # S3 answers 200 before it joins the parts, and reports a failure in the body.
-                answer = fromstring(await _body(response))
+                answer = fromstring(await _read_body(response))
                 if answer.tag.endswith("Error"):
                     raise OrchestraError(f"cannot write {self._address}/{name}: {answer.findtext('{*}Code')}")
         except OrchestraError as error:
             try:
                 async with self._request("delete the parts of", "DELETE", name, params=upload):
                     pass
-            except OrchestraError as also:
-                raise OrchestraError(f"{error}; {also}") from error
+            except OrchestraError as cleanup_error:
+                raise OrchestraError(f"{error}; {cleanup_error}") from error
             raise
 
     async def _send(self, name: str, data: bytes, **query: str) -> str:
@@ -126,10 +130,10 @@ class Bucket:
                 data=io.BytesIO(body), data_length=len(body), content_sha256=hashlib.sha256(body).hexdigest()
             )
         try:
-            # A backup goes to the endpoint that was named, and nowhere else.
+            # Redirects are not followed: a backup must go only to the configured endpoint.
             async with self._client.request(method, path, allow_redirects=False, **options) as response:
                 if response.status >= 300:
-                    raise OrchestraError(f"{failed}: {await _refusal(response)}")
+                    raise OrchestraError(f"{failed}: {await _error_text(response)}")
                 yield response
         except aiohttp.ClientConnectorCertificateError as error:
             why = getattr(error.certificate_error, "verify_message", error)
@@ -142,7 +146,7 @@ class Bucket:
             raise OrchestraError(f"{failed}: the answer is not S3's: check --s3-endpoint") from error
 
 
-def _page(body: bytes) -> tuple[dict[str, int], str]:
+def _parse_listing(body: bytes) -> tuple[dict[str, int], str]:
     """Parses one page of a listing into sizes by key and the next page's token. Raises: ParseError.
 
     The library's own parser drops objects without a storage class, which some stores leave out.
@@ -156,16 +160,20 @@ def _page(body: bytes) -> tuple[dict[str, int], str]:
     return {key: int(size) for key, size in sizes.items()}, root.findtext("{*}NextContinuationToken", "")
 
 
-async def _body(response: aiohttp.ClientResponse) -> bytes:
+async def _read_body(response: aiohttp.ClientResponse) -> bytes:
+    """Reads the body of a response, and stops once it has _PAGE_BYTES_MAX bytes."""
     body = bytearray()
-    while len(body) < _PAGE_BYTES_MAX and (chunk := await response.content.readany()):
+    while len(body) < _PAGE_BYTES_MAX:
+        chunk = await response.content.readany()
+        if not chunk:
+            break
         body += chunk
     return bytes(body)
 
 
-async def _refusal(response: aiohttp.ClientResponse) -> str:
+async def _error_text(response: aiohttp.ClientResponse) -> str:
     # Only the error code is shown, because the rest may repeat the request with its token.
-    match = re.search(rb"<Code>(\w{1,80})</Code>", await _body(response))
+    match = re.search(rb"<Code>(\w{1,80})</Code>", await _read_body(response))
     code = match[1].decode() if match else f"{response.status} {response.reason}"
     return f"{code}: {_REMEDIES[code]}" if code in _REMEDIES else code
 
@@ -174,14 +182,14 @@ async def _refusal(response: aiohttp.ClientResponse) -> str:
 async def open_bucket(address: BucketAddress) -> AsyncIterator[Bucket]:
     """Loads the credentials, and opens a Bucket for the block. Raises: OrchestraError."""
     keys = load_credentials(address.credentials_file)
-    # With these the library does not look for credentials itself.
+    # Explicit credentials keep the library from searching for its own.
     credentials = StaticCredentials(keys.access_key, keys.secret_key, keys.token or None, address.region)
     try:
         tls = ssl.create_default_context(cafile=address.ca_file or None)
     except OSError as error:
         raise OrchestraError(f"--s3-ca-file: {address.ca_file} is no file with a certificate") from error
-    # These are curl's rules under every Python. From 3.13 on, the default refuses an authority without the
-    # extension keyUsage, which a plain `openssl req -x509` leaves out.
+    # Verify as curl does, under every Python version. From 3.13 on, the default refuses a CA certificate
+    # without the extension keyUsage, which a plain `openssl req -x509` leaves out.
     tls.verify_flags = tls.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=_TIMEOUT) as session:
         yield Bucket(S3Client(session, address.endpoint, credentials=credentials), address)

@@ -1,4 +1,9 @@
-"""Takes backups on a schedule, while this master leads."""
+"""Takes backups on a schedule, while this master leads. `embedded_backend.py` starts it for each term.
+
+An attempt writes a snapshot of the store to a scratch file, and appends pushed images and volume data (the
+"items") if the settings ask for them. A child process (`job.py`) then stores the file, restores it as a test
+(the trial restore), and deletes old backups. Results are reported as Events and metrics.
+"""
 
 import asyncio
 import shutil
@@ -17,8 +22,8 @@ from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.master.backups import plan
-from orchestra.master.backups.job import Job, Outcome, run_in_child
-from orchestra.master.backups.progress import Progress, load_progress, save_progress
+from orchestra.master.backups.job import BackupJob, BackupOutcome, run_in_child
+from orchestra.master.backups.progress import BackupProgress, load_progress, save_progress
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.pb import coordination
 from orchestra.pb.backups_v1_pb2 import ItemPart
@@ -30,18 +35,20 @@ from orchestra.store.replication.member import Member
 
 log = get_logger("backups")
 
+# The timeout of one attempt.
 _ATTEMPT_HOURS = 1
-# With images or volumes, a backup may have to pass slow disks and links.
+# The timeout with images or volumes, which may have to be read over slow disks and networks.
 _LARGE_ATTEMPT_HOURS = 20
-_RETRY_MS = (2_000, 900_000)
-# The wall clock may jump, as a Raspberry Pi's does after its boot.
+# The first and the longest back-off after a failure.
+_RETRY_BACKOFF_MS = (2_000, 900_000)
+# The time is checked this often, because the wall clock may jump, as a Raspberry Pi's does after its boot.
 _SLEEP_SECONDS_MAX = 60
-# A backup is tried on the store's disk, and must leave this much of it free.
+# The trial restore runs on the store's disk, and must leave at least this much of it free.
 _SPARE_BYTES = 128 << 20
 
 
 class ScheduledBackups:
-    """Takes the scheduled backups of one master. It lives across all the terms in which that leads."""
+    """Takes the scheduled backups of one master. One instance serves all its terms of leadership."""
 
     def __init__(
         self, settings: BackupSettings, member: Member, keys: MasterKeys, data_dir: Path, clock: Clock
@@ -54,19 +61,19 @@ class ScheduledBackups:
         self._key_file = keys.path
         self._clock = clock
         self._items: BackupItems | None = None
-        self._hours = _LARGE_ATTEMPT_HOURS if settings.images or settings.volumes else _ATTEMPT_HOURS
+        self._timeout_hours = _LARGE_ATTEMPT_HOURS if settings.images or settings.volumes else _ATTEMPT_HOURS
         self._attempts = {"success": 0, "failure": 0}
         # None while another master leads.
-        self._progress: Progress | None = None
+        self._progress: BackupProgress | None = None
 
     async def run(self, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Takes backups as they become due, until it is cancelled at the end of the term."""
         self._items = items
         guards = (await self._member.election.won()).guards
         keys = self._keys
-        # A backup taken before a secure cluster has its keys would be restored as an open cluster.
+        # A backup taken before a secure cluster has its keys would be restored without authentication.
         await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
-        backoff = Backoff(*_RETRY_MS)
+        backoff = Backoff(*_RETRY_BACKOFF_MS)
         try:
             while True:
                 try:
@@ -74,8 +81,9 @@ class ScheduledBackups:
                     backoff.reset()
                 except (OrchestraError, OSError) as error:
                     self._attempts["failure"] += 1
-                    why = str(error) or f"it took more than {self._hours} h"
-                    _tell(
+                    # Only the TimeoutError of the attempt has no message.
+                    why = str(error) or f"it took more than {self._timeout_hours} h"
+                    _report(
                         recorder, "Warning", "BackupFailed", f"the backup failed, and is tried again: {why}"
                     )
                     await asyncio.sleep(backoff.next_ms() / 1000)
@@ -83,10 +91,11 @@ class ScheduledBackups:
             self._progress = None
 
     async def _take_next(self, recorder: Recorder, guards: Sequence[Compare]) -> None:
+        """Waits until a backup is due, takes it, and records it. `guards` hold while this master leads."""
         store = self._member.store
         before = self._progress = await load_progress(store, self._member.cluster_id, guards)
         due = await self._wait_until_due(before.taken)
-        async with asyncio.timeout(self._hours * 3600):
+        async with asyncio.timeout(self._timeout_hours * 3600):
             outcome = await self._attempt(before.series, due)
         backup = outcome.backup
         version = self._keys.keyring.version
@@ -95,26 +104,30 @@ class ScheduledBackups:
         self._progress = after
         self._attempts["success"] += 1
         where = f"{self._settings.location}/{backup.name}"
-        without = outcome.left_out and f"; it is without {outcome.left_out}"
-        _tell(recorder, "Normal", "BackupSaved", f"saved {where}, and restored it on trial{without}")
+        without = f"; it is without {outcome.left_out}" if outcome.left_out else ""
+        _report(recorder, "Normal", "BackupSaved", f"saved {where}, and restored it on trial{without}")
         if outcome.warning:
-            _tell(recorder, "Warning", "BackupsNotPruned", f"older backups stay: {outcome.warning}")
+            _report(recorder, "Warning", "BackupsNotPruned", f"older backups stay: {outcome.warning}")
         if version != before.keyring_version:
             which = "new keys" if before.keyring_version else "keys"
             advice = f"a restore needs the cluster's {which}: save them with `orchestra snapshot keys FILE`"
-            _tell(recorder, "Warning" if before.keyring_version else "Normal", "BackupNeedsKeys", advice)
+            _report(recorder, "Warning" if before.keyring_version else "Normal", "BackupNeedsKeys", advice)
 
     def _now(self) -> int:
         return self._clock.wall_ns() // NS_PER_SECOND
 
     async def _wait_until_due(self, last: int) -> int:
+        """Waits until a backup is due, and returns its scheduled time. Both times are in Unix seconds."""
         schedule = self._settings.schedule
-        while (due := plan.due_time(schedule, last, now := self._now())) is None:
+        while True:
+            now = self._now()
+            due = plan.due_time(schedule, last, now)
+            if due is not None:
+                return due
             coming = schedule.next_after(now)
             await asyncio.sleep(min(coming - now, _SLEEP_SECONDS_MAX) if coming else _SLEEP_SECONDS_MAX)
-        return due
 
-    async def _attempt(self, series: str, due: int) -> Outcome:
+    async def _attempt(self, series: str, due: int) -> BackupOutcome:
         settings = self._settings
         file = self._scratch / "backup"
         taken = self._now()
@@ -126,18 +139,18 @@ class ScheduledBackups:
                 await in_thread(_append, file, part, size)
             await self._append_items(file, size)
             size = file.stat().st_size
-            # The trial reads the key file, which must not be older than the backup.
+            # The trial restore reads the key file, which must not be older than the backup.
             await self._keys.save()
             backup = plan.Backup(taken, series, size)
             return await run_in_child(
-                Job(file, backup, due, settings.location, settings.keep, self._key_file)
+                BackupJob(file, backup, due, settings.location, settings.keep, self._key_file)
             )
         finally:
             # The next attempt reports what cannot be removed.
             await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
 
     async def _append_items(self, file: Path, store_bytes: int) -> None:
-        """Appends the images and the volumes that the settings ask for."""
+        """Appends the images and volumes that the settings ask for, as an archive (the annex)."""
         if self._items is None:
             return
         settings = self._settings
@@ -171,9 +184,9 @@ def _make_empty(folder: Path) -> None:
 
 
 def _append(file: Path, part: bytes, size: int) -> None:
-    """Appends a part to the backup's file, if the disk has room for that and for the trial.
+    """Appends a chunk of the snapshot to the file, if the disk has room for it and for the trial restore.
 
-    `size` is the file's size with this part. The trial needs as much again.
+    `size` is the file's size with this chunk. The trial restore needs as much again.
     """
     _check_room(file, len(part) + size)
     with file.open("ab") as writer:
@@ -181,18 +194,23 @@ def _append(file: Path, part: bytes, size: int) -> None:
 
 
 def _check_room(file: Path, needed: int) -> None:
-    spare = max(
-        _SPARE_BYTES, (free := shutil.disk_usage(file.parent).free) - DiskBudget(file.parent).remaining()[0]
-    )
+    """Raises OrchestraError unless `needed` bytes can be written without using the disk's reserve."""
+    free = shutil.disk_usage(file.parent).free
+    usable_bytes, _ = DiskBudget(file.parent).remaining()
+    spare = max(_SPARE_BYTES, free - usable_bytes)
     if free < needed + spare:
         raise OrchestraError(
             f"{file.parent}: a trial needs room for the backup, the store again, and {spare >> 20} MiB"
         )
 
 
-def _tell(recorder: Recorder, type_: EventType, reason: str, message: str) -> None:
-    (log.info if type_ == "Normal" else log.warning)(message)
-    # The event is attached to a Lease, as the events about masters are.
+def _report(recorder: Recorder, type_: EventType, reason: str, message: str) -> None:
+    """Logs a message, and records it as an Event."""
+    if type_ == "Normal":
+        log.info(message)
+    else:
+        log.warning(message)
+    # An Event needs an object to refer to. This uses a Lease, as the Events about masters do.
     subject = coordination.Lease()
     subject.metadata.name = "backups"
     subject.metadata.namespace = "default"

@@ -1,4 +1,7 @@
-"""When backups are taken, and where they go."""
+"""The settings of scheduled backups: when they are taken, where they go, and how many are kept.
+
+`cli/daemons/backup_flags.py` creates them from the master's flags.
+"""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -38,6 +41,6 @@ class BackupSettings:
     location: Location
     # How many backups are kept. 0 keeps all.
     keep: int
-    # Whether a backup also holds the pushed images, and the data of volumes.
+    # Whether a backup also holds the images pushed to the built-in registry, and the data of volumes.
     images: bool = False
     volumes: bool = False

@@ -1,6 +1,6 @@
 """Proves that a backup works: restores it as `orchestra snapshot restore` does, and starts a store on it.
 
-This blocks, so a master runs it in a child process.
+`worker.py` calls this for each scheduled backup, in a child process of the master, because it blocks.
 """
 
 from pathlib import Path
@@ -20,26 +20,30 @@ from orchestra.store.replication.storage.bootstrap import single_member
 
 
 async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[str]:
-    """Restores a backup into `data_dir`, and checks its number of keys and its encrypted objects.
+    """Restores a backup into `data_dir`, and checks that it has all store entries and that they decrypt.
 
-    Returns the objects that do not decrypt, as secrets/NAMESPACE/NAME. Raises: OrchestraError.
+    `key_file` has the master's secret keys. Returns the objects that do not decrypt, as
+    secrets/NAMESPACE/NAME. Raises: OrchestraError.
     """
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
     keys = restored_keys(store_of(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
-        # The keys are counted at the backup's revision, because leases begin to expire once the store runs.
+        # Count at the backup's revision, because leases begin to expire once the store runs. The range from
+        # "\0" to "\0" means all entries, as in etcd.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
-        sealed = [await member.store.range(Range(each, prefix_end(each))) for each in prefixes(keys.trust)]
+        encrypted = [await member.store.range(Range(each, prefix_end(each))) for each in prefixes(keys.trust)]
     finally:
         await member.close()
     if everything.count != info.keys:
         raise OrchestraError(f"the restored store has {everything.count} keys of {info.keys}")
-    closed = (kv.key for each in sealed for kv in each.kvs if not _opens(kv, keys.keyring))
-    return [key.removeprefix(REGISTRY.encode()).decode(errors="replace") for key in closed]
+    undecryptable = (kv.key for each in encrypted for kv in each.kvs if not _can_decrypt(kv, keys.keyring))
+    return [key.removeprefix(REGISTRY.encode()).decode(errors="replace") for key in undecryptable]
 
 
-def _opens(secret: KeyValue, keyring: Keyring) -> bool:
+def _can_decrypt(secret: KeyValue, keyring: Keyring) -> bool:
+    """Returns whether a stored value can be decrypted with the keyring, or is not encrypted at all."""
+    # An encrypted value names its encryption key by a number that starts at 1.
     if number := key_number(secret.value):
         try:
             decrypt_value(secret, keyring.secret_keys[number - 1])

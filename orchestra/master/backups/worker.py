@@ -1,4 +1,7 @@
-"""The child process of job.py: stores a backup, reads it back, tries it, and deletes old ones."""
+"""The child process that finishes a scheduled backup. `job.py` starts it.
+
+It stores the backup file at its destination, reads it back, restores it as a test, and deletes old backups.
+"""
 
 import asyncio
 import contextlib
@@ -12,70 +15,75 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.master.backups import plan
 from orchestra.master.backups.contents import contents_of
-from orchestra.master.backups.destinations import Place, open_place
-from orchestra.master.backups.job import Job, Outcome
+from orchestra.master.backups.destinations import BackupDestination, open_destination
+from orchestra.master.backups.job import BackupJob, BackupOutcome
 from orchestra.master.backups.trial_restore import restore_on_trial
 from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
 from orchestra.store.replication.backups.backup import check_backup
 
 
-async def carry_out(job: Job) -> Outcome:
-    """Stores a backup, reads it back, restores it on trial, and only then deletes old ones.
+async def run_job(job: BackupJob) -> BackupOutcome:
+    """Stores a backup, reads it back, restores it as a test, and only then deletes old backups.
 
     Raises: OrchestraError, in which case no earlier backup has been deleted.
     """
-    async with open_place(job.location, create=True) as place:
-        stored = plan.backups_among(await place.sizes())
+    async with open_destination(job.location, create=True) as destination:
+        stored = plan.backups_among(await destination.sizes())
+        # An interrupted attempt may already have stored a backup for this scheduled time.
         backup = plan.stored_for(job.due, job.backup, stored)
         if backup is None:
             backup = job.backup
-            await place.put(backup.name, job.file)
-        await _read_back(place, backup.name, job.file)
-    if closed := await restore_on_trial(job.file, job.key_file, job.file.with_name("restored")):
-        return Outcome(backup, f"objects do not decrypt ({len(closed)}): {', '.join(closed[:5])}")
+            await destination.put(backup.name, job.file)
+        await _read_back(destination, backup.name, job.file)
+    if undecryptable := await restore_on_trial(job.file, job.key_file, job.file.with_name("restored")):
+        return BackupOutcome(
+            backup, f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
+        )
     contents = contents_of(job.file)
     if problems := contents.problems:
-        # An older backup may be the last one with that volume.
-        return Outcome(backup, f"this one lacks {'; '.join(problems[:5])}")
+        # Delete nothing: an older backup may be the last that has the missing image or volume.
+        return BackupOutcome(backup, f"this one lacks {'; '.join(problems[:5])}")
     try:
-        async with open_place(job.location) as place:
+        async with open_destination(job.location) as destination:
             for old in plan.expired(backup, stored, job.keep):
-                await place.delete(old.name)
+                await destination.delete(old.name)
     except OrchestraError as error:
-        return Outcome(backup, str(error))
+        return BackupOutcome(backup, str(error))
     counts = {
         "pushed images (--backup-images)": contents.images,
         "volumes (--backup-volumes)": contents.volumes,
     }
     left_out = (f"{count.known} {what}" for what, count in counts.items() if count.known and not count.held)
-    return Outcome(backup, left_out=" and ".join(left_out))
+    return BackupOutcome(backup, left_out=" and ".join(left_out))
 
 
-async def _read_back(place: Place, name: str, file: Path) -> None:
-    await place.get(name, file)
+async def _read_back(destination: BackupDestination, name: str, file: Path) -> None:
+    """Downloads a stored backup to `file`, and verifies its checksums. Raises: OrchestraError."""
+    await destination.get(name, file)
     try:
         check_backup(file)
     except (AnnexDamaged, Damaged, WrongIdentity) as error:
         # A damaged file would count among the backups that are kept, and a restore would pick it.
-        await place.delete(name)
+        await destination.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error
 
 
-def _end_with_master() -> None:
+def _exit_with_master() -> None:
+    """Exits the process when stdin closes, which means that the master has died or given up."""
     os.read(0, 1)
     os._exit(1)
 
 
 def main() -> None:
-    """Reads a Job, and writes an Outcome or the text of an error."""
+    """Reads a pickled BackupJob from stdin, and writes a BackupOutcome or an error message to stdout."""
     job = pickle.load(sys.stdin.buffer)
-    threading.Thread(target=_end_with_master, daemon=True).start()
-    # When memory runs out, the kernel takes this process first. Some containers forbid the setting.
+    threading.Thread(target=_exit_with_master, daemon=True).start()
+    # When memory runs out, the kernel should kill this process first. Some containers forbid the setting.
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
-    answer: Outcome | str
+    answer: BackupOutcome | str
     try:
-        answer = asyncio.run(carry_out(job))
+        answer = asyncio.run(run_job(job))
     except OrchestraError as error:
         answer = str(error)
     pickle.dump(answer, sys.stdout.buffer)

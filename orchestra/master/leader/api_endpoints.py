@@ -1,4 +1,8 @@
-"""Finds the IP addresses of the masters, for the Service `kubernetes`."""
+"""Finds the IP addresses of the masters, for the endpoints of the Service `kubernetes`.
+
+`assembly.py` gives a `MasterEndpoints` to the controller of that Service, which polls it. A master may
+advertise a host name or listen on a wildcard, but an endpoint needs an IP address.
+"""
 
 import asyncio
 import socket
@@ -17,40 +21,47 @@ from orchestra.objects.validation.addresses import ip_problem
 log = get_logger("master")
 
 # How long the address of a name, or of this machine, is cached.
-_KEPT_SECONDS: Final = 30.0
+_CACHE_SECONDS: Final = 30.0
 
 
 class MasterEndpoints:
     """Returns the IP address and the port of each live master when called. It implements ApiEndpoints.
 
-    `own` returns this master's HOST:PORT, where HOST is empty if it listens on all addresses.
-    `is_advertised` says that the user has chosen it, so that it may be a proxy's and is listed as it is.
+    `own_address` returns this master's HOST:PORT, where HOST is empty if it listens on all addresses.
+    `is_advertised` is true if the user has set that address with --advertise. It may then belong to a proxy,
+    and is listed unchanged.
     """
 
     def __init__(
-        self, backend: StoreBackend, network: MasterNetwork, own: Callable[[], str], *, is_advertised: bool
+        self,
+        backend: StoreBackend,
+        network: MasterNetwork,
+        own_address: Callable[[], str],
+        *,
+        is_advertised: bool,
     ) -> None:
         self._backend = backend
         self._network = network
-        self._own = own
-        # The addresses under which masters are listed in place of their own.
+        self._own_address = own_address
+        # IP addresses that are replaced in the result. For a pod, 127.0.0.1 is the pod itself.
         self._substitutes = {} if is_advertised else {"127.0.0.1": LOCAL_API_HOST}
-        # By host: its address or "", and when to look again.
-        self._known: dict[str, tuple[str, float]] = {}
+        # For each host: its IP address or "", and the event loop time at which that expires.
+        self._resolved: dict[str, tuple[str, float]] = {}
 
     async def __call__(self) -> list[tuple[str, int]]:
-        addresses = {self._own(), *await self._backend.live_addresses()}
-        masters = [
-            (host_of(each).strip("[]"), int(port))
-            for each in addresses
-            if (port := each.rpartition(":")[2]).isdecimal() and not each.startswith("unix")
-        ]
+        addresses = {self._own_address(), *await self._backend.live_addresses()}
+        masters = []
+        for address in addresses:
+            port = address.rpartition(":")[2]
+            if port.isdecimal() and not address.startswith("unix"):
+                masters.append((host_of(address).strip("[]"), int(port)))
         now = asyncio.get_running_loop().time()
-        self._known = {host: self._known.get(host, ("", now)) for host, _ in masters}
-        for host, (before, due) in self._known.items():
-            if due <= now:
-                self._known[host] = await self._address_of(host) or before, now + _KEPT_SECONDS
-        found = ((self._known[host][0], port) for host, port in masters)
+        self._resolved = {host: self._resolved.get(host, ("", now)) for host, _ in masters}
+        for host, (previous_ip, expires_at) in self._resolved.items():
+            if expires_at <= now:
+                # If the lookup fails, the previous address stays.
+                self._resolved[host] = await self._address_of(host) or previous_ip, now + _CACHE_SECONDS
+        found = ((self._resolved[host][0], port) for host, port in masters)
         return [(self._substitutes.get(ip, ip), port) for ip, port in found if ip]
 
     async def _address_of(self, host: str) -> str:
@@ -58,8 +69,8 @@ class MasterEndpoints:
         if not ip_problem(host):
             return host
         if not host:
-            # Addresses on an uplink come first. The others may belong to container bridges, which no other
-            # machine reaches.
+            # Addresses on an interface with a default route come first. The others may belong to container
+            # bridges, which no other machine reaches.
             uplinks = machine_networks.uplink_networks()
             found = self._network.own_addresses() or ["127.0.0.1", "::1"]
             found.sort(key=lambda each: not any(ip_address(each) in block for block in uplinks))
@@ -69,9 +80,10 @@ class MasterEndpoints:
             except (OSError, UnicodeError) as error:
                 log.warning("cannot resolve a master's name for the service kubernetes", host=host, why=error)
                 return ""
-            # Debian gives a machine's own name the address 127.0.1.1.
+            # Loopback addresses come last, because Debian gives a machine's own name the address 127.0.1.1.
             found = sorted(
                 {str(each[4][0]) for each in answers}, key=lambda ip: (ip_address(ip).is_loopback, ip)
             )
         primary = [each.version for each in self._network.ranges.services[:1]]
+        # This picks the first address of the primary family, and strips an IPv6 zone.
         return min(found, key=lambda each: ip_address(each).version not in primary).partition("%")[0]

@@ -1,7 +1,9 @@
-"""Assembles the control plane of a master's process: the scheduler, the controllers and the agents' hub.
+"""Assembles the control plane of a master: the scheduler, the controllers and the agents' sessions.
 
 This module imports about a quarter of a master's code. `splitting.load_runner` loads it in a thread, so the
 API answers meanwhile, and a process that only serves the API never loads it.
+
+Insight is the service that computes the data of the dashboard and of `orchestra doctor` at the leader.
 """
 
 from functools import partial
@@ -22,13 +24,14 @@ from orchestra.store.events import Recorder
 
 
 def leader_runner(parts: MasterParts) -> LeaderRunner:
-    """Returns the runner that stands for election, and runs the control plane while this master leads."""
+    """Returns the runner that takes part in the election, and runs the control plane at the leader."""
     backend = parts.backend
     server = parts.server
     settings = parts.live.value
 
     def lead(tasks: Supervisor, recorder: Recorder) -> None:
         backend.lead(tasks, recorder, server.backups)
+        # This task re-encrypts Secrets with the newest key after a rotation.
         tasks.start("encryption", parts.secrets.keep_encrypted)
 
     def maintain(plane: ControlPlane, tasks: Supervisor) -> None:
@@ -59,7 +62,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         authority=MasterAuthority(backend.gate.credential_cache),
         leader_tasks=lead,
         cluster=backend.cluster_id,
-        ends_planned_stop=lambda: parts.ends_planned_stop(),  # noqa: PLW0108 - it is set later
+        consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108 - it is replaced later
         maintenance=maintain,
         standby=partial(server.insight.follow, backend.election.changed),
         members=backend.members,
@@ -81,13 +84,13 @@ def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> Masters
     members = backend.members
 
     async def last_backup() -> int:
-        # Imported here, so that a master without backups does not load them.
+        # Imported here, so that a master without scheduled backups does not load their code.
         from orchestra.master.backups.progress import last_taken
 
         return await last_taken(backend.store, backend.cluster_id())
 
     return Masters(
         settings.name,
-        tuple if members is None else lambda: members.listed().members,
+        lambda: () if members is None else members.listed().members,
         None if settings.backups is None else last_backup,
     )

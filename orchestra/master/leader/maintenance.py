@@ -1,4 +1,7 @@
-"""Starts the leader's maintenance of nodes: the reboot controller, the rebalancer, and nodes by demand."""
+"""Starts the leader's maintenance of nodes: reboots, the rebalancing of pods, and the node autoscaler.
+
+`assembly.py` calls `start_maintenance` at the start of each term of leadership.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -15,8 +18,9 @@ from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.nodes.reboots import Reboot
 from orchestra.pb import agent_v1_pb2 as agent
 
-# A new leader counts every master as alive until some checks of its quorum have passed.
-_ROLL_CALL_SECONDS = 10.0
+# A new leader counts every master as alive until Raft has checked its quorum a few times, which takes at most
+# this long.
+_LIVENESS_DELAY_SECONDS = 10.0
 
 
 def start_maintenance(
@@ -25,17 +29,18 @@ def start_maintenance(
     plane: ControlPlane,
     supervisor: Supervisor,
 ) -> None:
-    """Starts them for one term of leadership. `settings` returns the current settings."""
+    """Starts the maintenance tasks under the term's supervisor. `settings` returns the current settings."""
     loop = asyncio.get_running_loop()
-    known_at = loop.time() + _ROLL_CALL_SECONDS
+    liveness_known_at = loop.time() + _LIVENESS_DELAY_SECONDS
 
-    async def masters() -> tuple[int, Sequence[str]]:
+    async def master_liveness() -> tuple[int, Sequence[str]]:
+        """Returns the number of running masters, and the addresses of the masters that are down."""
         if len(backend.addresses()) > 1:
-            await asyncio.sleep(known_at - loop.time())
+            await asyncio.sleep(liveness_known_at - loop.time())
         live = await backend.live_addresses()
         return len(live), [address for address in backend.addresses() if address not in live]
 
-    def order(node: str, reboot: Reboot) -> None:
+    def send_reboot(node: str, reboot: Reboot) -> None:
         session = plane.hub.session(node)
         if session is not None and session.synced:
             session.outbox.send(
@@ -47,19 +52,16 @@ def start_maintenance(
         return settings().auto_reboot and (window is None or window.is_open(now))
 
     reboots = Controller(
-        "reboot", RebootsReconciler(plane.controllers.context, masters, order, is_automatic), 1
+        "reboot", RebootsReconciler(plane.controllers.context, master_liveness, send_reboot, is_automatic), 1
     )
     supervisor.start("controller/reboot", reboots.run, queue_length=partial(len, reboots.queue))
     recorder = plane.recorder.for_component("rebalancer")
     rebalancer = Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
     supervisor.start("rebalancer", rebalancer.run)
-    if (demand := settings().demand) is not None:
+    if (autoscaler_settings := settings().node_autoscaler) is not None:
 
-        async def keep_nodes() -> None:
-            await (
-                (await import_in_thread("orchestra.master.leader.node_autoscaler"))
-                .keeper_of(backend, demand, plane)
-                .run()
-            )
+        async def run_node_autoscaler() -> None:
+            module = await import_in_thread("orchestra.master.leader.node_autoscaler")
+            await module.create_node_autoscaler(backend, autoscaler_settings, plane).run()
 
-        supervisor.start("node-demand", keep_nodes)
+        supervisor.start("node-demand", run_node_autoscaler)

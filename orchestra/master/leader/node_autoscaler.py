@@ -1,4 +1,7 @@
-"""Runs nodes by demand at the leader. The master loads this module only if it has a node provider."""
+"""Creates the node autoscaler, which adds and removes nodes by calling the user's provider program.
+
+`maintenance.py` loads this module only if the master has the flag --node-provider.
+"""
 
 from functools import partial
 
@@ -6,17 +9,20 @@ from orchestra.control.node_autoscaler.controller import NodeKeeper, Provider
 from orchestra.control.node_autoscaler.provider import run_program
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
-from orchestra.master.settings import DemandSettings, host_of
+from orchestra.master.settings import NodeAutoscalerSettings, host_of
 from orchestra.pb import core
 
 _ROLE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
 
 
-def keeper_of(backend: StoreBackend, settings: DemandSettings, plane: ControlPlane) -> NodeKeeper:
-    """Makes the keeper of nodes for one term of leadership."""
+def create_node_autoscaler(
+    backend: StoreBackend, settings: NodeAutoscalerSettings, plane: ControlPlane
+) -> NodeKeeper:
+    """Returns the node autoscaler for one term of leadership."""
 
     def is_master(node: core.Node) -> bool:
-        # All agents of a cluster on one machine have its loopback address, and none holds the master.
+        """Returns whether a master runs on the node's machine, which then must not be removed."""
+        # In a cluster on one machine, all nodes have the loopback address, so it identifies no master.
         hosts = {host_of(address).strip("[]") for address in backend.addresses()} - {"127.0.0.1", "::1"}
         return (
             node.metadata.name in backend.names()

@@ -1,5 +1,8 @@
-"""A master's first start: alone, together with the other masters of a new cluster, or joining an existing
-one.
+"""Decides how a master with an empty data directory becomes a member of a Raft group.
+
+It founds a cluster alone, founds one together with the other masters of --initial-cluster, or joins a running
+cluster (--join). `embedded_backend.py` calls `prepare_bootstrap` before it opens the store. Hello is the RPC
+with which a master asks another master for its cluster id and members (see `hello.py`).
 """
 
 import asyncio
@@ -26,12 +29,13 @@ from orchestra.store.replication.storage.bootstrap import Bootstrap
 log = get_logger("master")
 
 
-HELLO_MS = (50, 1_000)
+# The first and the longest back-off between rounds of Hello calls.
+HELLO_BACKOFF_MS = (50, 1_000)
 HELLO_SECONDS = 1.0
 
 
-async def bootstrap_of(settings: MasterSettings, keys: MasterKeys) -> Bootstrap | None:
-    """How to make this master's data directory; None if it exists.
+async def prepare_bootstrap(settings: MasterSettings, keys: MasterKeys) -> Bootstrap | None:
+    """Returns the identity and the initial members for a new data directory, or None if it has them already.
 
     Raises: OrchestraError when the master must not start with an empty disk, or could not join.
     """
@@ -43,17 +47,17 @@ async def bootstrap_of(settings: MasterSettings, keys: MasterKeys) -> Bootstrap 
         return await join_cluster(settings, keys)
     if settings.initial_cluster:
         members = {name: (address,) for name, address in settings.initial_cluster.items()}
-        made = bootstrap.several_members(members, settings.name, settings.initial_cluster_token)
+        planned = bootstrap.several_members(members, settings.name, settings.initial_cluster_token)
         if len(members) > 1:
-            await _check_new(settings, made, keys)
-        return made
+            await _confirm_is_new(settings, planned, keys)
+        return planned
     return bootstrap.single_member(
         settings.name, (settings.peer_advertise,) if settings.peer_advertise else ()
     )
 
 
 def has_run(data_dir: Path) -> bool:
-    """Whether a data directory has a member's identity. Blocks. Raises: OrchestraError."""
+    """Returns whether a member has run on a data directory before. Blocks. Raises: OrchestraError."""
     disk = SystemDisk()
     try:
         return data_dir.is_dir() and load_identity(disk, data_dir) is not None
@@ -62,7 +66,7 @@ def has_run(data_dir: Path) -> bool:
 
 
 def make_data_dir(data_dir: Path) -> None:
-    """Blocks. Raises: OrchestraError."""
+    """Creates the data directory. Blocks. Raises: OrchestraError."""
     try:
         SystemDisk().make_directory(data_dir)
     except OSError as error:
@@ -73,27 +77,28 @@ def _unusable(data_dir: Path, error: OSError) -> OrchestraError:
     return OrchestraError(f"{data_dir}: cannot be used as data directory ({error.strerror})")
 
 
-async def _check_new(settings: MasterSettings, made: Bootstrap, keys: MasterKeys) -> None:
-    """Waits until a majority, which includes this master, confirms that it has never run in this cluster.
+async def _confirm_is_new(settings: MasterSettings, planned: Bootstrap, keys: MasterKeys) -> None:
+    """Waits until a majority of the masters, counting this one, confirms that it is new to the cluster.
 
     A member that lost its disk has forgotten its votes, so with its old id it could let two masters lead.
-    Raises: OrchestraError when a master of the list knows this one, or belongs to another cluster.
+    Raises: OrchestraError if this master has run in the cluster before, or another master belongs to a
+    different cluster.
     """
     others = {name: at for name, at in settings.initial_cluster.items() if name != settings.name}
     needed = len(settings.initial_cluster) // 2 + 1
-    backoff = Backoff(*HELLO_MS)
+    backoff = Backoff(*HELLO_BACKOFF_MS)
     logged = False
     untrusted = set[str]()
     while True:
         answers = await ask_hello(list(others.values()), timeout_seconds=HELLO_SECONDS, tls=keys.dial_tls)
-        known = [answer for answer in answers.values() if not isinstance(answer, ApiError)]
+        responses = [answer for answer in answers.values() if not isinstance(answer, ApiError)]
         for address, answer in answers.items():
             if not isinstance(answer, ApiError):
-                _check_hello(settings, made, address, answer)
+                _check_hello(settings, planned, address, answer)
             elif isinstance(answer, Unauthorized):
                 raise OrchestraError(
                     f"the master at {address} does not let {settings.name} in. "
-                    f"If this one has lost its disk, run `orchestra member remove {settings.name}`, "
+                    f"If this master has lost its disk, run `orchestra member remove {settings.name}`, "
                     "and start it with --join and the string of `orchestra token create --role master`"
                 )
             elif causes.UNTRUSTED in answer.message and address not in untrusted:
@@ -101,7 +106,7 @@ async def _check_new(settings: MasterSettings, made: Bootstrap, keys: MasterKeys
                 log.warning(
                     "a master has another secret: give all the same --token and names", address=address
                 )
-        if len(known) + 1 >= needed:
+        if len(responses) + 1 >= needed:
             return
         if not logged:
             logged = True
@@ -111,23 +116,28 @@ async def _check_new(settings: MasterSettings, made: Bootstrap, keys: MasterKeys
         await asyncio.sleep(backoff.next_ms() / 1000)
 
 
-def _check_hello(settings: MasterSettings, made: Bootstrap, address: str, answer: pb.HelloResponse) -> None:
+def _check_hello(
+    settings: MasterSettings, planned: Bootstrap, address: str, answer: pb.HelloResponse
+) -> None:
+    """Raises OrchestraError if another master's answer shows that this master must not start as new."""
+    # An empty answer comes from a master that is new too.
     if not answer.cluster:
         return
     name = settings.name
-    join = "start it with --join and the API address of another master in place of --initial-cluster"
+    advice = "start it with --join and the API address of another master in place of --initial-cluster"
     members = pb.Membership.FromString(answer.configuration.context).members
     own = next((member for member in members if member.name == name), None)
     if own is not None and own.started and settings.peer_advertise in own.peer_addresses:
         raise OrchestraError(
             f"{settings.data_dir} is empty, but {name} has run in this cluster, and its votes were stored "
-            f"there. If the disk is lost, remove the member with: orchestra member remove {name}; then {join}"
+            f"there. If the disk is lost, remove the member with: orchestra member remove {name}; "
+            f"then {advice}"
         )
-    if answer.cluster != made.cluster_id:
+    if answer.cluster != planned.cluster_id:
         raise OrchestraError(
             f"the master at {address} belongs to another cluster ({answer.cluster}) than --initial-cluster "
-            f"describes ({made.cluster_id}): give all masters the same list, or join a running cluster with "
-            "--join"
+            f"describes ({planned.cluster_id}): give all masters the same list, or join a running cluster "
+            "with --join"
         )
-    if own is None or own.id != made.member_id:
-        raise OrchestraError(f"{name} has been removed from the cluster: to add it again, {join}")
+    if own is None or own.id != planned.member_id:
+        raise OrchestraError(f"{name} has been removed from the cluster: to add it again, {advice}")

@@ -1,4 +1,8 @@
-"""The health of the masters, as the leader finds it: for `orchestra member list`, and as events."""
+"""Checks the health of the masters in the Raft group, for `orchestra member list` and for Events.
+
+`embedded_backend.py` runs the checks at the leader. A member that does not respond to Raft ("silent") is
+probed with Hello, the RPC that asks a master for its identity, to find out why.
+"""
 
 import asyncio
 from collections.abc import Mapping
@@ -13,20 +17,22 @@ from orchestra.store.replication.network.hello import AskHello
 
 CHECK_SECONDS: Final = 2.0
 HELLO_SECONDS: Final = 1.0
-# An event needs the same reason in this many checks in a row: a restart causes none.
-CHECKS: Final = 2
+# An Event is recorded only after this many consecutive checks with the same result, so a restart causes none.
+CHECKS_BEFORE_EVENT: Final = 2
+# The reason of the Event for a master that has recovered.
 HEALTHY: Final = "MasterHealthy"
 
 
 class MemberHealth:
-    """Finds the conditions of this member and, while it leads, of all others."""
+    """Finds the problems (conditions) of this member and, while it leads, of all other members."""
 
     def __init__(self, member: Member, ask_hello: AskHello) -> None:
         self._member = member
         self._ask_hello = ask_hello
-        self._own = int(member.member_id, 16)
-        self._found: dict[int, MemberCondition] = {}
-        # For each member: the reason of the last check, and how many checks in a row have found it.
+        self._own_id = int(member.member_id, 16)
+        # The last check's diagnosis of each silent member. All three dictionaries are keyed by member id.
+        self._diagnoses: dict[int, MemberCondition] = {}
+        # The reason that the last check found ("" if healthy), and how many consecutive checks have found it.
         self._checks: dict[int, tuple[str, int]] = {}
         # The reason of each member's last event.
         self._recorded: dict[int, str] = {}
@@ -36,8 +42,8 @@ class MemberHealth:
         own = self._member.disk_condition()
         active = self._member.active_member_ids() or ()
         # A member may have come back since the last check.
-        silent = {id_: condition for id_, condition in self._found.items() if id_ not in active}
-        return {**self._member.lagging_followers(), **silent, **({self._own: own} if own else {})}
+        silent = {id_: condition for id_, condition in self._diagnoses.items() if id_ not in active}
+        return {**self._member.lagging_followers(), **silent, **({self._own_id: own} if own else {})}
 
     async def run(self, recorder: Recorder) -> None:
         """Checks the other members until cancelled, and records events. Only the leader runs it."""
@@ -47,7 +53,7 @@ class MemberHealth:
                 self._record(recorder)
                 await asyncio.sleep(CHECK_SECONDS)
         finally:
-            self._found = {}
+            self._diagnoses = {}
             self._checks = {}
             self._recorded = {}
 
@@ -59,10 +65,11 @@ class MemberHealth:
             for info in member.membership()
             if active is not None and info.started and info.id not in active and info.peer_addresses
         ]
-        found = await asyncio.gather(*(self._ask(info) for info in silent))
-        self._found = {info.id: condition for info, condition in zip(silent, found, strict=True)}
+        found = await asyncio.gather(*(self._diagnose(info) for info in silent))
+        self._diagnoses = {info.id: condition for info, condition in zip(silent, found, strict=True)}
 
-    async def _ask(self, info: MemberInfo) -> MemberCondition:
+    async def _diagnose(self, info: MemberInfo) -> MemberCondition:
+        """Probes all peer addresses of a silent member, and returns the diagnosis."""
         answers = await self._ask_hello(
             info.peer_addresses,
             cluster=self._member.cluster_id,
@@ -87,21 +94,23 @@ class MemberHealth:
             before, checks = self._checks.get(info.id, ("", 0))
             checks = checks + 1 if before == reason else 1
             self._checks[info.id] = reason, checks
-            if checks < CHECKS or self._recorded.get(info.id, "") == reason:
+            if checks < CHECKS_BEFORE_EVENT or self._recorded.get(info.id, "") == reason:
                 continue
-            was = self._recorded.get(info.id)
+            previous_reason = self._recorded.get(info.id)
             self._recorded[info.id] = reason
             if condition is not None:
                 recorder.record(
                     _subject(info), "Warning", condition.reason, f"master {info.name}: {condition.problem}"
                 )
             else:
-                well = "has a disk that keeps up" if was == SLOW_DISK else "follows the leader"
-                recorder.record(_subject(info), "Normal", HEALTHY, f"master {info.name} {well} again")
+                recovery = (
+                    "has a disk that keeps up" if previous_reason == SLOW_DISK else "follows the leader"
+                )
+                recorder.record(_subject(info), "Normal", HEALTHY, f"master {info.name} {recovery} again")
 
 
 def _subject(info: MemberInfo) -> coordination.Lease:
-    """The object of events about a master: a Lease, as Kubernetes has for each API server."""
+    """Returns the object that Events about a master refer to: a Lease, as for Kubernetes' API servers."""
     lease = coordination.Lease()
     lease.metadata.name = info.name or f"{info.id:016x}"
     lease.metadata.namespace = "default"

@@ -1,6 +1,7 @@
-"""Answers Hello, with which other masters ask this one for its cluster and the members of it.
+"""Answers Hello, the RPC with which another master asks for this master's cluster id and Raft members.
 
-They ask at their first start, and when they may have been removed.
+A master calls it at its first start (`bootstrap.py`), when it may have been removed (`own_member.py`), and
+when it leads and a member does not respond (`health.py`).
 """
 
 from orchestra.base.errors import Unavailable
@@ -10,7 +11,7 @@ from orchestra.store.replication.member import Member
 
 
 class HelloResponder:
-    """Answers even before the store is open. Set `member` once it is."""
+    """Answers Hello, even before the store is open. The owner sets `member` once the store is open."""
 
     def __init__(self, *, is_new: bool) -> None:
         """Starts without a member. `is_new` says that this master has never run on its data directory."""
@@ -18,10 +19,10 @@ class HelloResponder:
         self.member: Member | None = None
 
     def hello(self) -> pb.HelloResponse:
-        """The cluster as this member knows it; an empty answer from a new master.
+        """Returns the cluster as this member knows it. A new master returns an empty response.
 
-        Raises: Unavailable while a master that has run before opens its store. An empty answer would say that
-        it does not know the caller.
+        Raises: Unavailable while a master that has run before is opening its store. An empty response would
+        wrongly confirm that the caller has never been a member.
         """
         if self.member is not None:
             return _answer(self.member)
@@ -31,8 +32,10 @@ class HelloResponder:
 
 
 def _answer(member: Member) -> pb.HelloResponse:
-    """The leader answers with the committed configuration: members stop for good when it does not list them,
-    and an uncommitted removal may never take effect.
+    """Returns the response of an open member.
+
+    The leader answers with the committed configuration. A member stops permanently if the leader does not
+    list it, and an uncommitted removal may never take effect.
     """
     core = member.core
     leads = core.leader == core.node

@@ -1,6 +1,8 @@
 """Adds a new master to a running cluster, for `orchestra master --join`.
 
-`bootstrap.bootstrap_of` imports this module only for that flag, because it needs the whole client.
+`bootstrap.prepare_bootstrap` imports this module only for that flag, because it needs the whole client. The
+new master fetches the cluster's secret keys, and adds itself as a Raft learner. `own_member.py` has it
+promoted later.
 """
 
 import asyncio
@@ -33,8 +35,9 @@ T = TypeVar("T")
 
 # The timeout for reaching the cluster, and for waiting until another learner is promoted.
 JOIN_SECONDS = 60.0
-JOIN_MS = (200, 2_000)
-# After this time without an answer there is a warning.
+# The first and the longest back-off between attempts to add this master.
+JOIN_BACKOFF_MS = (200, 2_000)
+# A warning is logged after this time without a response.
 WARN_SECONDS = 2.0
 
 
@@ -46,11 +49,11 @@ async def join_cluster(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
     tls = keys.server_tls
     credentials = Credentials(tls.authorities, tls.certificate, tls.key) if tls else Credentials()
     async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
-        answer = await _patiently(client, client.members(timeout=JOIN_SECONDS))
-        own = _named(answer, settings.name)
+        answer = await _warn_if_slow(client, client.members(timeout=JOIN_SECONDS))
+        own = _find_member(answer, settings.name)
         if own is None:
             answer = await _add(client, settings)
-            own = _named(answer, settings.name)
+            own = _find_member(answer, settings.name)
     if own is None:
         raise OrchestraError(f"{settings.name} was added to the cluster and removed at once: try again")
     if own.started:
@@ -74,44 +77,49 @@ def _name_taken(settings: MasterSettings) -> OrchestraError:
 
 
 async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
-    """Gets the cluster's keys, by the join string or else by the peer rule."""
+    """Fetches the cluster's secret keys and saves them.
+
+    It authenticates with the join string (a token and the pinned certificate authority). Without one, it
+    relies on the other master trusting local programs of the same user.
+    """
     join = settings.join_string
     credentials = Credentials(pinned_authority(join.pin), token=join.token) if join else Credentials()
     async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
         try:
             keys.adopt(
-                await _patiently(
+                await _warn_if_slow(
                     client, client.join_master(settings.name, keys.public_key, timeout=JOIN_SECONDS)
                 )
             )
         except NotSupported:
+            # The cluster runs without TLS and authentication, so it has no keys.
             keys.reset_to_open()
         except AlreadyExists:
             raise _name_taken(settings) from None
-    # At once: the token may be used up.
+    # Save them at once. The token may be used up, so they could not be fetched again after a crash.
     await keys.save()
 
 
-async def _patiently(client: Client, call: Awaitable[T]) -> T:
-    """Warns when no master answers for WARN_SECONDS."""
-    asking = asyncio.ensure_future(call)
+async def _warn_if_slow(client: Client, call: Awaitable[T]) -> T:
+    """Returns the result of a call, and logs a warning if it takes longer than WARN_SECONDS."""
+    task = asyncio.ensure_future(call)
     try:
-        await asyncio.wait((asking,), timeout=WARN_SECONDS)
-        if not asking.done():
+        await asyncio.wait((task,), timeout=WARN_SECONDS)
+        if not task.done():
             notify.report_ready("waiting for a master to join")
             log.warning(
                 "no master answers yet: check that these are API addresses of running masters",
                 masters=client.target,
                 seconds_max=JOIN_SECONDS,
             )
-        return await asking
+        return await task
     finally:
-        asking.cancel()
+        task.cancel()
 
 
 async def _add(client: Client, settings: MasterSettings) -> api.MembersResponse:
-    """Adds this master. Waits while the cluster has another learner: it may have one at a time."""
-    backoff = Backoff(*JOIN_MS)
+    """Adds this master as a learner. A cluster may have only one learner, so it waits while there is one."""
+    backoff = Backoff(*JOIN_BACKOFF_MS)
     logged = ""
     try:
         async with asyncio.timeout(JOIN_SECONDS):
@@ -125,8 +133,9 @@ async def _add(client: Client, settings: MasterSettings) -> api.MembersResponse:
                     why: ApiError = error
                 except Unavailable as error:
                     # The request may have been applied.
-                    why, answer = error, await client.members()
-                    if _named(answer, settings.name) is not None:
+                    why = error
+                    answer = await client.members()
+                    if _find_member(answer, settings.name) is not None:
                         return answer
                 if str(why) != logged:
                     logged = str(why)
@@ -139,7 +148,7 @@ async def _add(client: Client, settings: MasterSettings) -> api.MembersResponse:
         ) from None
 
 
-def _named(answer: api.MembersResponse, name: str) -> api.ClusterMember | None:
+def _find_member(answer: api.MembersResponse, name: str) -> api.ClusterMember | None:
     return next((member for member in answer.members if member.name == name), None)
 
 

@@ -1,5 +1,8 @@
-"""Keeps this master's own entry in the membership right: its addresses, its vote, and whether it
-was removed.
+"""Maintains this master's own entry in the member list of the Raft group.
+
+`embedded_backend.py` runs three tasks from here: `publish` updates the master's addresses, `promote` turns it
+from a learner into a voter after a join, and `watch_removal` notices that it has been removed. Hello is the
+RPC that asks another master for its identity and its list of members.
 """
 
 import asyncio
@@ -20,13 +23,13 @@ from orchestra.store.replication.raft_loop.driver import MemberRemoved
 log = get_logger("master")
 
 # Back-off between attempts, the first and the longest.
-PROMOTE_MS = (100, 2_000)
-PUBLISH_MS = (100, 2_000)
-CHECK_REMOVED_MS = (500, 5_000)
+PROMOTE_BACKOFF_MS = (100, 2_000)
+PUBLISH_BACKOFF_MS = (100, 2_000)
+CHECK_REMOVED_BACKOFF_MS = (500, 5_000)
 
 
 class OwnMember:
-    """Background tasks of a master with the embedded store."""
+    """The tasks that maintain this master's membership."""
 
     def __init__(self, settings: MasterSettings, member: Member, ask_hello: AskHello) -> None:
         self._settings = settings
@@ -41,26 +44,29 @@ class OwnMember:
     async def publish(self, api_address: str, etcd_address: str) -> None:
         """Writes this master's addresses to the membership, and retries until that is done."""
         peer = self._settings.peer_advertise
-        backoff = Backoff(*PUBLISH_MS)
+        backoff = Backoff(*PUBLISH_BACKOFF_MS)
         logged = ""
-        while peer and (own := self._info()) is not None and tuple(own.peer_addresses) != (peer,):
+        while peer:
+            own = self._info()
+            if own is None or tuple(own.peer_addresses) == (peer,):
+                break
             try:
                 await self._member.update_member(replace(own, peer_addresses=(peer,)))
                 log.info("published a new peer address", address=peer)
             except (MembershipRefused, StoreUnavailable) as error:
                 if isinstance(error, PeerAddressExists):
-                    await self._claim(peer)
+                    await self._take_over_address(peer)
                 if str(error) != logged:
                     logged = str(error)
                     log.info("could not publish the peer address", address=peer, why=error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
         await self._member.publish_addresses(api_address, etcd_address)
 
-    async def _claim(self, peer: str) -> None:
-        """Takes a peer address from another master, if it leads to this one.
+    async def _take_over_address(self, peer: str) -> None:
+        """Removes a peer address from another member's entry, if dialing it reaches this master.
 
-        DHCP may have swapped the addresses of two machines. The other master publishes its new one when it
-        starts.
+        DHCP may have swapped the addresses of two machines. The other master publishes its new address when
+        it starts.
         """
         answer = (await self._ask_hello([peer], cluster=self._member.cluster_id))[peer]
         if isinstance(answer, ApiError) or hex_id(answer.member) != self._member.member_id:
@@ -75,7 +81,7 @@ class OwnMember:
 
     async def promote(self) -> None:
         """Asks for this learner's promotion until it is a voting member."""
-        backoff = Backoff(*PROMOTE_MS)
+        backoff = Backoff(*PROMOTE_BACKOFF_MS)
         while True:
             own = self._info()
             if own is not None and own.is_voter:
@@ -95,7 +101,7 @@ class OwnMember:
         Raises: MemberRemoved.
         """
         election = self._member.election
-        backoff = Backoff(*CHECK_REMOVED_MS)
+        backoff = Backoff(*CHECK_REMOVED_BACKOFF_MS)
         checks = 0
         try:
             while True:
@@ -113,11 +119,12 @@ class OwnMember:
                         log.warning("no master leads: too few run, or they cannot reach each other")
                     await self._check_removed()
         except StoreUnavailable as error:
-            # Raises the reason.
             log.debug("the store has closed", why=error)
+            # This raises the error that made the store close.
             await self._member.failed()
 
     async def _check_removed(self) -> None:
+        """Raises MemberRemoved if a leader answers and does not list this master."""
         member = self._member
         own = int(member.member_id, 16)
         others = [info.peer_addresses for info in member.membership() if info.id != own]

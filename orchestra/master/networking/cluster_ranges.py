@@ -1,4 +1,9 @@
-"""Settles the cluster's address ranges when a master starts, and follows their changes while it runs."""
+"""Loads or creates the cluster's address ranges when a master starts, and follows their changes.
+
+The ranges for pods, Services and load balancers, and the DNS domain, are stored in the ServiceCIDR named
+`kubernetes`. `run.py` creates one `MasterNetwork` in each process of a master. The master also reserves the
+ranges on its machine (`machine_networks.py`), so that other clusters there choose different ranges.
+"""
 
 import asyncio
 import hashlib
@@ -34,7 +39,7 @@ if TYPE_CHECKING:
 log = get_logger("master")
 
 # The prefix of the name under which a new cluster reserves ranges that it has not stored yet.
-_FOUNDING: Final = "new"
+_PROVISIONAL_PREFIX: Final = "new"
 
 
 class MasterNetwork:
@@ -44,63 +49,64 @@ class MasterNetwork:
     """
 
     def __init__(self, objects: ObjectStore, settings: MasterSettings, keys: MasterKeys) -> None:
-        # The master itself writes here, so the checks that apply to callers are left out.
+        # The master itself writes here, whether or not it leads, so the writes have no preconditions.
         self._objects = objects.guarded(())
         self._settings = settings
         self._keys = keys
         self._reservations = machine_networks.Reservations()
-        self._is_settled = False
+        self._is_initialized = False
         self.ranges = ClusterRanges()
-        # Masters that found a cluster together share this name, so that they do not avoid each other's
-        # ranges.
+        # The name for reservations until the ranges are stored. Masters that found a cluster together share
+        # it, so that they do not avoid each other's ranges.
         shared = sorted(settings.initial_cluster.values()) or sorted(settings.etcd) or os.urandom(16).hex()
-        self._founding = _FOUNDING + hashlib.sha256(str(shared).encode()).hexdigest()[:12]
+        self._provisional_name = _PROVISIONAL_PREFIX + hashlib.sha256(str(shared).encode()).hexdigest()[:12]
 
     def close(self) -> None:
         """Releases the ranges, so that other clusters on this machine may choose them."""
         self._reservations.close()
 
     def own_addresses(self) -> list[str]:
-        """The machine's addresses without virtual IPs and those of an agent, such as its pods' gateway."""
-        inner = (*self.ranges.pods, *self.ranges.services, *pool_networks(self.ranges.pool))
-        lasting = (each for each in machine_addresses() if each not in self._settings.virtual_ips)
-        return [each for each in lasting if not any(ip_address(each) in block for block in inner)]
+        """Returns the machine's addresses, except virtual IPs and those in the cluster's own ranges."""
+        cluster_blocks = (*self.ranges.pods, *self.ranges.services, *pool_networks(self.ranges.pool))
+        permanent = (each for each in machine_addresses() if each not in self._settings.virtual_ips)
+        return [each for each in permanent if not any(ip_address(each) in block for block in cluster_blocks)]
 
-    async def settle(self) -> None:
+    async def initialize(self) -> None:
         """Reads the cluster's ranges, and chooses and stores them first if it has none.
 
         Raises: ApiError from the store; OrchestraError for a flag that conflicts with the cluster or the
         machine.
         """
+        # The master's own write is exempt from the checks that apply to API callers.
         with writing_as(EXEMPT):
-            await self._settle()
+            await self._initialize()
 
-    async def _settle(self) -> None:
-        asked = self._settings.ranges
+    async def _initialize(self) -> None:
+        requested = self._settings.ranges
         try:
             default = await self._objects.get(SERVICE_CIDR, "", KUBERNETES)
         except NotFound:
-            default = await self._found()
-        range_choice.check_agrees(asked, ranges_of(default))
-        if asked.pool:
+            default = await self._create_ranges()
+        range_choice.check_flags_match(requested, ranges_of(default))
+        if requested.pool:
             try:
                 default = await self._objects.mutate(
                     SERVICE_CIDR,
                     "",
                     KUBERNETES,
-                    lambda live: live.metadata.annotations.update({POOL: asked.pool}),
+                    lambda live: live.metadata.annotations.update({POOL: requested.pool}),
                 )
             except Forbidden as error:
                 raise OrchestraError(f"--load-balancer-pool: {error}") from None
         self._changed(None, default)
-        self._is_settled = True
+        self._is_initialized = True
 
-    async def settle_later(self) -> None:
-        """Repeats settle() until the store answers, then waits until cancelled. Raises: OrchestraError."""
+    async def keep_initializing(self) -> None:
+        """Retries `initialize` until it succeeds, then waits until cancelled. Raises: OrchestraError."""
         backoff = Backoff(20, 200, rng=self._objects.rng)
-        while not self._is_settled:
+        while not self._is_initialized:
             try:
-                await self.settle()
+                await self.initialize()
             except (Unavailable, DeadlineExceeded) as error:
                 log.debug("cannot settle the cluster's ranges yet", why=error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
@@ -112,27 +118,33 @@ class MasterNetwork:
         informer.subscribe(self._changed)
         await informer.run()
 
-    def take(self, ranges: ClusterRanges) -> None:
-        """Takes the cluster's ranges, and puts the Service `kubernetes` into this master's certificate."""
+    def update(self, ranges: ClusterRanges) -> None:
+        """Sets the cluster's ranges, and adds the Service `kubernetes` to this master's certificate."""
         if ranges != self.ranges:
             self.ranges = ranges
             self._keys.set_service_hosts(_service_hosts(ranges))
 
-    async def _found(self) -> "networking.ServiceCIDR":
+    async def _create_ranges(self) -> "networking.ServiceCIDR":
+        """Chooses and stores a new cluster's ranges. If another master was first, returns its choice."""
         routes = machine_networks.routes()
         own = machine_addresses()
-        if not ip_problem(host := host_of(self._settings.api_address(0)).strip("[]")):
+        host = host_of(self._settings.api_address(0)).strip("[]")
+        if not ip_problem(host):
             own.insert(0, host)
-            routes.append(machine_networks.Route(ip_network(host), "the master's address"))
-        # The Service `kubernetes` needs the master's family to be the primary one. Pods keep IPv4 if the
-        # machine has it.
-        versions = (
-            list(dict.fromkeys(ip_address(each).version for each in own)) if own and ":" in own[0] else [4]
-        )
-        async with machine_networks.turn_to_choose():
-            others = [block for block, cluster in machine_networks.reserved() if cluster != self._founding]
+            routes.append(machine_networks.KernelRoute(ip_network(host), "the master's address"))
+        # The primary IP family must be that of the master's address, for the Service `kubernetes`. If that is
+        # IPv6 and the machine has IPv4 too, the cluster is dual-stack.
+        versions = [4]
+        if own and ":" in own[0]:
+            versions = list(dict.fromkeys(ip_address(each).version for each in own))
+        async with machine_networks.range_choice_lock():
+            others = [
+                block
+                for block, cluster in machine_networks.reserved_ranges()
+                if cluster != self._provisional_name
+            ]
             ranges, notes = range_choice.choose(self._settings.ranges, versions, routes, others)
-            self._reservations.hold(self._founding, (*ranges.pods, *ranges.services))
+            self._reservations.hold(self._provisional_name, (*ranges.pods, *ranges.services))
         try:
             default = await self._objects.create(ranges.service_cidr())
         except AlreadyExists:
@@ -142,27 +154,37 @@ class MasterNetwork:
         return default
 
     def _changed(self, old: "networking.ServiceCIDR | None", new: "networking.ServiceCIDR | None") -> None:
-        if new is None or new.metadata.name != KUBERNETES or (ranges := ranges_of(new)) == self.ranges:
+        """Applies changed ranges, reserves them on this machine, and warns of overlaps."""
+        if new is None or new.metadata.name != KUBERNETES:
             return
-        self.take(ranges)
+        ranges = ranges_of(new)
+        if ranges == self.ranges:
+            return
+        self.update(ranges)
         log.info("ranges", pods=joined(ranges.pods), services=joined(ranges.services), domain=ranges.domain)
+        # All masters of the cluster derive the same name for their reservations.
         own = new.metadata.uid[-12:]
         blocks = (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
-        # Routes through a gateway may be those of agents, to the pods of other nodes.
-        if why := range_choice.overlap(
+        # Only direct routes count. Routes through a gateway may be those that agents add for other nodes'
+        # pods.
+        if why := range_choice.describe_overlap(
             ranges, [each for each in machine_networks.routes() if each.is_direct]
         ):
             log.warning(f"the cluster's {why}: change it with `orchestra edit servicecidr kubernetes`")
-        for block, cluster in machine_networks.reserved():
-            if cluster != own and not cluster.startswith(_FOUNDING) and any(map(block.overlaps, blocks)):
+        for block, cluster in machine_networks.reserved_ranges():
+            if (
+                cluster != own
+                and not cluster.startswith(_PROVISIONAL_PREFIX)
+                and any(map(block.overlaps, blocks))
+            ):
                 log.warning(f"another cluster on this machine uses {block} too: only one can run agents here")
 
 
 def _service_hosts(ranges: ClusterRanges) -> list[str]:
     """Returns the names and addresses by which pods call the Service `kubernetes`.
 
-    A node without a pod network serves it at a loopback address that ends like the cluster IP.
+    A node without a pod network serves it at a loopback address with the last two bytes of the cluster IP.
     """
     parts = (KUBERNETES, "default", "svc", ranges.domain)
     (*_, high, low) = ranges.api_address.packed

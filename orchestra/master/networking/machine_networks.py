@@ -1,4 +1,8 @@
-"""The address ranges that are in use on this machine: by its routes, and by the clusters that run on it."""
+"""Finds the address ranges that are in use on this machine: its routes, and the ranges of other clusters.
+
+`cluster_ranges.py` uses this to choose pod and Service ranges that collide with neither. Several clusters can
+run on one machine, so each master publishes its cluster's ranges as `Reservations`.
+"""
 
 import asyncio
 import errno
@@ -15,18 +19,19 @@ from orchestra.base.system.local_sockets import proc_net_lines
 from orchestra.objects.network.ranges import Network
 from orchestra.objects.validation.addresses import cidr_problem
 
-# Source: linux/route.h.
+# The route flags RTF_GATEWAY and RTF_REJECT. Source: linux/route.h.
 _GATEWAY = 0x2
 _REJECT = 0x200
 # The shortest prefix that counts as a network, by IP version. A wider route is a default route, or one of the
 # two halves of it that a VPN sets.
 _PREFIX_MIN: Final = {4: 8, 6: 16}
+# The name of the abstract Unix socket that serves as a lock, and the prefix of the reservations' sockets.
 _SOCKET: Final = "orchestra-range"
-_TURN_TRIES = 200
-_TURN_SECONDS = 0.01
+_LOCK_ATTEMPTS = 200
+_LOCK_RETRY_SECONDS = 0.01
 
 
-class Route(NamedTuple):
+class KernelRoute(NamedTuple):
     """A network that this machine has a route to."""
 
     network: Network
@@ -35,44 +40,47 @@ class Route(NamedTuple):
     is_direct: bool = True
 
     @property
-    def is_agents(self) -> bool:
-        """Whether it leads to a device that an agent has made."""
+    def is_agent_route(self) -> bool:
+        """Whether the route's device was created by an Orchestra agent, for a pod network."""
         return self.device.startswith("orch")
 
 
-def routes() -> list[Route]:
-    """The machine's routes, without default routes and those that lead nowhere."""
+def routes() -> list[KernelRoute]:
+    """Returns the machine's routes, without default routes and reject or blackhole routes."""
     return [each for each in _all_routes() if each.network.prefixlen >= _PREFIX_MIN[each.network.version]]
 
 
 def uplink_networks() -> list[Network]:
-    """The networks on the devices that have a default route."""
+    """Returns the directly connected networks of the devices that have a default route."""
     devices = {each.device for each in _all_routes() if not each.network.prefixlen}
     return [each.network for each in routes() if each.is_direct and each.device in devices]
 
 
-def _all_routes() -> list[Route]:
+def _all_routes() -> list[KernelRoute]:
+    # Each entry is the network, the device, and the flags in hexadecimal.
     found: list[tuple[Network, str, str]] = []
+    # The first line of /proc/net/route is a header. Addresses are in the machine's byte order.
     for fields in [line.split() for line in proc_net_lines("route")][1:]:
-        address = struct.pack("=I", int(fields[1], 16))
-        length = int(fields[7], 16).bit_count()
-        found.append((IPv4Network((address, length), strict=False), fields[0], fields[3]))
+        device, destination, _, flags, _, _, _, mask, *_ = fields
+        address = struct.pack("=I", int(destination, 16))
+        prefix_length = int(mask, 16).bit_count()
+        found.append((IPv4Network((address, prefix_length), strict=False), device, flags))
     for fields in map(str.split, proc_net_lines("ipv6_route")):
-        found.append(
-            (IPv6Network((int(fields[0], 16), int(fields[1], 16)), strict=False), fields[-1], fields[8])
-        )
+        # The columns are: destination, prefix length, six others, flags, device.
+        network6 = IPv6Network((int(fields[0], 16), int(fields[1], 16)), strict=False)
+        found.append((network6, fields[-1], fields[8]))
     return [
-        Route(network, device, not int(flags, 16) & _GATEWAY)
+        KernelRoute(network, device, not int(flags, 16) & _GATEWAY)
         for network, device, flags in found
         if device != "*" and not int(flags, 16) & _REJECT
     ]
 
 
 class Reservations:
-    """Shows other clusters' masters which ranges this one uses.
+    """Shows the masters of other clusters on this machine which ranges this cluster uses.
 
-    Each range is the name of an abstract Unix socket. Those belong to a network namespace, as routes do, and
-    go with their process.
+    Each range is published in the name of an abstract Unix socket. Such sockets belong to a network
+    namespace, as routes do, and disappear when their process exits.
     """
 
     def __init__(self) -> None:
@@ -95,25 +103,25 @@ class Reservations:
         self.hold("", ())
 
 
-def reserved() -> set[tuple[Network, str]]:
-    """The ranges that masters on this machine hold, each with its cluster."""
+def reserved_ranges() -> set[tuple[Network, str]]:
+    """Returns the ranges that masters on this machine have reserved, each with the name of its cluster."""
     found = re.findall(rf" @{_SOCKET},([0-9a-f.:/]+),(\w+),", "".join(proc_net_lines("unix")))
     return {(ip_network(text, strict=False), cluster) for text, cluster in found if not cidr_problem(text)}
 
 
 @asynccontextmanager
-async def turn_to_choose() -> AsyncIterator[None]:
+async def range_choice_lock() -> AsyncIterator[None]:
     """Holds a machine-wide lock for the block, so that one master at a time chooses its ranges.
 
-    Bound: it goes ahead without the lock after 2 s, because any user can hold it.
+    After 2 s it goes ahead without the lock, because any local user could hold the lock indefinitely.
     """
     with socket.socket(socket.AF_UNIX) as lock:
-        for _ in range(_TURN_TRIES):
+        for _ in range(_LOCK_ATTEMPTS):
             try:
                 lock.bind(f"\0{_SOCKET}")
                 break
             except OSError as error:
                 if error.errno != errno.EADDRINUSE:
                     raise
-            await asyncio.sleep(_TURN_SECONDS)
+            await asyncio.sleep(_LOCK_RETRY_SECONDS)
         yield

@@ -1,19 +1,25 @@
-"""Chooses a new cluster's ranges, and compares a master's flags with those of a running one. No I/O."""
+"""Chooses the pod and Service address ranges of a new cluster, and checks flags against a running cluster.
+
+These functions do no I/O; `cluster_ranges.py` calls them. A range that no flag sets is the first candidate
+that overlaps nothing on the machine. Such a pod range also gets a growth limit: the wider range into which it
+may expand when the cluster has more nodes than fit.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_network
 
 from orchestra.base.errors import OrchestraError
-from orchestra.master.networking.machine_networks import Route
+from orchestra.master.networking.machine_networks import KernelRoute
 from orchestra.objects.network.ranges import ClusterRanges, Network, joined, pool_networks
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 
+# The flags for the two kinds of range. They also identify the kind in the functions below.
 _PODS = "--pod-cidr"
 _SERVICES = "--service-cidr"
 # The prefixes to which a default pod range may grow, by IP version: room for 16,384 and 65,536 nodes.
 _WIDEST = {4: 10, 6: 48}
 # A default pod range is preferred if it can grow to this many addresses, which are enough for 8,192 nodes.
-_ROOMY = 1 << 21
+_PREFERRED_GROWTH_ADDRESSES = 1 << 21
 
 
 def _candidates(flag: str, version: int) -> Iterator[Network]:
@@ -21,8 +27,13 @@ def _candidates(flag: str, version: int) -> Iterator[Network]:
 
     Pod ranges stay out of 10.96.0.0/12, because manifests name cluster IPs there.
     """
-    for number in (*range(244, 255), *range(192, 244)) if flag == _PODS else range(96, 160):
-        length = 56 if flag == _PODS else 112
+    if flag == _PODS:
+        second_octets = [*range(244, 255), *range(192, 244)]
+        length = 56
+    else:
+        second_octets = list(range(96, 160))
+        length = 112
+    for number in second_octets:
         yield ip_network(f"10.{number}.0.0/16" if version == 4 else f"fd00:10:{number}::/{length}")
     if version == 4:
         if flag == _PODS:
@@ -33,61 +44,78 @@ def _candidates(flag: str, version: int) -> Iterator[Network]:
 
 
 def choose(
-    asked: ClusterRanges, versions: Sequence[int], routes: Sequence[Route], reserved: Sequence[Network]
+    requested: ClusterRanges,
+    versions: Sequence[int],
+    routes: Sequence[KernelRoute],
+    reserved: Sequence[Network],
 ) -> tuple[ClusterRanges, list[str]]:
-    """Returns the ranges of a new cluster, and a note for each default range that was taken.
+    """Returns the ranges of a new cluster, and a log message for each default range that had to be avoided.
 
-    `versions` are the IP versions to use if no flag names a range. `reserved` are the ranges of other
-    clusters on this machine.
+    `requested` has the ranges from the flags. `versions` are the IP versions to use if no flag names a range.
+    `reserved` are the ranges of other clusters on this machine.
 
     Raises: OrchestraError.
     """
-    if why := overlap(asked, routes):
+    if why := describe_overlap(requested, routes):
         raise OrchestraError(
             f"{why}, which pods could not reach: choose another range, or leave the flag out"
         )
+    # Each range that is in use, with a description for messages.
     used = {route.network: _route_text(route) for route in routes}
     used |= dict.fromkeys(reserved, "a range of another cluster on this machine")
-    own = (*asked.pods, *asked.services, *pool_networks(asked.pool))
+    own = (*requested.pods, *requested.services, *pool_networks(requested.pool))
     used |= dict.fromkeys(own, "another range of this cluster")
-    versions = [int(each.version) for each in asked.pods or asked.services] or versions
+    versions = [int(each.version) for each in requested.pods or requested.services] or versions
     notes: list[str] = []
-    outside = [*(route.network for route in routes if not route.is_agents), *own]
-    pods = asked.pods or tuple(_free(_PODS, each, used, notes, outside) for each in versions)
+    # The networks into which a pod range must never grow.
+    obstacles = [*(route.network for route in routes if not route.is_agent_route), *own]
+    pods = requested.pods or tuple(
+        _first_free_range(_PODS, each, used, notes, obstacles) for each in versions
+    )
     used |= dict.fromkeys(pods, "the pod range")
-    services = asked.services or tuple(_free(_SERVICES, each, used, notes) for each in versions)
-    limits = () if asked.pods else tuple(_limit(each, [*outside, *services]) for each in pods)
-    return ClusterRanges(pods, services, asked.domain or DEFAULT_DOMAIN, asked.pool, limits), notes
+    services = requested.services or tuple(
+        _first_free_range(_SERVICES, each, used, notes) for each in versions
+    )
+    limits = () if requested.pods else tuple(_growth_limit(each, [*obstacles, *services]) for each in pods)
+    return ClusterRanges(pods, services, requested.domain or DEFAULT_DOMAIN, requested.pool, limits), notes
 
 
-def _limit(block: Network, outside: Sequence[Network]) -> Network:
-    """Returns the widest private range around a pod range that overlaps none of the networks `outside`."""
-    # 172.16.0.0/12 ends before the usual limit.
+def _growth_limit(block: Network, obstacles: Sequence[Network]) -> Network:
+    """Returns the widest private range around a pod range that overlaps none of the `obstacles`."""
+    # The private block 172.16.0.0/12 is narrower than the usual limit.
     widest = 12 if block[0].packed[0] == 172 else _WIDEST[block.version]
-    while block.prefixlen > widest and not any(map(block.supernet().overlaps, outside)):
+    while block.prefixlen > widest and not any(map(block.supernet().overlaps, obstacles)):
         block = block.supernet()
     return block
 
 
-def _free(
-    flag: str, version: int, used: Mapping[Network, str], notes: list[str], outside: Sequence[Network] = ()
+def _first_free_range(
+    flag: str, version: int, used: Mapping[Network, str], notes: list[str], obstacles: Sequence[Network] = ()
 ) -> Network:
-    """Returns the first free default. It prefers one that can grow without meeting a network `outside`."""
+    """Returns the first free candidate, and appends to `notes` if that is not the default.
+
+    For pods it prefers a range that has room to grow between the `obstacles`. Raises: OrchestraError.
+    """
 
     def free() -> Iterator[Network]:
         return (each for each in _candidates(flag, version) if not any(map(each.overlaps, used)))
 
     default = next(_candidates(flag, version))
-    # Growth is no reason to leave 10.0.0.0/8, since VPNs and container engines use the other defaults.
-    near = (each for each in free() if each[0].packed[0] == 10)
-    roomy = (each for each in near if _limit(each, outside).num_addresses >= _ROOMY)
-    preferred = next(roomy, None) if flag == _PODS else None
+    # Room to grow is no reason to leave 10.0.0.0/8, since VPNs and container engines use the other
+    # candidates.
+    in_10_block = (each for each in free() if each[0].packed[0] == 10)
+    with_room = (
+        each
+        for each in in_10_block
+        if _growth_limit(each, obstacles).num_addresses >= _PREFERRED_GROWTH_ADDRESSES
+    )
+    preferred = next(with_room, None) if flag == _PODS else None
     chosen = preferred or next(free(), None)
     if chosen == default:
         return default
-    user = next((what for block, what in used.items() if block.overlaps(default)), "")
+    conflict = next((what for block, what in used.items() if block.overlaps(default)), "")
     why = f"the default {flag} {default} " + (
-        f"overlaps {user}" if user else "is too near to another network to grow with the cluster"
+        f"overlaps {conflict}" if conflict else "is too near to another network to grow with the cluster"
     )
     if chosen is None:
         raise OrchestraError(
@@ -97,29 +125,29 @@ def _free(
     return chosen
 
 
-def _route_text(route: Route) -> str:
+def _route_text(route: KernelRoute) -> str:
     return f"this machine's network {route.network} ({route.device})"
 
 
-def overlap(ranges: ClusterRanges, routes: Sequence[Route]) -> str:
-    """Says which range overlaps which network of the machine, or returns "" if none does."""
+def describe_overlap(ranges: ClusterRanges, routes: Sequence[KernelRoute]) -> str:
+    """Returns a message about the first range that overlaps a network of the machine, or "" if none does."""
     for flag, blocks in ((_PODS, ranges.pods), (_SERVICES, ranges.services)):
         for block in blocks:
             for route in routes:
-                if not route.is_agents and block.overlaps(route.network):
+                if not route.is_agent_route and block.overlaps(route.network):
                     return f"{flag} {block} overlaps {_route_text(route)}"
     return ""
 
 
-def check_agrees(asked: ClusterRanges, stored: ClusterRanges) -> None:
+def check_flags_match(requested: ClusterRanges, stored: ClusterRanges) -> None:
     """Raises OrchestraError if a master's flag contradicts the ranges that the cluster has stored."""
-    for flag, wanted, has in (
-        (_PODS, joined(asked.pods), joined(stored.pods)),
-        (_SERVICES, joined(asked.services), joined(stored.services)),
-        ("--cluster-domain", asked.domain, stored.domain),
+    for flag, wanted, actual in (
+        (_PODS, joined(requested.pods), joined(stored.pods)),
+        (_SERVICES, joined(requested.services), joined(stored.services)),
+        ("--cluster-domain", requested.domain, stored.domain),
     ):
-        if wanted and wanted != has:
+        if wanted and wanted != actual:
             raise OrchestraError(
-                f"{flag} is {wanted}, but this cluster has {has}: start the master without the flag. "
+                f"{flag} is {wanted}, but this cluster has {actual}: start the master without the flag. "
                 "`orchestra edit servicecidr kubernetes` changes what the cluster has"
             )

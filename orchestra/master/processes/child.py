@@ -1,7 +1,13 @@
-"""The program of a process that a master's first process starts: the control plane, or a server of the API.
+"""The program of a child process of a master that runs as several processes.
 
-Its arguments are its name, the version of its parent, and three descriptors: the link, the socket on which
-it is handed connections, and the shared revision. Everything else comes over the link.
+A child runs either the control plane (scheduler, controllers and agents' sessions) or an API server. The
+parent process has the store and the listening socket, and starts this program in `process.py`.
+
+The arguments are the child's name, the parent's version, and three file descriptors: the link (a socket for
+calls between parent and child), the socket on which the parent hands over client connections, and the shared
+memory with the store's revision. The child fetches everything else over the link.
+
+Every EXCHANGE_SECONDS the parent calls `exchange`, which also serves as its heartbeat.
 """
 
 import asyncio
@@ -16,7 +22,7 @@ import sys
 import time
 from collections.abc import AsyncGenerator
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import uvloop
 
@@ -31,12 +37,12 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.live_settings import LiveSettings
 from orchestra.master.parts import MasterParts
 from orchestra.master.processes import connection_handoff
-from orchestra.master.processes.forwarding import Passing
-from orchestra.master.processes.link import Link
+from orchestra.master.processes.forwarding import ControlPlaneForwarder
+from orchestra.master.processes.link import ProcessLink
 from orchestra.master.processes.linked_backend import LinkedAudit, LinkedBackend, LinkedUploads
 from orchestra.master.processes.linked_store import REVISION_BYTES, LinkedStore, SharedRevision
-from orchestra.master.processes.metrics import merged
-from orchestra.master.processes.shared_state import CONTROLLERS, EXCHANGE_SECONDS, View, Welcome
+from orchestra.master.processes.metrics import merge_metrics
+from orchestra.master.processes.shared_state import CONTROLLERS, EXCHANGE_SECONDS, MasterState, StartupInfo
 from orchestra.master.run import STOP_GRACE_SECONDS, assemble, tune_process
 from orchestra.master.settings import MasterSettings
 from orchestra.master.splitting import load_runner
@@ -49,114 +55,123 @@ from orchestra.security.auth.model import MASTER_PREFIX
 log = logs.get_logger("processes")
 
 _PR_SET_PDEATHSIG: Final = 1
-# While the first process is silent, clients are sent to other masters after the first time. A master that is
-# only busy keeps its term for less than the second one.
-_AWAY_ROUNDS: Final = round(1.5 / EXCHANGE_SECONDS)
-_DEPOSED_ROUNDS: Final = round(3.2 / EXCHANGE_SECONDS)
-_SILENT: Final = "the store of this master does not answer"
+# When the parent has been silent for the first of these numbers of exchange intervals, clients are sent to
+# other masters. After the second, the child gives up leadership. That is longer than Raft leaves the
+# leadership with a master that is merely busy.
+_REDIRECT_INTERVALS: Final = round(1.5 / EXCHANGE_SECONDS)
+_STEP_DOWN_INTERVALS: Final = round(3.2 / EXCHANGE_SECONDS)
+_PARENT_SILENT: Final = "the store of this master does not answer"
 
 
 class Child:
-    """One process. Its public methods but `run` are what the first process calls over the link."""
+    """A child process. The parent calls its public methods, except `run`, by name over the link."""
 
     _parts: MasterParts
 
-    def __init__(self, name: str, link: Link, revision: SharedRevision, welcome: Welcome) -> None:
-        settings = welcome.settings
+    def __init__(self, name: str, link: ProcessLink, revision: SharedRevision, startup: StartupInfo) -> None:
+        settings = startup.settings
         self._name = name
         self._link = link
-        self._welcome = welcome
+        self._startup = startup
         self._live = LiveSettings(settings)
         self._stop = asyncio.Event()
-        self._silent_rounds = 0
-        keys = MasterKeys(settings.name, settings.key_file, welcome.hosts, welcome.keys)
+        self._silent_intervals = 0
+        keys = MasterKeys(settings.name, settings.key_file, startup.hosts, startup.keys)
         audit = LinkedAudit(settings.audit, link, MASTER_PREFIX + settings.name)
         self._gate = Gate(keys, settings.caller_limits, audit, trusts_local=settings.trusts_local)
+        # From now on, collect the callers' use of their rate limits, to be shared in `exchange`.
         self._gate.usage.unshared = Charges()
-        self._backend = LinkedBackend(link, LinkedStore(link, revision), self._gate, welcome.view)
+        self._backend = LinkedBackend(link, LinkedStore(link, revision), self._gate, startup.state)
 
-    async def run(self, connections: socket.socket, turns: LoopMonitor) -> None:
-        """Serves until the first process says to stop, or has ended."""
+    async def run(self, connections: socket.socket, loop_monitor: LoopMonitor) -> None:
+        """Serves the connections that arrive on `connections`, until the parent calls `stop`."""
         backend = self._backend
-        welcome = self._welcome
+        startup = self._startup
         async with assemble(
-            backend, self._live, turns, started_seconds=welcome.started_seconds, is_first=False
+            backend, self._live, loop_monitor, started_seconds=startup.started_seconds, is_parent=False
         ) as parts:
             self._parts = parts
             server = parts.server
             supervisor = parts.supervisor
-            parts.port = welcome.port
-            parts.first_actors = lambda: backend.view.actors
-            parts.ends_planned_stop = backend.election.ends_planned_stop
+            parts.port = startup.port
+            parts.parent_actors = lambda: backend.state.actors
+            parts.consume_planned_stop = backend.election.consume_planned_stop
             parts.registry.uploads = LinkedUploads(parts.registry.disk, self._link)
+            # The upload files on the disk belong to the running parent, so they must not be cleaned up.
             parts.registry.disk.has_old_drafts = False
-            parts.network.take(welcome.view.ranges)
+            parts.network.update(startup.state.ranges)
             server.all_metrics = self._all_metrics
             supervisor.start("definitions", parts.objects.defined.run)
             if self._name == CONTROLLERS:
                 runner = await load_runner(parts)
+                # The other processes forward calls for the control plane to this loopback address.
                 address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
                 supervisor.start("control-plane", runner.run)
-                if welcome.has_own_plane:
-                    await runner.warmed.wait()
+                if startup.parent_runs_control_plane:
+                    await runner.caches_filled.wait()
             else:
                 address = ""
-                server.serve_apart(lambda: backend.view.control_address, self._passing())
+                # Calls that need the control plane are forwarded to its process.
+                server.serve_apart(lambda: backend.state.control_address, self._forwarder())
                 await import_in_thread("orchestra.api.rest.assembly")
                 server.rpc.open()
             try:
                 supervisor.start("connections", partial(connection_handoff.receive, connections, server.rpc))
-                await self._link.call("ready", address)
+                await self._link.call("report_ready", address)
                 supervisor.start("silence", self._watch_silence)
                 await self._stop.wait()
             finally:
                 parts.web.stop()
                 await server.stop(STOP_GRACE_SECONDS)
 
-    def _passing(self) -> Passing:
-        return Passing(lambda: self._backend.view.control_address, self._gate.keys.dial_tls)
+    def _forwarder(self) -> ControlPlaneForwarder:
+        return ControlPlaneForwarder(lambda: self._backend.state.control_address, self._gate.keys.dial_tls)
 
     async def _watch_silence(self) -> None:
-        """Gives up the leadership and sends clients away while the first process is silent.
+        """Sends clients to other masters, and then gives up leadership, while the parent is silent.
 
-        It counts rounds and not time, because this process may have been the one that stood still.
+        It counts intervals instead of measuring time, because this process may have been paused itself.
         """
         backend = self._backend
         while True:
             await asyncio.sleep(EXCHANGE_SECONDS)
-            self._silent_rounds += 1
-            if self._silent_rounds == _AWAY_ROUNDS and len(backend.names()) > 1:
-                log.warning(_SILENT)
-                backend.contact.set_problem(_SILENT)
-            elif self._silent_rounds == _DEPOSED_ROUNDS and len(backend.names()) > 1:
-                backend.election.doubted.set()
-                backend.election.take(None)
+            self._silent_intervals += 1
+            if self._silent_intervals == _REDIRECT_INTERVALS and len(backend.names()) > 1:
+                log.warning(_PARENT_SILENT)
+                backend.contact.set_problem(_PARENT_SILENT)
+            elif self._silent_intervals == _STEP_DOWN_INTERVALS and len(backend.names()) > 1:
+                backend.election.leadership_uncertain.set()
+                backend.election.update(None)
 
     async def _all_metrics(self) -> Metrics:
-        return merged(await self._link.call("scrapes"))
+        return merge_metrics(await self._link.call("scrape_all"))
 
-    def take_view(self, view: View) -> None:
-        """Takes the state of the master."""
-        self._silent_rounds = 0
-        self._backend.election.doubted.clear()
-        if view.log_level != self._backend.view.log_level:
-            logging.getLogger().setLevel(view.log_level)
-        self._backend.take(view)
-        self._parts.network.take(view.ranges)
+    def update_state(self, state: MasterState) -> None:
+        """Applies the master's current state, as sent by the parent."""
+        self._silent_intervals = 0
+        self._backend.election.leadership_uncertain.clear()
+        if state.log_level != self._backend.state.log_level:
+            logging.getLogger().setLevel(state.log_level)
+        self._backend.update(state)
+        self._parts.network.update(state.ranges)
 
-    def take_settings(self, settings: MasterSettings) -> None:
-        """Takes reloaded settings."""
+    def update_settings(self, settings: MasterSettings) -> None:
+        """Applies the settings after the parent has reloaded its configuration."""
         self._live.set(settings)
         self._gate.reconfigure(settings.caller_limits, settings.audit)
 
-    async def exchange(self, view: View, charges: Charges) -> Charges:
-        """Takes the state and what callers have used at the other processes. Returns what they used here."""
-        self.take_view(view)
+    async def exchange(self, state: MasterState, charges: Charges) -> Charges:
+        """Receives the parent's heartbeat, and synchronizes the rate limits of callers.
+
+        `charges` are the requests and streams that callers have used at the other processes since the last
+        exchange. Returns what they have used at this process.
+        """
+        self.update_state(state)
         self._gate.usage.add(charges, time.monotonic())
         return self._gate.usage.take_unshared()
 
-    async def reach_trust(self, version: int) -> None:
-        """Returns once this process uses the keys of a version of the Trust record, or newer ones."""
+    async def wait_for_trust_version(self, version: int) -> None:
+        """Waits until this process uses the cluster's keys of at least this version of the Trust record."""
         await self._gate.keys.wait_for_newer(version - 1)
 
     async def scrape(self) -> Metrics:
@@ -164,40 +179,47 @@ class Child:
         return await self._parts.own_metrics()
 
     async def backup_parts(self, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
-        """Yields the images and the volumes for a scheduled backup."""
+        """Yields the chunks of pushed images and of volume data, for a scheduled backup."""
         parts = self._parts.server.backups.parts(images=images, volumes=volumes)
         async with contextlib.aclosing(parts):
             async for part in parts:
                 yield part
 
     def stop(self) -> None:
-        """Begins an orderly stop."""
+        """Begins a graceful stop."""
         self._stop.set()
 
 
 async def _run(name: str, descriptors: list[int]) -> None:
     loop = asyncio.get_running_loop()
-    link = Link()
-    await loop.create_unix_connection(lambda: link, sock=socket.socket(fileno=descriptors[0]))
-    welcome: Welcome = await link.call("welcome")
-    _configure_log(name, welcome.view.log_level)
-    revision = SharedRevision(mmap.mmap(descriptors[2], REVISION_BYTES, access=mmap.ACCESS_READ))
-    child = link.service = Child(name, link, revision, welcome)
+    link_descriptor, connections_descriptor, revision_descriptor = descriptors
+    link = ProcessLink()
+    await loop.create_unix_connection(lambda: link, sock=socket.socket(fileno=link_descriptor))
+    startup: StartupInfo = await link.call("startup_info")
+    _configure_log(name, startup.state.log_level)
+    revision = SharedRevision(mmap.mmap(revision_descriptor, REVISION_BYTES, access=mmap.ACCESS_READ))
+    child = link.service = Child(name, link, revision, startup)
     tune_process()
-    with CycleCollector(), LoopMonitor() as turns, socket.socket(fileno=descriptors[1]) as connections:
-        await first_of(child.run(connections, turns), _exit_when_lost(link))
+    with (
+        CycleCollector(),
+        LoopMonitor() as loop_monitor,
+        socket.socket(fileno=connections_descriptor) as connections,
+    ):
+        await first_of(child.run(connections, loop_monitor), _exit_when_lost(link))
     link.close()
     await link.lost.wait()
 
 
-async def _exit_when_lost(link: Link) -> None:
-    """Ends the process at once, so that its clients go to another master as they do after a kill."""
+async def _exit_when_lost(link: ProcessLink) -> None:
+    """Exits at once when the link closes, so that clients fail over to another master as after a crash."""
     await link.lost.wait()
     os._exit(1)
 
 
 def _configure_log(name: str, level: int) -> None:
-    def add_name(record: Any) -> bool:
+    """Sets up logging, with `process=NAME` in every line."""
+
+    def add_name(record: logging.LogRecord) -> bool:
         record.values = {**(getattr(record, "values", None) or {}), "process": name}
         return True
 
@@ -213,10 +235,11 @@ def main() -> int:
     if version != __version__:
         print(f"this master runs {version}, but {__version__} is installed now: restart it", file=sys.stderr)
         return 1
-    # The link's end stops this process too, but not while it hangs.
+    # Have the kernel kill this process when the parent dies. A hung process would not notice the closed link.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    # A terminal and a service manager signal all processes at once, but the first one stops them in order.
-    # Programs that this one starts would inherit SIG_IGN.
+    # A terminal or a service manager signals all processes at once, but the parent must stop its children in
+    # order. The signals get an empty handler, because programs that this process starts would inherit
+    # SIG_IGN.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: None)
     descriptors = list(map(int, numbers))

@@ -1,17 +1,22 @@
-"""What a master's first process does for one of the others."""
+"""The methods that a master's parent process offers to each of its child processes.
+
+In a master that runs as several processes, only the parent has the store, the leader election, the audit log
+and the table of image uploads. `parent.py` creates a `ParentService` for each child. The child calls its
+methods by name over the link (`link.py`), from `child.py`, `linked_backend.py` and `linked_store.py`.
+"""
 
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from orchestra.api.grpc.members import Members
 from orchestra.images.registry.disk import Draft
 from orchestra.master.parts import MasterParts
-from orchestra.master.processes.link import Link
+from orchestra.master.processes.link import ProcessLink
 from orchestra.master.processes.linked_store import SharedRevision, StoreService
-from orchestra.master.processes.shared_state import Welcome
+from orchestra.master.processes.shared_state import StartupInfo
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.election import LeaderTerm
 from orchestra.store.mvcc.model import Compare
@@ -20,64 +25,75 @@ if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
 
 
-class Family(Protocol):
-    """All processes of the master, as the first one sees them."""
+class ParentProcess(Protocol):
+    """The methods of `parent.Parent` that the service needs. They concern all processes of the master."""
 
-    def welcome(self) -> Welcome: ...
+    def startup_info(self) -> StartupInfo: ...
 
-    def tell_view(self) -> None: ...
+    def broadcast_state(self) -> None: ...
 
-    async def fresh_term(self) -> LeaderTerm: ...
+    async def wait_for_unused_term(self) -> LeaderTerm: ...
 
-    async def scrapes(self) -> "dict[str, Metrics]": ...
+    async def scrape_all(self) -> "dict[str, Metrics]": ...
 
 
-class Served(StoreService):
-    """The service of the first process at its end of a link. `linked_backend.py` has its callers."""
+class ParentService(StoreService):
+    """Serves one child: the store's methods, which it inherits, and everything else that the child needs."""
 
-    def __init__(self, parts: MasterParts, family: Family, link: Link, revision: SharedRevision) -> None:
+    def __init__(
+        self, parts: MasterParts, parent: ParentProcess, link: ProcessLink, revision: SharedRevision
+    ) -> None:
         super().__init__(parts.backend.store, link, revision)
         assert parts.backend.members is not None
         self._members: Members = parts.backend.members
         self._parts = parts
-        self._family = family
+        self._parent = parent
         self._term: LeaderTerm | None = None
         self._uploads = parts.registry.uploads
-        # The drafts that the process has borrowed, each with what gives it back.
-        self._loans: dict[str, tuple[Draft, contextlib.AsyncExitStack]] = {}
-        # Its result is the address at which the process takes calls of the others, if it has one.
+        # The image uploads that the child is writing to, by id: the partial file, and the exit stack whose
+        # closing unlocks the upload.
+        self._locked_uploads: dict[str, tuple[Draft, contextlib.AsyncExitStack]] = {}
+        # Completes when the child is ready, with the address at which its control plane accepts calls, or ""
+        # for an API process.
         self.is_ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self.scrapes = family.scrapes
+        # The child calls these attributes like methods.
+        self.scrape_all = parent.scrape_all
         self.live_addresses = parts.backend.live_addresses
         self.begin_upload = self._uploads.begin
         self.end_upload = self._uploads.end
         self.add_audit_line = parts.backend.gate.audit.add_line
         self.set_cold = parts.backend.set_cold
 
-    async def welcome(self) -> Welcome:
-        """Returns what the process needs to start."""
-        return self._family.welcome()
+    async def startup_info(self) -> StartupInfo:
+        """Returns what the child needs to start."""
+        return self._parent.startup_info()
 
-    async def ready(self, address: str) -> None:
-        """Takes the news that the process serves."""
+    async def report_ready(self, address: str) -> None:
+        """Records that the child is ready to serve."""
         self.is_ready.set_result(address)
 
-    async def won(self) -> tuple[Sequence[Compare], bool]:
-        """Waits for a term, and returns its guards and whether it is the first after a planned stop."""
-        await asyncio.shield(self.is_ready)
-        self._term = await self._family.fresh_term()
-        self._family.tell_view()
-        return self._term.guards, self._parts.ends_planned_stop()
+    async def wait_for_term(self) -> tuple[Sequence[Compare], bool]:
+        """Waits until this master leads, in a term of leadership that no control plane has used yet.
 
-    async def term_over(self) -> None:
-        """Returns when the term that `won` has last returned is over."""
+        Returns the comparisons that fence the term's writes, and whether the term is the first after a
+        graceful stop of all masters.
+        """
+        await asyncio.shield(self.is_ready)
+        self._term = await self._parent.wait_for_unused_term()
+        self._parent.broadcast_state()
+        return self._term.guards, self._parts.consume_planned_stop()
+
+    async def wait_for_term_end(self) -> None:
+        """Returns when the term that `wait_for_term` has last returned is over."""
         assert self._term is not None
         await self._term.over()
 
-    async def change_members(self, how: str, request: Any) -> api.MembersResponse:
-        """Calls a method of Members. All processes know the result before its caller does."""
-        response: api.MembersResponse = await getattr(self._members, how)(request)
-        self._family.tell_view()
+    async def change_members(
+        self, method_name: str, request: api.AddMemberRequest | api.MemberRequest
+    ) -> api.MembersResponse:
+        """Calls a method of `Members` by name. All children get the new members before the response."""
+        response: api.MembersResponse = await getattr(self._members, method_name)(request)
+        self._parent.broadcast_state()
         return response
 
     async def snapshot(self) -> AsyncGenerator[bytes, None]:
@@ -86,16 +102,19 @@ class Served(StoreService):
             yield chunk
 
     async def lend_upload(self, repository: str, id_: str) -> AsyncGenerator[tuple[Path, int], None]:
-        """Yields the file and the size of an upload. The loan ends with the stream, or with its return."""
+        """Locks an image upload for the child, and yields the path and the size of its partial file.
+
+        The lock is released by `return_upload`, or when the stream ends, for example because the child died.
+        """
         async with contextlib.AsyncExitStack() as stack:
             draft = await stack.enter_async_context(self._uploads.use(repository, id_))
-            self._loans[id_] = draft, stack
-            stack.callback(self._loans.pop, id_)
+            self._locked_uploads[id_] = draft, stack
+            stack.callback(self._locked_uploads.pop, id_)
             yield draft.path, draft.size
             await asyncio.Event().wait()
 
     async def return_upload(self, id_: str, size: int) -> None:
-        """Ends a loan, after which the upload has this size."""
-        draft, stack = self._loans[id_]
+        """Unlocks an upload. `size` is the size of its file after the child's writes."""
+        draft, stack = self._locked_uploads[id_]
         draft.has_grown_to(size)
         await stack.aclose()

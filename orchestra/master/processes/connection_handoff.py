@@ -1,4 +1,8 @@
-"""Hands accepted connections from a master's first process to another one, with their first bytes."""
+"""Passes accepted client connections from a master's parent process to a child process.
+
+The parent reads the first bytes of a connection to choose a child (`parent.py`). It then sends the file
+descriptor and those bytes over a Unix socket, and the child's server continues from there (`child.py`).
+"""
 
 import asyncio
 import socket
@@ -13,25 +17,28 @@ log = get_logger("processes")
 
 # The most that one read of a socket returns.
 FIRST_BYTES_MAX: Final = 256 << 10
+# How a TLS handshake and a plain HTTP/2 connection begin.
 _TLS: Final = b"\x16"
 _HTTP2: Final = b"PRI "
-_MACHINE: Final = bytes([len(MACHINE_PROTOCOL)]) + MACHINE_PROTOCOL.encode()
+# The ALPN protocol name, with its length prefix, that agents and masters offer in their TLS ClientHello.
+_MACHINE_ALPN: Final = bytes([len(MACHINE_PROTOCOL)]) + MACHINE_PROTOCOL.encode()
 
 
-def is_of_machine(first: bytes, is_secure: bool) -> bool:
-    """Whether a connection begins as that of an agent or a master. In an open cluster all of gRPC's do.
+def is_from_agent_or_master(first_bytes: bytes, is_secure: bool) -> bool:
+    """Returns whether a connection looks like that of an agent or a master.
 
-    That only chooses a process, and each of them checks every caller. So it need not parse the TLS hello.
+    In a cluster without TLS, every gRPC connection does. The result only chooses a process, and each process
+    authenticates every caller. So a substring search is enough, and the ClientHello need not be parsed.
     """
-    if first.startswith(_TLS):
-        return _MACHINE in first
-    return not is_secure and first.startswith(_HTTP2)
+    if first_bytes.startswith(_TLS):
+        return _MACHINE_ALPN in first_bytes
+    return not is_secure and first_bytes.startswith(_HTTP2)
 
 
-def send(to: socket.socket, transport: asyncio.BaseTransport, first: bytes) -> bool:
-    """Sends a connection, and returns whether that has worked. The other process may be busy or gone."""
+def send(child_socket: socket.socket, transport: asyncio.BaseTransport, first_bytes: bytes) -> bool:
+    """Sends a connection to a child, and returns whether that worked. The child may be busy or dead."""
     try:
-        socket.send_fds(to, [first], [transport.get_extra_info("socket").fileno()])
+        socket.send_fds(child_socket, [first_bytes], [transport.get_extra_info("socket").fileno()])
     except OSError as error:
         log.debug("cannot hand a connection to another process", why=error)
         return False
@@ -39,7 +46,7 @@ def send(to: socket.socket, transport: asyncio.BaseTransport, first: bytes) -> b
 
 
 async def receive(source: socket.socket, server: RpcServer) -> None:
-    """Has the server take each connection that arrives, until the first process closes the socket."""
+    """Passes each connection that arrives on `source` to the server, until the parent closes the socket."""
     loop = asyncio.get_running_loop()
     readable = asyncio.Event()
     engine = server.engine
@@ -47,7 +54,7 @@ async def receive(source: socket.socket, server: RpcServer) -> None:
     source.setblocking(False)
     while True:
         try:
-            first, descriptors, _, _ = socket.recv_fds(source, FIRST_BYTES_MAX, 1)
+            first_bytes, descriptors, _, _ = socket.recv_fds(source, FIRST_BYTES_MAX, 1)
         except BlockingIOError:
             readable.clear()
             loop.add_reader(source.fileno(), readable.set)
@@ -56,14 +63,14 @@ async def receive(source: socket.socket, server: RpcServer) -> None:
             finally:
                 loop.remove_reader(source.fileno())
             continue
-        if not first:
+        if not first_bytes:
             return
         # There is no descriptor if this process has too many open files. The client is disconnected then.
         for descriptor in descriptors:
             connected = socket.socket(fileno=descriptor)
             connected.set_inheritable(False)
             try:
-                await engine.adopt(connected, first)
+                await engine.adopt(connected, first_bytes)
             except OSError as error:
-                log.debug("a connection has ended on its way", why=error)
+                log.debug("a connection has closed during its handoff", why=error)
                 connected.close()

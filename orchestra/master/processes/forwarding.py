@@ -1,7 +1,8 @@
-"""Passes calls on to the process that runs the control plane, if they have come to another one.
+"""Forwards gRPC calls for the control plane to its process, in a master that runs as several processes.
 
-Agents and masters normally connect to that process itself. Those of an older version, and those
-that were connected before the master split, have not.
+Agents and other masters normally connect straight to the process with the control plane. Those of an older
+version, and those that connected before the master split, arrive at the parent or at an API process instead.
+`parent.py` and `child.py` install a `ControlPlaneForwarder` in the API server of these processes.
 """
 
 import asyncio
@@ -9,6 +10,8 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import Any, Final
+
+from google.protobuf.message import Message
 
 from orchestra.aio.rpc.channel import TlsFor, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Method, Tls
@@ -18,50 +21,55 @@ from orchestra.base.errors import Unavailable
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.security.access.calls import CALLER
 
-_AGENTS: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}/"
-_OWN_METADATA: Final = "orchestra-"
+_AGENTS_PATH_PREFIX: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}/"
+# Only metadata whose key has this prefix is forwarded.
+_METADATA_PREFIX: Final = "orchestra-"
 _RETRY_MS: Final = 100
 
 
-class Passing:
-    """A route for ApiServer.detour. The call goes on in its caller's name, and ends as its caller ends it.
+class ControlPlaneForwarder:
+    """Chooses the handler of each call: the local handler, or a proxy to the control plane's process.
 
-    So the control plane tells an orderly end from a broken stream, as it does without this hop.
-    `address` returns where the control plane takes calls, or "".
+    A forwarded call impersonates its caller, and is closed or cancelled as the caller's call is. So the
+    control plane can distinguish a graceful close from a broken stream, as it can without this hop.
+    `address` returns the address at which the control plane accepts calls, or "" while it does not run.
     """
 
     def __init__(self, address: Callable[[], str], tls: TlsFor) -> None:
         self._address = address
         self._tls = tls
         self._channel: Channel | None = None
-        self._dialled: tuple[str, Tls | None] = "", None
+        # The address and the TLS settings with which `_channel` was opened.
+        self._channel_key: tuple[str, Tls | None] = "", None
 
     def __call__(self, method: Method, context: Context) -> Callable[[Any, Context], Awaitable[Any]]:
-        """Returns what serves a call: the method itself, unless the call is for the control plane."""
-        if method.path.startswith(_AGENTS) or FORWARDED_BY in dict(context.invocation_metadata()):
-            return partial(self._pass, method)
+        """Returns the handler for a call. Calls of agents, and calls from other masters, are forwarded."""
+        if method.path.startswith(_AGENTS_PATH_PREFIX) or FORWARDED_BY in dict(context.invocation_metadata()):
+            return partial(self._forward, method)
         return method.handler
 
-    def _open(self, address: str) -> Channel:
-        if self._channel is None or (address, self._tls(address)) != self._dialled:
+    def _channel_to(self, address: str) -> Channel:
+        if self._channel is None or (address, self._tls(address)) != self._channel_key:
             # The former channel closes by itself once its last call has ended.
-            self._dialled = address, self._tls(address)
-            self._channel = open_channel(address, tls=self._dialled[1])
+            self._channel_key = address, self._tls(address)
+            self._channel = open_channel(address, tls=self._channel_key[1])
         return self._channel
 
-    async def _pass(self, method: Method, request: Any, context: Context) -> Any:
+    async def _forward(self, method: Method, request: Any, context: Context) -> Any:
         if not (address := self._address()):
             await _refuse(context, not_done=True)
-        channel = self._open(address)
+        channel = self._channel_to(address)
         user = CALLER.get().user
-        kept = [each for each in context.invocation_metadata() if each[0].startswith(_OWN_METADATA)]
+        metadata = [each for each in context.invocation_metadata() if each[0].startswith(_METADATA_PREFIX)]
         options = {
             "timeout": context.time_remaining(),
-            "metadata": (*kept, *impersonation_metadata(user.name, user.groups)),
+            "metadata": (*metadata, *impersonation_metadata(user.name, user.groups)),
         }
-        # A stream of one request is a unary request on the wire, and likewise for responses.
+        # On the wire, a unary request or response is a stream of one message. So this serves all four kinds.
         call = channel.stream_stream(method.path, _encoded)(**options)
-        sending = asyncio.ensure_future(_send(request if method.streams_requests else _one(request), call))
+        sending = asyncio.ensure_future(
+            _send(request if method.streams_requests else _stream_of_one(request), call)
+        )
         try:
             last = None
             async for last in call:
@@ -78,16 +86,16 @@ class Passing:
             sending.cancel()
 
 
-def _encoded(message: Any) -> bytes:
+def _encoded(message: "bytes | Message") -> bytes:
     return message if isinstance(message, bytes) else message.SerializeToString()
 
 
-async def _one(request: Any) -> AsyncIterator[Any]:
+async def _stream_of_one(request: object) -> AsyncIterator[object]:
     yield request
 
 
-async def _send(requests: AsyncIterator[Any], call: Call) -> None:
-    # Whichever stream breaks, `_pass` hears of it too: its read fails, or its task is cancelled.
+async def _send(requests: AsyncIterator[object], call: Call) -> None:
+    # If either stream breaks, `_forward` notices that too: its read fails, or its task is cancelled.
     with contextlib.suppress(CallError):
         async for request in requests:
             await call.write(request)
@@ -95,5 +103,6 @@ async def _send(requests: AsyncIterator[Any], call: Call) -> None:
 
 
 async def _refuse(context: Context, *, not_done: bool) -> None:
+    """Fails the call as Unavailable. `not_done` tells the client that it certainly had no effect."""
     why = "the control plane of this master does not run now; retry"
     await abort(context, Unavailable(why, retry_after_ms=_RETRY_MS, not_done=not_done))

@@ -1,7 +1,10 @@
-"""The link between a master's first process and one that it has started: calls in both directions.
+"""The link: remote procedure calls in both directions between a master's parent process and one child.
 
-It runs over a socket pair that only these two hold, so it needs no credentials and can carry pickled values.
-All messages of one turn of the loop share one pickle and one system call.
+It runs over a socket pair that only these two processes hold, so it needs no credentials and can carry
+pickled values. All messages of one event loop iteration are sent as one frame, with one pickle and one system
+call. A frame is an 8-byte length, followed by the pickled pair (trailer, list of messages).
+
+Methods are called by name, so a renamed method of a service must be renamed in its callers' strings too.
 """
 
 import asyncio
@@ -23,17 +26,28 @@ from orchestra.store.mvcc import model
 log = get_logger("processes")
 
 _LENGTH: Final = struct.Struct("=Q")
-# What the caller sends, and what the other end answers.
-_TELL, _CALL, _OPEN, _MORE, _CANCEL, _ITEM, _DONE, _FAILED = range(8)
-_GONE: Final = "another process of this master has ended"
+# A message is a tuple that begins with its kind and the id of its call or stream. The caller sends:
+#   (_NOTIFY, 0, method, arguments)   calls a function, without a response
+#   (_CALL, id, method, arguments)    awaits a coroutine
+#   (_OPEN, id, method, arguments)    starts an async generator
+#   (_MORE, id)                       requests the generator's next item
+#   (_CANCEL, id)                     cancels the coroutine or the generator
+# The peer answers:
+#   (_ITEM, id, item)                 an item of the generator
+#   (_DONE, id, result)               the coroutine's result, or the end of the generator
+#   (_FAILED, id, (class, args, attributes))   an exception
+_NOTIFY, _CALL, _OPEN, _MORE, _CANCEL, _ITEM, _DONE, _FAILED = range(8)
+_PEER_EXITED: Final = "another process of this master has ended"
 
 
 def _reducer(cls: type) -> Callable[[Any], tuple[type, Any]]:
+    """Returns a pickle reducer that rebuilds a dataclass from the tuple of its field values."""
     values = attrgetter(*(each.name for each in dataclasses.fields(cls)))
     return lambda value: (cls, values(value))
 
 
-# Pickle's own way with a dataclass that has slots takes three times as long.
+# Reducers for the store's dataclasses. Pickle's default for a dataclass with slots takes three times as long.
+# Classes with one field are left out, because `attrgetter` returns no tuple for them.
 _REDUCERS: Final = {
     cls: _reducer(cls)
     for cls in (WatchBatch, *vars(model).values())
@@ -41,13 +55,14 @@ _REDUCERS: Final = {
 }
 
 
-class Stream:
-    """The items that a generator at the other end yields. Bound: it sends one ahead of the reader."""
+class LinkStream:
+    """An async iterator over the items of a generator in the peer, which stays at most one item ahead."""
 
-    def __init__(self, link: "Link", id_: int) -> None:
+    def __init__(self, link: "ProcessLink", id_: int) -> None:
         self.id = id_
         self._link = link
         self._items: list[Any] = []
+        # What iteration raises after the last item: an error, or StopAsyncIteration. None while open.
         self._end: BaseException | None = None
         self._waiter: asyncio.Future[None] | None = None
 
@@ -69,18 +84,18 @@ class Stream:
         return bool(self._items)
 
     def put(self, item: Any) -> None:
-        """Takes an item from the link."""
+        """Adds an item that has arrived over the link."""
         self._items.append(item)
         self._wake()
 
     def end(self, error: BaseException) -> None:
-        """Takes the error that follows the last item."""
+        """Ends the stream. Iteration raises `error` after the last item."""
         self._end = error
         self._wake()
 
     def close(self) -> None:
-        """Ends the generator and a waiting iteration. Safe to call twice."""
-        self._link.give_up(self.id)
+        """Cancels the peer's generator, and ends an iteration that is waiting. Safe to call twice."""
+        self._link.cancel(self.id)
         self._items.clear()
         self.end(StopAsyncIteration())
 
@@ -89,74 +104,77 @@ class Stream:
             self._waiter.set_result(None)
 
 
-class Link(asyncio.Protocol):
-    """One end of a link. The other end calls the methods of `service`.
+class ProcessLink(asyncio.Protocol):
+    """One side of a link. It calls the peer's service, and serves the peer's calls with `service`.
 
-    Those are plain functions for `tell`, coroutines for `call`, and async generators for `open`. Errors of
-    Orchestra keep their class. Once the link is lost, every call raises StoreUnavailable.
+    A service has plain functions for `notify`, coroutines for `call`, and async generators for `open_stream`.
+    An OrchestraError or OSError keeps its class on the way to the caller. Once the link is lost, every call
+    raises StoreUnavailable.
     """
 
     def __init__(self, service: object = None) -> None:
         self.service = service
-        # Each frame carries what `mark` returns at its sending. The other end's `take_mark` gets it.
-        self.mark: Callable[[], Any] = lambda: None
-        self.take_mark: Callable[[Any], None] = lambda mark: None
+        # Each frame carries a trailer: what `make_trailer` returns when the frame is sent. Unless that is
+        # None, the peer passes it to `on_trailer` after the frame's messages. See `linked_store.py`.
+        self.make_trailer: Callable[[], Any] = lambda: None
+        self.on_trailer: Callable[[Any], None] = lambda trailer: None
         self.lost = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._outgoing: list[tuple[Any, ...]] = []
         self._received = bytearray()
         self._ids = itertools.count(1)
-        # This end's calls and streams, by id.
+        # The pending calls and open streams that this side has started, by id.
         self._calls: dict[int, asyncio.Future[Any]] = {}
-        self._streams: dict[int, Stream] = {}
-        # The tasks that serve the other end's, and the waits of its streams for their readers.
+        self._streams: dict[int, LinkStream] = {}
+        # The tasks that serve the peer's calls and streams, by the peer's id.
         self._serving: dict[int, asyncio.Task[None]] = {}
+        # For each stream served here: a future that completes when the peer has read the last item sent.
         self._unread: dict[int, asyncio.Future[None]] = {}
 
-    def tell(self, method: str, *arguments: Any) -> None:
-        """Calls a method without waiting for an answer."""
-        self.send((_TELL, 0, method, arguments))
+    def notify(self, method: str, *arguments: object) -> None:
+        """Calls a method of the peer without waiting for a response."""
+        self.send((_NOTIFY, 0, method, arguments))
 
-    async def call(self, method: str, *arguments: Any) -> Any:
-        """Returns what a method returns. Cancelling the caller cancels the method."""
+    async def call(self, method: str, *arguments: object) -> Any:
+        """Calls a method of the peer, and returns its result. Cancelling the caller cancels the method."""
         if self.lost.is_set():
-            raise StoreUnavailable(_GONE)
+            raise StoreUnavailable(_PEER_EXITED)
         id_ = next(self._ids)
         answer = self._calls[id_] = self._loop.create_future()
         self.send((_CALL, id_, method, arguments))
         try:
             return await answer
         except asyncio.CancelledError:
-            self.give_up(id_)
+            self.cancel(id_)
             raise
 
-    def open(self, method: str, *arguments: Any) -> Stream:
-        """Starts a generator. Close the stream unless it has been read to its end."""
-        stream = Stream(self, next(self._ids))
+    def open_stream(self, method: str, *arguments: object) -> LinkStream:
+        """Starts a generator in the peer. The caller must close the stream, or read it to its end."""
+        stream = LinkStream(self, next(self._ids))
         if self.lost.is_set():
-            stream.end(StoreUnavailable(_GONE))
+            stream.end(StoreUnavailable(_PEER_EXITED))
         else:
             self._streams[stream.id] = stream
             self.send((_OPEN, stream.id, method, arguments))
         return stream
 
-    async def items(self, method: str, *arguments: Any) -> AsyncGenerator[Any, None]:
-        """Yields what a generator at the other end yields."""
-        stream = self.open(method, *arguments)
+    async def items(self, method: str, *arguments: object) -> AsyncGenerator[Any, None]:
+        """Yields the items of a generator in the peer, and closes the stream afterwards."""
+        stream = self.open_stream(method, *arguments)
         try:
             async for item in stream:
                 yield item
         finally:
             stream.close()
 
-    def give_up(self, id_: int) -> None:
-        """Cancels a call or a stream of this end, unless it has ended."""
+    def cancel(self, id_: int) -> None:
+        """Cancels a call or a stream that this side has started, unless it has ended."""
         if self._calls.pop(id_, None) or self._streams.pop(id_, None):
             self.send((_CANCEL, id_))
 
     def send(self, message: tuple[Any, ...]) -> None:
-        """Queues a message until the end of this turn."""
+        """Queues a message. The queue is sent in the next event loop iteration."""
         if not self._outgoing:
             self._loop.call_soon(self._flush)
         self._outgoing.append(message)
@@ -176,12 +194,12 @@ class Link(asyncio.Protocol):
         pickler = pickle.Pickler(frame, pickle.HIGHEST_PROTOCOL)
         pickler.dispatch_table = _REDUCERS
         try:
-            pickler.dump((self.mark(), messages))
+            pickler.dump((self.make_trailer(), messages))
         except Exception:
-            # Callers would wait for these messages for ever. A lost link restarts the other process.
+            # Callers would wait for these messages forever. Dropping the link restarts the child process.
             self._transport.abort()
             raise
-        size = frame.tell() - _LENGTH.size
+        size = frame.notify() - _LENGTH.size
         frame.seek(0)
         frame.write(_LENGTH.pack(size))
         self._transport.write(frame.getvalue())
@@ -192,7 +210,7 @@ class Link(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self.lost.set()
         for id_ in (*self._calls, *self._streams):
-            self._end(id_, StoreUnavailable(_GONE))
+            self._end(id_, StoreUnavailable(_PEER_EXITED))
         for task in self._serving.values():
             task.cancel()
 
@@ -204,16 +222,20 @@ class Link(asyncio.Protocol):
             if len(received) < end:
                 return
             with memoryview(received) as view:
-                mark, messages = pickle.loads(view[_LENGTH.size : end])
+                trailer, messages = pickle.loads(view[_LENGTH.size : end])
             del received[:end]
             for message in messages:
-                self._take(*message)
-            if mark is not None:
-                self.take_mark(mark)
+                self._handle_message(*message)
+            if trailer is not None:
+                self.on_trailer(trailer)
 
-    def _take(self, kind: int, id_: int, value: Any = None, arguments: tuple[Any, ...] = ()) -> None:
+    def _handle_message(
+        self, kind: int, id_: int, value: Any = None, arguments: tuple[Any, ...] = ()
+    ) -> None:
+        """Handles one message. Its format is described at the top of this module."""
         if kind == _DONE:
             if (answer := self._calls.pop(id_, None)) is None:
+                # The id is that of a stream, or of a call that was cancelled.
                 self._end(id_, StopAsyncIteration())
             elif not answer.done():
                 answer.set_result(value)
@@ -226,33 +248,42 @@ class Link(asyncio.Protocol):
             unread = self._unread.pop(id_, None)
             if unread is not None and not unread.done():
                 unread.set_result(None)
-        elif kind == _TELL:
-            # It runs after the tasks of earlier messages have begun.
+        elif kind == _NOTIFY:
+            # Deferred, so that the tasks of earlier messages start first.
             self._loop.call_soon(getattr(self.service, value), *arguments)
         elif kind == _CANCEL:
             if (task := self._serving.get(id_)) is not None:
-                # A write that was sent before is proposed before, as it would be in one process.
+                # Deferred, so that the task starts first. A write that was sent before its cancellation is
+                # then still proposed to the store, as it would be in a single process.
                 self._loop.call_soon(task.cancel)
         else:
-            # The constructors of errors take other arguments than those that they keep.
+            # _FAILED. Bypass the constructor, whose parameters may differ from the exception's `args`.
             cls, args, fields = value
             error = cls.__new__(cls, *args)
             vars(error).update(fields)
             self._end(id_, error)
 
     def _end(self, id_: int, error: BaseException) -> None:
+        """Ends a stream, or fails a call, with `error`."""
         if (stream := self._streams.pop(id_, None)) is not None:
             stream.end(error)
-        elif (answer := self._calls.pop(id_, None)) is not None and not answer.done():
+            return
+        answer = self._calls.pop(id_, None)
+        if answer is not None and not answer.done():
             answer.set_exception(error)
 
     async def _serve(self, kind: int, id_: int, method: str, arguments: tuple[Any, ...]) -> None:
         try:
             work = getattr(self.service, method)(*arguments)
-            self.send((_DONE, id_, await (work if kind == _CALL else self._send_items(id_, work))))
+            if kind == _CALL:
+                result = await work
+            else:
+                await self._send_items(id_, work)
+                result = None
+            self.send((_DONE, id_, result))
         except (OrchestraError, OSError) as error:
             self.send((_FAILED, id_, (type(error), error.args, vars(error))))
-        except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
+        except Exception as error:  # noqa: BLE001 - the caller must get a response whatever went wrong
             log.error("internal error in a call of another process", error, method=method)
             failure = InternalError("an internal error: see the master's log")
             self.send((_FAILED, id_, (InternalError, failure.args, vars(failure))))

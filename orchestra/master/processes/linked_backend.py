@@ -1,4 +1,10 @@
-"""The StoreBackend of a process that the master's first process has started."""
+"""The `StoreBackend` of a child process, in a master that runs as several processes.
+
+Only the parent process has the store, the leader election, the Raft membership, the audit log and the table
+of image uploads. Each `Linked...` class here stands in for one of them in a child. It calls the parent's
+`child_services.ParentService` over the link (`link.py`), or reads the `MasterState` that the parent sends
+regularly. `child.py` creates these objects.
+"""
 
 import asyncio
 import contextlib
@@ -12,8 +18,8 @@ from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
 from orchestra.images.registry.disk import Disk, Draft
 from orchestra.images.registry.uploads import Uploads
-from orchestra.master.processes.link import Link
-from orchestra.master.processes.shared_state import View
+from orchestra.master.processes.link import ProcessLink
+from orchestra.master.processes.shared_state import MasterState
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.filters.audit import AuditLog, AuditSettings
 from orchestra.security.access.filters.gate import Gate
@@ -28,65 +34,71 @@ from orchestra.store.replication.health import GroupContact
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
 
-# The uploads whose running digest a process remembers. Others are read again at their end.
+# For this many uploads, a process remembers the running SHA-256 of the partial file. The file of any other
+# upload is read again when the upload completes.
 _DRAFTS_MAX: Final = 64
 
 
 class LinkedTerm:
-    """A LeaderTerm that the first process has won, and has given to this one."""
+    """A LeaderTerm (a period of leadership) that the parent has won, and has assigned to this child.
 
-    def __init__(self, link: Link, guards: Sequence[Compare], doubted: asyncio.Event) -> None:
+    `guards` are the comparisons that make the store reject a write after the term has ended.
+    """
+
+    def __init__(
+        self, link: ProcessLink, guards: Sequence[Compare], leadership_uncertain: asyncio.Event
+    ) -> None:
         self.guards = guards
         self._link = link
-        self._doubted = doubted
+        self._leadership_uncertain = leadership_uncertain
 
     async def over(self) -> None:
-        """Returns when the term has ended, or when the first process is too silent to tell."""
-        await first_of(self._link.call("term_over"), self._doubted.wait())
+        """Returns when the term has ended, or when the parent has been silent for too long to be sure."""
+        await first_of(self._link.call("wait_for_term_end"), self._leadership_uncertain.wait())
 
 
 class LinkedElection:
-    """A LeaderElection that follows the one of the first process."""
+    """A LeaderElection that mirrors the parent's election."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: ProcessLink) -> None:
         self.leader: Leader | None = None
-        # It is set while the first process is silent.
-        self.doubted = asyncio.Event()
+        # Set while the parent has been silent for so long that another master may lead.
+        self.leadership_uncertain = asyncio.Event()
         self._link = link
         self._changed = asyncio.Event()
         self._is_after_planned_stop = False
 
-    def take(self, leader: Leader | None) -> None:
-        """Takes the leader that the first process knows."""
+    def update(self, leader: Leader | None) -> None:
+        """Sets the current leader, and wakes the callers of `changed` if it differs."""
         if leader != self.leader:
             self.leader = leader
             self._changed.set()
             self._changed = asyncio.Event()
 
     async def won(self) -> LinkedTerm:
-        """Waits until this master leads, in a term that no other control plane has had."""
-        guards, self._is_after_planned_stop = await self._link.call("won")
-        return LinkedTerm(self._link, guards, self.doubted)
+        """Waits until this master leads, in a term that no other control plane has used."""
+        guards, self._is_after_planned_stop = await self._link.call("wait_for_term")
+        return LinkedTerm(self._link, guards, self.leadership_uncertain)
 
     async def changed(self) -> None:
         """Waits until `leader` changes."""
         await self._changed.wait()
 
-    def ends_planned_stop(self) -> bool:
-        """Returns what PlannedStop.ends has said of the last term."""
+    def consume_planned_stop(self) -> bool:
+        """Returns whether the last term won is the first after a graceful stop. See `planned_stop.py`."""
         return self._is_after_planned_stop
 
 
 class LinkedMembers(Members):
-    """The members of the masters' group, which the first process lists and changes."""
+    """The members of the masters' Raft group. The parent lists and changes them."""
 
-    def __init__(self, link: Link, view: Callable[[], View]) -> None:
+    def __init__(self, link: ProcessLink, state: Callable[[], MasterState]) -> None:
         self._link = link
-        self._view = view
+        self._state = state
 
     def listed(self) -> api.MembersResponse:
-        """All members, as the first process has last told them."""
-        return self._view().members
+        """Returns all members, as the parent has last reported them."""
+        return self._state().members
 
     async def add(self, request: api.AddMemberRequest) -> api.MembersResponse:
         """Adds a member."""
@@ -105,24 +117,26 @@ class LinkedMembers(Members):
         return await self._change("move_leader", request)
 
     def snapshot(self) -> AsyncIterator[bytes]:
-        """The bytes of a backup file."""
+        """Returns the chunks of a backup file of the store."""
         return self._link.items("snapshot")
 
-    async def _change(self, how: str, request: Any) -> api.MembersResponse:
-        response: api.MembersResponse = await self._link.call("change_members", how, request)
+    async def _change(
+        self, method_name: str, request: api.AddMemberRequest | api.MemberRequest
+    ) -> api.MembersResponse:
+        response: api.MembersResponse = await self._link.call("change_members", method_name, request)
         return response
 
 
 class LinkedAudit(AuditLog):
-    """Sends its records to the first process, which alone writes and rotates the file.
+    """An audit log that sends its records to the parent, which alone writes and rotates the file.
 
-    `sibling` is the user that the master's other processes call as. They have recorded those calls.
+    `master_user` is the user as which this master's processes forward calls to each other.
     """
 
-    def __init__(self, settings: AuditSettings, link: Link, sibling: str) -> None:
+    def __init__(self, settings: AuditSettings, link: ProcessLink, master_user: str) -> None:
         super().__init__(settings)
         self._link = link
-        self._sibling = sibling
+        self._master_user = master_user
 
     def record(
         self,
@@ -134,19 +148,19 @@ class LinkedAudit(AuditLog):
         code: str,
         more: Mapping[str, Any],
     ) -> None:
-        """Sends the event for one call."""
-        if user.name != self._sibling or acts_as == user:
+        """Records a call, unless another process of this master has recorded and then forwarded it."""
+        if user.name != self._master_user or acts_as == user:
             super().record(method, source, user, acts_as, asked, code, more)
 
     def add_line(self, line: bytes) -> None:
-        """Sends an encoded record."""
-        self._link.tell("add_audit_line", line)
+        """Sends an encoded record to the parent."""
+        self._link.notify("add_audit_line", line)
 
 
 class LinkedUploads(Uploads):
-    """The master's uploads, which its first process keeps track of: each request may come to another one."""
+    """The image uploads in progress. The parent tracks them, as each request may reach a different child."""
 
-    def __init__(self, disk: Disk, link: Link) -> None:
+    def __init__(self, disk: Disk, link: ProcessLink) -> None:
         super().__init__(disk)
         self._link = link
         self._drafts: dict[Path, Draft] = {}
@@ -157,8 +171,11 @@ class LinkedUploads(Uploads):
 
     @contextlib.asynccontextmanager
     async def use(self, repository: str, id_: str) -> AsyncIterator[Draft]:
-        """Borrows an upload's draft. A disk error ends the upload. Raises: Refusal."""
-        loan = self._link.open("lend_upload", repository, id_)
+        """Locks an upload at the parent, and yields its partial file. A disk error ends the upload.
+
+        Raises: RegistryApiError.
+        """
+        loan = self._link.open_stream("lend_upload", repository, id_)
         draft = None
         try:
             path, size = await anext(loan)
@@ -178,40 +195,40 @@ class LinkedUploads(Uploads):
                 loan.close()
 
     async def end(self, id_: str) -> None:
-        """Closes an upload, and deletes its draft."""
+        """Closes an upload, and deletes its partial file."""
         await self._link.call("end_upload", id_)
 
 
 class LinkedBackend:
-    """A StoreBackend without a store. What a store needs in the background, the first process does."""
+    """A StoreBackend that forwards to the parent, which also runs the store's background tasks."""
 
-    def __init__(self, link: Link, store: Store, gate: Gate, view: View) -> None:
+    def __init__(self, link: ProcessLink, store: Store, gate: Gate, state: MasterState) -> None:
         self.store = store
         self.gate = gate
         self.election = LinkedElection(link)
-        self.members = LinkedMembers(link, lambda: self.view)
+        self.members = LinkedMembers(link, lambda: self.state)
         self.contact = GroupContact()
         self._link = link
-        self.take(view)
+        self.update(state)
 
-    def take(self, view: View) -> None:
-        """Takes what the first process tells."""
-        self.view = view
-        self.election.take(view.leader)
-        self.contact.set_problem(view.problem)
+    def update(self, state: MasterState) -> None:
+        """Applies the master's current state, as sent by the parent."""
+        self.state = state
+        self.election.update(state.leader)
+        self.contact.set_problem(state.problem)
 
     @property
     def disk_bytes_written(self) -> int:
         """How many bytes the master has written to its disk."""
-        return self.view.disk_bytes_written
+        return self.state.disk_bytes_written
 
     def cluster_id(self) -> str:
         """Returns the id of the Raft group."""
-        return self.view.cluster_id
+        return self.state.cluster_id
 
     def addresses(self) -> tuple[str, ...]:
         """Returns the API addresses of all masters."""
-        return self.view.addresses
+        return self.state.addresses
 
     async def live_addresses(self) -> list[str]:
         """Returns the API addresses of the running masters."""
@@ -219,31 +236,31 @@ class LinkedBackend:
 
     def names(self) -> tuple[str, ...]:
         """Returns the names of all masters."""
-        return self.view.names
+        return self.state.names
 
-    def image_holders(self) -> int:
+    def image_replica_count(self) -> int:
         """Returns the number of masters."""
-        return len(self.view.names)
+        return len(self.state.names)
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
-        """Does nothing: the first process publishes the master's addresses."""
+        """Does nothing: the parent publishes the master's addresses."""
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
-        """Does nothing: the first process watches the other masters, and takes the backups."""
+        """Does nothing: the parent watches the other masters, and takes the backups."""
 
     def add_metrics(self, metrics: "Metrics") -> None:
-        """Adds none: the first process has those of the store."""
+        """Adds nothing: the parent reports the metrics of the store."""
 
     async def failed(self) -> None:
-        """Returns when the first process has ended."""
+        """Returns when the parent has exited."""
         await self._link.lost.wait()
 
     def set_cold(self, cold: bool) -> None:
-        """Tells the first process, which has the store."""
-        self._link.tell("set_cold", cold)
+        """Tells the parent, which runs the election, whether the control plane's caches are still filling."""
+        self._link.notify("set_cold", cold)
 
     async def transfer_leadership(self) -> None:
-        """Does nothing: the first process hands the leadership over before it stops the others."""
+        """Does nothing: the parent transfers the leadership before it stops its children."""
 
     async def close(self) -> None:
         """Closes the link."""

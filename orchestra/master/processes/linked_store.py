@@ -1,4 +1,12 @@
-"""The Store contract over a link: both its ends."""
+"""Gives the child processes of a master access to the key-value store in the parent process.
+
+`LinkedStore` implements the `Store` interface in a child, by calls over the link (`link.py`). `StoreService`
+answers them in the parent.
+
+A reader of a watch must know up to which revision it has seen all events, even if none matched. So whenever
+the revision has changed, the parent's next frame carries a trailer: the revision, and the numbers of the
+watches that have sent all their events up to it.
+"""
 
 import itertools
 import mmap
@@ -7,7 +15,7 @@ from functools import partial
 from types import TracebackType
 from typing import Final, Self
 
-from orchestra.master.processes.link import Link, Stream
+from orchestra.master.processes.link import LinkStream, ProcessLink
 from orchestra.store.kv.contract import Store, Watch, WatchBatch
 from orchestra.store.mvcc.errors import EmptyKey
 from orchestra.store.mvcc.model import Range, RangeResult, Txn, TxnResult
@@ -18,8 +26,8 @@ REVISION_BYTES: Final = 8
 class SharedRevision:
     """The store's newest revision, in memory that all processes of a master share.
 
-    It is set before any answer leaves the store's process. So a watch "from now on" at one process begins
-    after a write that another one has answered.
+    The parent sets it before it sends a response to a child. So a watch without a start revision in one
+    process begins after any write that another process has already acknowledged.
     """
 
     def __init__(self, memory: mmap.mmap | bytearray) -> None:
@@ -35,11 +43,13 @@ class SharedRevision:
 
 
 class StoreService:
-    """Serves a store to the LinkedStore at the other end of a link."""
+    """Serves a store to the LinkedStore of one child."""
 
-    def __init__(self, store: Store, link: Link, revision: SharedRevision) -> None:
+    def __init__(self, store: Store, link: ProcessLink, revision: SharedRevision) -> None:
         self._store = store
+        # The child's open watches, by the number that the child has given them.
         self._watches: dict[int, Watch] = {}
+        # The child calls these attributes like methods.
         self.range = store.range
         self.txn = store.txn
         self.compact = store.compact
@@ -47,15 +57,16 @@ class StoreService:
         self.lease_revoke = store.lease_revoke
         self.lease_keep_alive = store.lease_keep_alive
         self._revision = revision
-        self._marked = 0
-        link.mark = self._mark
+        # The revision in the last trailer.
+        self._trailer_revision = 0
+        link.trailer = self._make_trailer
         revision.set(store.revision)
 
-    def _mark(self) -> tuple[int, list[int]] | None:
-        """Shares a new revision. Returns it with the watches that have sent all their events up to it."""
-        if (revision := self._store.revision) == self._marked:
+    def _make_trailer(self) -> tuple[int, list[int]] | None:
+        """Publishes a new revision in shared memory, and returns the trailer; None if nothing changed."""
+        if (revision := self._store.revision) == self._trailer_revision:
             return None
-        self._marked = revision
+        self._trailer_revision = revision
         self._revision.set(revision)
         return revision, [
             number for number, watch in self._watches.items() if watch.read_revision >= revision
@@ -64,7 +75,7 @@ class StoreService:
     async def watch(
         self, number: int, key: bytes, range_end: bytes, start_revision: int, prev_kv: bool
     ) -> AsyncGenerator[WatchBatch, None]:
-        """Yields the batches of a watch, which `request_progress` knows by its number."""
+        """Yields the event batches of a watch. `number` identifies the watch in later calls and trailers."""
         with self._store.watch(key, range_end, start_revision=start_revision, prev_kv=prev_kv) as watch:
             self._watches[number] = watch
             try:
@@ -74,25 +85,25 @@ class StoreService:
                 del self._watches[number]
 
     def request_progress(self, number: int) -> None:
-        """Has a watch send a batch soon, unless it has ended."""
+        """Makes a watch send a batch soon, even an empty one, unless the watch has ended."""
         if (watch := self._watches.get(number)) is not None:
             watch.request_progress()
 
 
 class LinkedStore:
-    """A Store whose data is in the master's first process. It keeps no copy, so its reads are as fresh."""
+    """A Store whose data is in the parent process. It caches nothing, so reads are as fresh as there."""
 
-    def __init__(self, link: Link, revision: SharedRevision) -> None:
+    def __init__(self, link: ProcessLink, revision: SharedRevision) -> None:
         self._link = link
         self._revision = revision
         self._numbers = itertools.count()
-        # A revision, and the numbers of the watches whose events up to it have all arrived.
-        self.mark: tuple[int, Sequence[int]] = 0, ()
-        link.take_mark = partial(setattr, self, "mark")
+        # The last trailer: a revision, and the numbers of the watches whose events up to it have all arrived.
+        self.trailer: tuple[int, Sequence[int]] = 0, ()
+        link.on_trailer = partial(setattr, self, "trailer")
 
     @property
     def revision(self) -> int:
-        """The newest revision that any process of this master has been told."""
+        """The newest revision that the parent has published to any child."""
         return self._revision.get()
 
     async def range(self, request: Range) -> RangeResult:
@@ -113,7 +124,7 @@ class LinkedStore:
             raise EmptyKey
         start = start_revision or self.revision + 1
         number = next(self._numbers)
-        batches = self._link.open("watch", number, key, range_end, start, prev_kv)
+        batches = self._link.open_stream("watch", number, key, range_end, start, prev_kv)
         return LinkedWatch(self, self._link, number, batches, start - 1)
 
     async def lease_grant(self, ttl_seconds: int, lease: int = 0) -> int:
@@ -134,9 +145,11 @@ class LinkedStore:
 
 
 class LinkedWatch:
-    """A Watch of a LinkedStore. Bound: one batch waits here, and the rest is a position in the history."""
+    """A Watch of a LinkedStore. At most one batch is buffered; later events wait in the store's history."""
 
-    def __init__(self, store: LinkedStore, link: Link, number: int, batches: Stream, delivered: int) -> None:
+    def __init__(
+        self, store: LinkedStore, link: ProcessLink, number: int, batches: LinkStream, delivered: int
+    ) -> None:
         self._store = store
         self._link = link
         self._number = number
@@ -146,8 +159,8 @@ class LinkedWatch:
     @property
     def read_revision(self) -> int:
         """Every matching event up to this revision has been delivered."""
-        revision, current = self._store.mark
-        if revision > self._delivered and not self._batches.has_item and self._number in current:
+        revision, caught_up_watches = self._store.trailer
+        if revision > self._delivered and not self._batches.has_item and self._number in caught_up_watches:
             self._delivered = revision
         return self._delivered
 
@@ -161,7 +174,7 @@ class LinkedWatch:
 
     def request_progress(self) -> None:
         """Requests a batch soon, a bookmark if there are no events."""
-        self._link.tell("request_progress", self._number)
+        self._link.notify("request_progress", self._number)
 
     def close(self) -> None:
         """Ends the watch and a waiting iteration. Safe to call twice."""

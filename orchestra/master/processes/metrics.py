@@ -1,4 +1,7 @@
-"""Merges the metrics of a master's processes into one scrape."""
+"""Merges the Prometheus metrics of a master's processes into one response for /metrics.
+
+It is used only by a master that runs as several processes, in whichever process receives the scrape.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -6,8 +9,9 @@ from typing import Final
 from orchestra.aio.prometheus import Metrics
 from orchestra.master.processes.shared_state import CONTROLLERS, STORE
 
-# The metrics that describe the whole master, by the start of their names, and the process that knows them.
-_OF_THE_MASTER: Final = {
+# Metrics that describe the whole master are taken from one process. This maps a prefix of their names to that
+# process. The first matching prefix counts.
+_SOURCE_PROCESS_BY_PREFIX: Final = {
     "orchestra_store_unavailable": CONTROLLERS,
     "orchestra_store_": STORE,
     "orchestra_raft_": STORE,
@@ -19,25 +23,31 @@ _OF_THE_MASTER: Final = {
 }
 
 
-def merged(scrapes: Mapping[str, Metrics]) -> Metrics:
-    """Returns the scrapes of processes, by their names, as one.
+def merge_metrics(scrapes: Mapping[str, Metrics]) -> Metrics:
+    """Merges the metrics of several processes. `scrapes` is keyed by the name of the process.
 
-    What each process counts for itself gets the label `process`, so that a restart resets only its series.
+    A metric that each process counts for itself gets the label `process`, so that the restart of a process
+    resets only its own series.
     """
-    whole = Metrics()
+    merged = Metrics()
     for process, scrape in scrapes.items():
         for name, lines in scrape.families.items():
+            # The first two lines are "# HELP" and "# TYPE".
             head = lines[:2]
             samples = lines[2:]
-            source = next((each for start, each in _OF_THE_MASTER.items() if name.startswith(start)), None)
+            source = next(
+                (each for start, each in _SOURCE_PROCESS_BY_PREFIX.items() if name.startswith(start)), None
+            )
             if source is None:
-                whole.families.setdefault(name, head).extend(_labelled(each, process) for each in samples)
-            elif source == process or name not in whole.families:
-                whole.families[name] = lines
-    return whole
+                merged.families.setdefault(name, head).extend(
+                    _with_process_label(each, process) for each in samples
+                )
+            elif source == process or name not in merged.families:
+                merged.families[name] = lines
+    return merged
 
 
-def _labelled(sample: str, process: str) -> str:
+def _with_process_label(sample: str, process: str) -> str:
     if "{" in sample:
         return sample.replace("{", f'{{process="{process}",', 1)
     return sample.replace(" ", f'{{process="{process}"}} ', 1)

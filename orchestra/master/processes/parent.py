@@ -1,4 +1,16 @@
-"""A master's first process once it has split: it keeps the others running, informed and supplied."""
+"""The parent process of a master that runs as several processes. `master/splitting.py` creates the `Parent`.
+
+The parent keeps the store and the listening socket. It starts one child for the control plane (scheduler,
+controllers and agents' sessions) and some for the API, restarts them when they fail, and hands each accepted
+connection to one of them. It talks to each child over a link (`link.py`).
+
+Every EXCHANGE_SECONDS it calls each child's `exchange`. That call is a heartbeat, delivers the `MasterState`,
+and shares the `Charges`: the requests and streams that callers have used. So a caller's rate limits hold for
+the whole master and not for each process.
+
+A term is one period of leadership of this master. Its guards are the comparisons that make the store reject a
+write after the term has ended.
+"""
 
 import asyncio
 import contextlib
@@ -21,13 +33,19 @@ from orchestra.base.errors import OrchestraError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.master.parts import MasterParts
 from orchestra.master.processes import connection_handoff
-from orchestra.master.processes.child_services import Served
-from orchestra.master.processes.forwarding import Passing
-from orchestra.master.processes.link import Link
+from orchestra.master.processes.child_services import ParentService
+from orchestra.master.processes.forwarding import ControlPlaneForwarder
+from orchestra.master.processes.link import ProcessLink
 from orchestra.master.processes.linked_store import REVISION_BYTES, SharedRevision
-from orchestra.master.processes.metrics import merged
-from orchestra.master.processes.process import Process, started
-from orchestra.master.processes.shared_state import CONTROLLERS, EXCHANGE_SECONDS, STORE, View, Welcome
+from orchestra.master.processes.metrics import merge_metrics
+from orchestra.master.processes.process import ChildProcess, run_child
+from orchestra.master.processes.shared_state import (
+    CONTROLLERS,
+    EXCHANGE_SECONDS,
+    STORE,
+    MasterState,
+    StartupInfo,
+)
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import backups_v1_pb2 as backup
 from orchestra.security.auth.limits import Charges
@@ -45,151 +63,173 @@ _START_SECONDS: Final = 60.0
 
 
 class Parent:
-    """Runs the control plane and `count` - 2 servers of the API as processes of their own.
+    """Runs the children: one for the control plane, and `count` - 2 API servers.
 
-    This process serves the API too: the connections that no other one can take.
-    `stop_own_plane` ends the control plane that runs in this process so far, if one does.
+    This process serves the API too, for the connections that no child can take. `stop_local_control_plane`
+    stops the control plane that has been running in this process, and is None if there is none.
     """
 
     def __init__(
-        self, parts: MasterParts, count: int, stop_own_plane: Callable[[], Awaitable[None]] | None
+        self, parts: MasterParts, count: int, stop_local_control_plane: Callable[[], Awaitable[None]] | None
     ) -> None:
         engine = parts.server.rpc.engine
         assert isinstance(engine, Http2Server)
         self._parts = parts
         self._backend = parts.backend
         self._engine = engine
-        self._stop_own_plane = stop_own_plane
+        self._stop_local_control_plane = stop_local_control_plane
         self._names = [CONTROLLERS, *(f"api-{number}" for number in range(1, count - 1))]
-        self._processes: dict[str, Process] = {}
+        self._processes: dict[str, ChildProcess] = {}
         self._tasks = Supervisor("processes")
-        self._turns = itertools.count()
+        # Counts the connections, to distribute them round-robin.
+        self._connection_counter = itertools.count()
+        # Where the control plane's child accepts calls, or "" while it does not run.
         self._control_address = ""
         self._control_changed = asyncio.Event()
-        # It is set once no control plane runs in this process.
-        self._has_moved = asyncio.Event()
-        self._has_spread = False
-        # The last term that another process has had, and whether this one's control plane had the current.
-        self._used: LeaderTerm | None = None
-        self._has_used_term = False
-        self._descriptor = file_in_memory()
-        os.ftruncate(self._descriptor, REVISION_BYTES)
-        self._revision = SharedRevision(mmap.mmap(self._descriptor, REVISION_BYTES))
+        # Set once no control plane runs in this process.
+        self._control_plane_moved = asyncio.Event()
+        # Whether all children have been ready at once, after which old connections are drained.
+        self._has_drained = False
+        # The last term that was given to a child.
+        self._last_assigned_term: LeaderTerm | None = None
+        # Whether the control plane of this process has used the current term before it was stopped.
+        self._is_term_used_locally = False
+        self._revision_descriptor = file_in_memory()
+        os.ftruncate(self._revision_descriptor, REVISION_BYTES)
+        self._revision = SharedRevision(mmap.mmap(self._revision_descriptor, REVISION_BYTES))
 
     async def run(self) -> None:
-        """Runs the other processes until it is cancelled, and then stops them in order."""
+        """Runs the children until it is cancelled, and then stops them in order."""
         parts = self._parts
         gate = self._backend.gate
         log.info("this master runs as several processes", processes=",".join((STORE, *self._names)))
-        parts.more_actors = self._tasks.status
+        parts.extra_actors = self._tasks.status
         parts.server.all_metrics = self._all_metrics
         gate.usage.unshared = Charges()
-        gate.keys.wait_for_processes = self._share_trust
-        parts.stop_others = self._tasks.stop
+        gate.keys.wait_for_processes = self._wait_for_children_keys
+        parts.stop_children = self._tasks.stop
         self._engine.divert(self._hand_over)
-        self._backend.contact.on_loss.append(self.tell_view)
+        self._backend.contact.on_loss.append(self.broadcast_state)
         try:
             async with self._tasks as tasks:
-                # They stop in the reverse order. The control plane must not see agents leave with the others.
+                # Tasks stop in reverse order, so the control plane stops first. It must not see agents
+                # disconnect because an API process stops.
                 for name in reversed(self._names):
-                    tasks.start(f"process/{name}", partial(self._keep, name))
-                if self._stop_own_plane is None:
-                    self._serve_apart()
-                with parts.live.subscribe(self._tell_settings):
+                    tasks.start(f"process/{name}", partial(self._run_child, name))
+                if self._stop_local_control_plane is None:
+                    self._start_forwarding()
+                with parts.live.subscribe(self._broadcast_settings):
                     await self._follow_election()
         finally:
-            os.close(self._descriptor)
+            os.close(self._revision_descriptor)
 
     async def _follow_election(self) -> None:
+        """Sends the children each change of leader at once."""
         # The store's owner reports why it has closed.
         with contextlib.suppress(StoreUnavailable):
             while True:
                 await self._backend.election.changed()
-                self.tell_view()
+                self.broadcast_state()
 
-    async def _keep(self, name: str) -> None:
-        """Runs one process until it ends. The supervisor logs how it has ended, and calls this again."""
-        link = Link()
-        served = link.service = Served(self._parts, self, link, self._revision)
-        async with started(name, link, self._descriptor) as process:
-            self._spread(Charges(), None)
-            process.untold.add_streams(self._backend.gate.usage.streams)
+    async def _run_child(self, name: str) -> None:
+        """Runs one child until it ends. The supervisor logs how it has ended, and calls this again."""
+        link = ProcessLink()
+        service = link.service = ParentService(self._parts, self, link, self._revision)
+        async with run_child(name, link, self._revision_descriptor) as process:
+            # Flush the pending charges to the other children first, or the new child would count them twice.
+            self._distribute_charges(Charges(), None)
+            process.pending_charges.add_streams(self._backend.gate.usage.streams)
             self._processes[name] = process
             try:
-                await first_of(process.until_ended(), process.until_hung(), self._attend(process, served))
+                await first_of(
+                    process.until_ended(), process.until_hung(), self._serve_child(process, service)
+                )
             except OrchestraError:
-                if name == CONTROLLERS and self._has_moved.is_set():
-                    await self._lose_plane()
+                if name == CONTROLLERS and self._control_plane_moved.is_set():
+                    await self._on_control_plane_lost()
                 raise
             finally:
                 del self._processes[name]
-                (closed := Charges()).add_streams(process.open_streams.streams, -1)
-                self._spread(closed, None)
+                # The child's streams have ended with it, so they no longer count against their callers.
+                closed = Charges()
+                closed.add_streams(process.open_streams.streams, -1)
+                self._distribute_charges(closed, None)
 
-    async def _attend(self, process: Process, served: Served) -> None:
-        """Puts a process to work once it is ready, and then exchanges news with it."""
-        address = await served.is_ready
+    async def _serve_child(self, process: ChildProcess, service: ParentService) -> None:
+        """Puts a child into service once it is ready, and then calls its `exchange` periodically."""
+        address = await service.is_ready
         log.info("a process is ready", name=process.name, pid=process.pid)
-        process.link.tell("take_settings", self._parts.live.value)
+        process.link.notify("update_settings", self._parts.live.value)
         process.is_ready = True
         if process.name == CONTROLLERS:
-            await self._move_plane(address)
+            await self._move_control_plane(address)
         ready = sum(each.is_ready for each in self._processes.values())
-        if not self._has_spread and ready == len(self._names):
-            self._has_spread = True
+        if not self._has_drained and ready == len(self._names):
+            self._has_drained = True
             if len(self._names) > 1:
+                # Make the clients of this process reconnect, so that they move to the API processes.
                 self._engine.drain_connections()
         while True:
-            self._spread(Charges(), None)
-            untold, process.untold = process.untold, Charges()
+            self._distribute_charges(Charges(), None)
+            pending_charges, process.pending_charges = process.pending_charges, Charges()
             try:
-                charges: Charges = await process.link.call("exchange", self._view(), untold)
+                charges: Charges = await process.link.call("exchange", self._state(), pending_charges)
             except StoreUnavailable:
                 await process.until_ended()
-            process.silent_rounds = 0
+            process.silent_intervals = 0
             process.open_streams.add_streams(charges.streams)
-            self._spread(charges, process)
+            self._distribute_charges(charges, process)
             await asyncio.sleep(EXCHANGE_SECONDS)
 
-    async def _move_plane(self, address: str) -> None:
-        """Has the process at an address take the place of this one's control plane, or of one that died."""
-        if self._stop_own_plane is not None and not self._has_moved.is_set():
+    async def _move_control_plane(self, address: str) -> None:
+        """Makes the child at `address` the control plane, in place of this process's or of a dead child's."""
+        if self._stop_local_control_plane is not None and not self._control_plane_moved.is_set():
             # Agents and masters that are connected here come back on new connections.
             self._engine.drain_connections()
-            await run_to_completion(self._stop_own_plane())
-            # The other process has filled its caches before it said that it is ready.
+            await run_to_completion(self._stop_local_control_plane())
+            # The child has filled its caches before it reported that it is ready.
             self._backend.set_cold(False)
             leader = self._backend.election.leader
-            self._has_used_term = leader is not None and leader.name == self._parts.live.value.name
-            self._serve_apart()
+            self._is_term_used_locally = leader is not None and leader.name == self._parts.live.value.name
+            self._start_forwarding()
         self._set_control_address(address)
 
     def _set_control_address(self, address: str) -> None:
         self._control_address = address
         self._control_changed.set()
         self._control_changed = asyncio.Event()
-        self.tell_view()
+        self.broadcast_state()
 
-    def _serve_apart(self) -> None:
+    def _start_forwarding(self) -> None:
+        """Switches this process to running without a control plane: calls for it are forwarded."""
+
         def address() -> str:
             return self._control_address
 
-        self._parts.server.serve_apart(address, Passing(address, self._backend.gate.keys.dial_tls))
+        self._parts.server.serve_apart(
+            address, ControlPlaneForwarder(address, self._backend.gate.keys.dial_tls)
+        )
         self._tasks.start("leader", self._lead)
-        self._has_moved.set()
+        self._control_plane_moved.set()
 
-    async def _lose_plane(self) -> None:
-        """Lets a master with a warm control plane lead, if there is another one."""
+    async def _on_control_plane_lost(self) -> None:
+        """Handles the death of the control plane's child: a master with filled caches should lead instead."""
         self._set_control_address("")
         self._backend.set_cold(True)
         await self._backend.transfer_leadership()
 
-    async def fresh_term(self) -> LeaderTerm:
-        """Waits for a term that no control plane has had, so that the store refuses late writes of those."""
-        await self._has_moved.wait()
-        while (term := await self._backend.election.won()) is self._used or self._has_used_term:
-            self._used = term
-            self._has_used_term = False
+    async def wait_for_unused_term(self) -> LeaderTerm:
+        """Waits for a term that no control plane has used.
+
+        The store then rejects any late write of an earlier control plane, whose guards no longer hold.
+        """
+        await self._control_plane_moved.wait()
+        while True:
+            term = await self._backend.election.won()
+            if term is not self._last_assigned_term and not self._is_term_used_locally:
+                break
+            self._last_assigned_term = term
+            self._is_term_used_locally = False
             # A write of the leader's key ends the term, and the election then begins the next one.
             try:
                 await self._backend.store.txn(Txn(term.guards, [Put(LEADER_KEY, b"", ignore_value=True)]))
@@ -198,11 +238,11 @@ class Parent:
                 await asyncio.sleep(EXCHANGE_SECONDS)
             else:
                 await term.over()
-        self._used = term
+        self._last_assigned_term = term
         return term
 
     async def _lead(self) -> None:
-        """Runs the leader's tasks that need the store's own member, in every term."""
+        """In every term, runs the leader's tasks that need the Raft member: health checks and backups."""
         parts = self._parts
         with contextlib.suppress(StoreUnavailable):
             while True:
@@ -213,14 +253,19 @@ class Parent:
                 async with Supervisor("leader") as tasks:
                     tasks.start("events", recorder.run)
                     self._backend.lead(tasks, recorder, self)
-                    parts.more_actors = lambda: (*self._tasks.status(), *tasks.status()[1:])
+                    # The first task, "events", is left out: the control plane reports a task of that name.
+                    parts.extra_actors = lambda: (*self._tasks.status(), *tasks.status()[1:])
                     try:
                         await term.over()
                     finally:
-                        parts.more_actors = self._tasks.status
+                        parts.extra_actors = self._tasks.status
 
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
-        """Yields the items of a scheduled backup. Only the control plane reaches the agents' volumes."""
+        """Yields the images and volume data for a scheduled backup. This implements `BackupItems`.
+
+        They come from the control plane's child, because only it can reach the agents, which have the
+        volumes.
+        """
         try:
             async with asyncio.timeout(_START_SECONDS):
                 while not self._control_address:
@@ -232,28 +277,32 @@ class Parent:
             async for part in parts:
                 yield part
 
-    def _hand_over(self, transport: asyncio.BaseTransport, first: bytes) -> bool:
-        """Gives a new connection to another process, and returns whether it is gone from this one."""
-        if connection_handoff.is_of_machine(first, self._backend.gate.keys.is_secure):
+    def _hand_over(self, transport: asyncio.BaseTransport, first_bytes: bytes) -> bool:
+        """Hands a new connection to a child. Returns True if this process must drop it, and not serve it."""
+        if connection_handoff.is_from_agent_or_master(first_bytes, self._backend.gate.keys.is_secure):
             control = self._processes.get(CONTROLLERS)
-            # While the control plane starts, a machine waits for it only if there is no other master.
-            # Otherwise it is disconnected and dials another one. In this process it would stay for good.
-            waits = self._has_moved.is_set() and len(self._backend.names()) == 1
-            if control is not None and (control.is_ready or waits):
-                connection_handoff.send(control.connections, transport, first)
+            # While the control plane starts, an agent's connection is queued for it only if there is no other
+            # master. Otherwise the agent is disconnected and dials another master. If this process served the
+            # connection, it would have to forward its calls permanently.
+            may_wait = self._control_plane_moved.is_set() and len(self._backend.names()) == 1
+            if control is not None and (control.is_ready or may_wait):
+                connection_handoff.send(control.connections, transport, first_bytes)
                 return True
-            return self._has_moved.is_set()
-        able = [
-            each for each in self._processes.values() if each.takes_connections and each.name != CONTROLLERS
+            return self._control_plane_moved.is_set()
+        candidates = [
+            each
+            for each in self._processes.values()
+            if each.can_take_connections and each.name != CONTROLLERS
         ]
-        return bool(able) and connection_handoff.send(
-            able[next(self._turns) % len(able)].connections, transport, first
-        )
+        if not candidates:
+            return False
+        chosen = candidates[next(self._connection_counter) % len(candidates)]
+        return connection_handoff.send(chosen.connections, transport, first_bytes)
 
-    def _view(self) -> View:
+    def _state(self) -> MasterState:
         backend = self._backend
         assert backend.members is not None
-        return View(
+        return MasterState(
             leader=backend.election.leader,
             problem=backend.contact.problem,
             cluster_id=backend.cluster_id(),
@@ -267,65 +316,68 @@ class Parent:
             log_level=logging.getLogger().level,
         )
 
-    def welcome(self) -> Welcome:
-        """Returns what a process needs to start."""
+    def startup_info(self) -> StartupInfo:
+        """Returns what a child needs to start."""
         parts = self._parts
         keys = self._backend.gate.keys
-        return Welcome(
+        return StartupInfo(
             settings=parts.live.value,
             keys=keys.to_message(),
             hosts=keys.hosts,
             port=parts.port,
             started_seconds=parts.started_seconds,
-            has_own_plane=not self._has_moved.is_set(),
-            view=self._view(),
+            parent_runs_control_plane=not self._control_plane_moved.is_set(),
+            state=self._state(),
         )
 
-    def tell_view(self) -> None:
-        """Tells the processes of a change that cannot wait for the next exchange."""
-        self._tell("take_view", self._view())
+    def broadcast_state(self) -> None:
+        """Sends the master's state to all children, after a change that cannot wait for the next exchange."""
+        self._broadcast("update_state", self._state())
 
-    def _tell_settings(self, settings: MasterSettings) -> None:
-        self._tell("take_settings", settings)
+    def _broadcast_settings(self, settings: MasterSettings) -> None:
+        self._broadcast("update_settings", settings)
 
-    def _tell(self, method: str, value: object) -> None:
+    def _broadcast(self, method: str, value: object) -> None:
         for process in self._processes.values():
             if process.is_ready:
-                process.link.tell(method, value)
+                process.link.notify(method, value)
 
-    def _spread(self, charges: Charges, source: Process | None) -> None:
-        """Counts what callers have used at one process at all others, and what they used here too."""
+    def _distribute_charges(self, charges: Charges, source: ChildProcess | None) -> None:
+        """Counts the `charges` of the child `source` in this process, and queues them for the other children.
+
+        This process's own new charges are queued for all children too.
+        """
         usage = self._backend.gate.usage
         own = usage.take_unshared()
         usage.add(charges, time.monotonic())
         for process in self._processes.values():
-            process.untold.add(own)
+            process.pending_charges.add(own)
             if process is not source:
-                process.untold.add(charges)
+                process.pending_charges.add(charges)
 
-    async def _share_trust(self, version: int) -> None:
-        """Waits until every process uses a version of the cluster's keys. A new one starts with it."""
+    async def _wait_for_children_keys(self, version: int) -> None:
+        """Waits until every child uses a version of the cluster's keys. Later children start with it."""
         for process in tuple(self._processes.values()):
-            served = process.link.service
-            assert isinstance(served, Served)
-            # One that has ended meanwhile uses no keys.
+            service = process.link.service
+            assert isinstance(service, ParentService)
+            # A child that has exited meanwhile uses no keys.
             with contextlib.suppress(StoreUnavailable):
-                await first_of(asyncio.shield(served.is_ready), process.link.lost.wait())
-                await process.link.call("reach_trust", version)
+                await first_of(asyncio.shield(service.is_ready), process.link.lost.wait())
+                await process.link.call("wait_for_trust_version", version)
 
-    async def scrapes(self) -> dict[str, Metrics]:
+    async def scrape_all(self) -> dict[str, Metrics]:
         """Returns the metrics of each process that answers, by its name."""
         found = {STORE: await self._parts.own_metrics()}
 
-        async def ask(process: Process) -> None:
+        async def scrape_child(process: ChildProcess) -> None:
             try:
                 async with asyncio.timeout(_SCRAPE_SECONDS):
                     found[process.name] = await process.link.call("scrape")
             except (StoreUnavailable, TimeoutError):
                 log.warning("a scrape leaves out a process that does not answer", name=process.name)
 
-        await asyncio.gather(*(ask(each) for each in self._processes.values() if each.is_ready))
+        await asyncio.gather(*(scrape_child(each) for each in self._processes.values() if each.is_ready))
         return found
 
     async def _all_metrics(self) -> Metrics:
-        return merged(await self.scrapes())
+        return merge_metrics(await self.scrape_all())

@@ -1,4 +1,8 @@
-"""One run of a process that a master's first process starts, as that one sees it."""
+"""Starts, monitors and stops one child process of a master that runs as several processes.
+
+This code runs in the parent (`parent.py`); the child's program is `child.py`. The two talk over a link
+(`link.py`). The parent calls the child once in each exchange interval (EXCHANGE_SECONDS), as a heartbeat.
+"""
 
 import asyncio
 import contextlib
@@ -13,52 +17,58 @@ from typing import Final
 from orchestra import __version__
 from orchestra.aio.waiting import in_daemon_thread, run_to_completion
 from orchestra.base.errors import OrchestraError
-from orchestra.master.processes.link import Link
+from orchestra.master.processes.link import ProcessLink
 from orchestra.master.processes.shared_state import EXCHANGE_SECONDS
 from orchestra.security.auth.limits import Charges
 
-# A process that has not answered for this long gets no new connections, and after the second time it is
-# taken to hang. Both are counted in rounds, because the first process may be the one that stood still.
-_BUSY_ROUNDS: Final = round(1 / EXCHANGE_SECONDS)
+# A child that has not answered for this many exchange intervals gets no new connections. Silence is counted
+# in intervals instead of measured in time, because the parent may have been paused itself.
+_BUSY_INTERVALS: Final = round(1 / EXCHANGE_SECONDS)
+# A child that has not answered for this long is killed.
 HUNG_SECONDS: Final = 15
 _STOP_SECONDS: Final = 3.0
-# These configure the master, and some are secrets. The process gets its settings over the link.
+# Prefixes of environment variables that a child does not inherit. They configure the master, and some are
+# secrets. The child gets its settings over the link.
 _NOT_INHERITED: Final = ("ORCHESTRA_MASTER_", "ORCHESTRA_JOIN", "ORCHESTRA_ETCD_PASSWORD")
-# Room for connections on their way, if the machine allows that much.
+# The socket buffer for connections that are being handed over. The kernel may limit it further.
 _QUEUE_BYTES: Final = 4 << 20
 
 
-class Process:
-    """A running process, with its link and the socket on which it is handed connections."""
+class ChildProcess:
+    """A running child, with its link and the socket on which it is handed client connections."""
 
-    def __init__(self, name: str, link: Link, connections: socket.socket, popen: subprocess.Popen[bytes]):
+    def __init__(
+        self, name: str, link: ProcessLink, connections: socket.socket, popen: subprocess.Popen[bytes]
+    ):
         self.name = name
         self.link = link
         self.connections = connections
         self.pid = popen.pid
         self.is_ready = False
-        # What callers have used at the other processes, until this one is told.
-        self.untold = Charges()
-        # The streams that callers have open here.
+        # The callers' use of their rate limits at the other processes, which this child has yet to be sent.
+        self.pending_charges = Charges()
+        # The streams that callers have open at this child.
         self.open_streams = Charges()
-        self.silent_rounds = 0
+        # The exchange intervals since the child's last answer. `parent.py` resets it.
+        self.silent_intervals = 0
         self._popen = popen
 
     @property
-    def takes_connections(self) -> bool:
+    def can_take_connections(self) -> bool:
         """Whether the process serves, and has answered lately."""
-        return self.is_ready and self.silent_rounds < _BUSY_ROUNDS
+        return self.is_ready and self.silent_intervals < _BUSY_INTERVALS
 
     async def until_hung(self) -> None:
-        """Counts the rounds without an answer. Raises: OrchestraError when they are too many."""
-        while self.silent_rounds < HUNG_SECONDS / EXCHANGE_SECONDS:
+        """Counts intervals without an answer. After too many, kills the child and raises OrchestraError."""
+        while self.silent_intervals < HUNG_SECONDS / EXCHANGE_SECONDS:
             await asyncio.sleep(EXCHANGE_SECONDS)
-            self.silent_rounds += self.is_ready
+            if self.is_ready:
+                self.silent_intervals += 1
         self._popen.kill()
         raise OrchestraError(f"the process {self.name} has not answered for {HUNG_SECONDS} s, and was killed")
 
     async def until_ended(self) -> None:
-        """Waits for the end of the process. Raises: OrchestraError, which says how it has ended."""
+        """Waits until the child has exited, and raises an OrchestraError that describes how."""
         await self.link.lost.wait()
         code = await self._reap()
         how = f"was ended by {signal.Signals(-code).name}" if code < 0 else f"has exited with code {code}"
@@ -68,7 +78,7 @@ class Process:
         """Lets the process finish its calls, and kills it if that takes too long. Safe to call twice."""
         was_ready, self.is_ready = self.is_ready, False
         if was_ready:
-            self.link.tell("stop")
+            self.link.notify("stop")
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_STOP_SECONDS):
                     await self.link.lost.wait()
@@ -81,29 +91,32 @@ class Process:
 
 
 @contextlib.asynccontextmanager
-async def started(name: str, link: Link, revision_descriptor: int) -> AsyncIterator[Process]:
-    """Runs a process at the other end of a link while the block runs. Raises: OSError."""
-    with contextlib.ExitStack() as own, contextlib.ExitStack() as given:
+async def run_child(name: str, link: ProcessLink, revision_descriptor: int) -> AsyncIterator[ChildProcess]:
+    """Runs a child for the duration of the block, and connects `link` to it. Raises: OSError.
+
+    `revision_descriptor` is the file descriptor of the shared memory that holds the store's revision.
+    """
+    with contextlib.ExitStack() as parent_ends, contextlib.ExitStack() as child_ends:
         calls, their_calls = socket.socketpair()
-        own.enter_context(calls)
-        given.enter_context(their_calls)
+        parent_ends.enter_context(calls)
+        child_ends.enter_context(their_calls)
         connections, their_connections = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        own.enter_context(connections)
-        given.enter_context(their_connections)
+        parent_ends.enter_context(connections)
+        child_ends.enter_context(their_connections)
         connections.setblocking(False)
         connections.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _QUEUE_BYTES)
         await asyncio.get_running_loop().create_unix_connection(lambda: link, sock=calls)
-        own.callback(link.close)
+        parent_ends.callback(link.close)
         descriptors = their_calls.fileno(), their_connections.fileno(), revision_descriptor
-        # The loop's own way to start a process forks, which would hold up a large store.
+        # The event loop's own subprocess API calls fork(), which would stall a process with a large store.
         popen = subprocess.Popen(  # noqa: ASYNC220
             (sys.executable, "-P", "-m", f"{__package__}.child", name, __version__, *map(str, descriptors)),
             stdin=subprocess.DEVNULL,
             pass_fds=descriptors,
             env={key: value for key, value in os.environ.items() if not key.startswith(_NOT_INHERITED)},
         )
-        given.close()
-        process = Process(name, link, connections, popen)
+        child_ends.close()
+        process = ChildProcess(name, link, connections, popen)
         try:
             yield process
         finally:

@@ -1,4 +1,8 @@
-"""What a master's first process tells the others: once at their start, and whenever it changes."""
+"""The data that a master's parent process sends to its children, if the master runs as several processes.
+
+A child gets a `StartupInfo` once, and then the current `MasterState` with every heartbeat and after important
+changes. Both are pickled over the link (`link.py`).
+"""
 
 from typing import Final, NamedTuple
 
@@ -9,34 +13,36 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import trust_v1_pb2 as trust
 from orchestra.store.kv.election import Leader
 
-# The names of the processes. Those that serve the API are api-1, api-2 and so on.
+# The names of the parent process and of the control plane's child. The API's children are api-1, api-2, ...
 STORE: Final = "store"
 CONTROLLERS: Final = "controllers"
-# How often the first process and each other one hear from each other.
+# The interval of the parent's heartbeat, in which it exchanges state and rate limit usage with each child.
 EXCHANGE_SECONDS: Final = 0.1
 
 
-class View(NamedTuple):
+class MasterState(NamedTuple):
     """The state of the master that is not in the store. Most fields are those of a StoreBackend."""
 
     leader: Leader | None
-    # Why the master is out of touch with the others, or "".
+    # Why the master has lost contact with the other masters, or "".
     problem: str
     cluster_id: str
+    # The API addresses and the names of all masters.
     addresses: tuple[str, ...]
     names: tuple[str, ...]
     members: api.MembersResponse
     disk_bytes_written: int
+    # The cluster's address ranges for pods and Services.
     ranges: ClusterRanges
-    # The tasks of the first process, among them one for each other process.
+    # The supervised tasks of the parent, which include one for each child.
     actors: tuple[ActorStatus, ...]
-    # Where the control plane's process takes calls, or "" while it does not.
+    # The address at which the control plane's child accepts calls, or "" while it does not.
     control_address: str
     log_level: int
 
 
-class Welcome(NamedTuple):
-    """All that a process needs to start. It has the master's keys, so it travels only over the link."""
+class StartupInfo(NamedTuple):
+    """Everything that a child needs to start. It has secret keys, so it must only be sent over the link."""
 
     settings: MasterSettings
     keys: trust.MasterKeys
@@ -44,7 +50,8 @@ class Welcome(NamedTuple):
     hosts: tuple[str, ...]
     # The port of the master's API.
     port: int
+    # The Unix time at which the parent started.
     started_seconds: int
-    # Whether a control plane runs in the first process. It goes on until the new one's caches are full.
-    has_own_plane: bool
-    view: View
+    # Whether a control plane still runs in the parent. It continues until the child's caches are filled.
+    parent_runs_control_plane: bool
+    state: MasterState

@@ -12,12 +12,12 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from orchestra.base.errors import OrchestraError
-from orchestra.master.backups.destinations import open_place
-from orchestra.master.backups.job import Job, Outcome
+from orchestra.master.backups.destinations import open_destination
+from orchestra.master.backups.job import BackupJob, BackupOutcome
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.s3 import PART_BYTES
 from orchestra.master.backups.settings import BucketAddress
-from orchestra.master.backups.worker import carry_out
+from orchestra.master.backups.worker import run_job
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.replication.backups.backup import write_backup
 from orchestra.store.replication.member import Member
@@ -44,12 +44,14 @@ async def test_old_backups_go_only_after_a_good_new_one(where, tmp_path):
     async def attempt(taken, source, keys="good.keys"):
         (scratch := tmp_path / str(taken)).mkdir()
         file = shutil.copyfile(tmp_path / source, scratch / "backup")
-        return await carry_out(Job(file, Backup(taken, SERIES), taken, where.location, 1, tmp_path / keys))
+        return await run_job(
+            BackupJob(file, Backup(taken, SERIES), taken, where.location, 1, tmp_path / keys)
+        )
 
     def names(*times):
         return others | {Backup(taken, SERIES).name for taken in times}
 
-    async with open_place(where.location, create=True) as place:
+    async with open_destination(where.location, create=True) as place:
         for name in names(1):
             await place.put(name, tmp_path / "good")
         with pytest.raises(OrchestraError, match="damaged when it was read back"):
@@ -58,13 +60,13 @@ async def test_old_backups_go_only_after_a_good_new_one(where, tmp_path):
             await attempt(3, "good", "lost.keys")
         assert (await attempt(4, "closed")).warning == "objects do not decrypt (1): secrets/default/s"
         assert set(await place.sizes()) == names(1, 3, 4)
-        assert await attempt(5, "good") == Outcome(Backup(5, SERIES))
+        assert await attempt(5, "good") == BackupOutcome(Backup(5, SERIES))
         assert set(await place.sizes()) == names(5)
 
 
 async def test_a_list_has_all_pages(bucket, tmp_path):
     (file := tmp_path / "file").write_text("x")
-    async with open_place(bucket.location) as place:
+    async with open_destination(bucket.location) as place:
         for number in range(1001):
             await place.put(str(number), file)
         assert len(await place.sizes()) == 1001
@@ -86,7 +88,7 @@ async def test_refusals_of_a_store_name_their_remedy(bucket, tmp_path):
 
 async def test_a_large_backup_goes_in_parts(bucket, tmp_path):
     (file := tmp_path / "file").write_bytes(data := random.Random(1).randbytes(PART_BYTES + 1))
-    async with open_place(bucket.location) as place:
+    async with open_destination(bucket.location) as place:
         await place.put("large", file)
         await place.get("large", tmp_path / "back")
     assert (tmp_path / "back").read_bytes() == data
@@ -118,5 +120,8 @@ async def test_a_locked_bucket_behind_a_plain_authority_takes_a_backup(tmp_path,
     server = RawTestServer(locked)
     await server.start_server(ssl=serving)
     files = str(tmp_path / "s3"), str(tmp_path / "ca.crt")
-    async with server, open_place(BucketAddress(str(server.make_url("")), "b", "", "r", *files)) as place:
+    async with (
+        server,
+        open_destination(BucketAddress(str(server.make_url("")), "b", "", "r", *files)) as place,
+    ):
         await place.put("backup", tmp_path / "names")

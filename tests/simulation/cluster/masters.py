@@ -66,7 +66,7 @@ class MachineClock:
 
 
 async def _store_ranges(objects: ObjectStore) -> None:
-    """Like MasterNetwork.settle_later, without a look at the real machine."""
+    """Like MasterNetwork.keep_initializing, without a look at the real machine."""
     while True:
         try:
             await objects.apply(default_cidr("10.96.0.0/26", "10.244.0.0/16"))

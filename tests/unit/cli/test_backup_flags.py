@@ -7,7 +7,7 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
-from orchestra.master.backups.credentials import Credentials, load_credentials
+from orchestra.master.backups.credentials import S3Credentials, load_credentials
 
 
 @pytest.mark.parametrize(
@@ -46,4 +46,4 @@ def test_mistakes(line, said, monkeypatch):
 )
 def test_forms_of_credentials(text, tmp_path):
     (tmp_path / "s3").write_text(text)
-    assert load_credentials(str(tmp_path / "s3")) == Credentials("a", "b/+=", "")
+    assert load_credentials(str(tmp_path / "s3")) == S3Credentials("a", "b/+=", "")

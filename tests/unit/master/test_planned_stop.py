@@ -9,10 +9,10 @@ async def test_only_the_first_term_after_a_stop_counts_and_none_after_another_le
     def started():
         return PlannedStop(tmp_path, "m1", SimpleNamespace(leader=SimpleNamespace(name="m2")))
 
-    started().note()
+    started().record()
     first = started()
-    assert [first.ends(), first.ends(), started().ends()] == [True, False, False]
-    first.note()
+    assert [first.consume(), first.consume(), started().consume()] == [True, False, False]
+    first.record()
     second = started()
     await second.watch()
-    assert not second.ends()
+    assert not second.consume()

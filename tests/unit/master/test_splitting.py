@@ -4,8 +4,8 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.base.errors import TooManyRequests
-from orchestra.master.processes.metrics import merged
-from orchestra.master.splitting import Machine, processes_for, this_machine
+from orchestra.master.processes.metrics import merge_metrics
+from orchestra.master.splitting import MachineResources, machine_resources, process_count_for
 from orchestra.security.auth.limits import CallerLimits, CallerUsage, Charges
 from orchestra.security.auth.model import User
 
@@ -17,7 +17,7 @@ GIB = 1 << 30
     [(2, 64, 1), (3.5, 64, 1), (4, 2, 1), (4, 4, 3), (4, 8, 4), (16, 6, 5), (64, 256, 6)],
 )
 def test_the_number_of_processes_follows_cores_and_memory(cores, gib, count):
-    assert processes_for(Machine(cores, gib * GIB)) == count
+    assert process_count_for(MachineResources(cores, gib * GIB)) == count
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_the_tightest_control_group_above_the_master_counts(tmp_path, own, files
     for name, text in {"own": own, **files}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text + "\n")
-    assert this_machine(tmp_path, tmp_path / "own") == Machine(0.5, 4096)
+    assert machine_resources(tmp_path, tmp_path / "own") == MachineResources(0.5, 4096)
 
 
 def test_what_a_caller_uses_at_one_process_counts_at_another():
@@ -70,7 +70,7 @@ def test_a_scrape_has_the_master_once_and_each_process_by_its_name():
         scrape.gauge("etcd_server_is_leader", "Leads.", int(name == "controllers"))
         scrape.gauge("orchestra_streams", "Open.", len(name))
     scrapes["api-1"].counter("calls_total", "Calls.", 7, code="a {b} c")
-    assert [line for line in merged(scrapes).text().splitlines() if not line.startswith("#")] == [
+    assert [line for line in merge_metrics(scrapes).text().splitlines() if not line.startswith("#")] == [
         "etcd_server_is_leader 1",
         'orchestra_streams{process="store"} 5',
         'orchestra_streams{process="api-1"} 5',

@@ -47,7 +47,7 @@ async def follower():
     async with Supervisor("test") as supervisor:
         made = Follower(supervisor)
         await made.objects.ensure_namespaces()
-        made.plane.warm(supervisor)
+        made.plane.start_caches(supervisor)
         await made.plane.informers.wait_synced()
         yield made
     made.plane.stop()
@@ -84,12 +84,12 @@ async def test_pods_that_the_last_leader_has_deleted_cause_no_back_off(follower)
 
 
 async def test_it_is_worn_once_its_queues_are_mostly_keys_of_deleted_objects(follower, monkeypatch):
-    monkeypatch.setattr(control_plane, "SPARE_KEYS", 100)
+    monkeypatch.setattr(control_plane, "STALE_KEYS_MAX", 100)
     for at in range(256):
-        assert not follower.plane.is_worn.is_set()
+        assert not follower.plane.needs_replacement.is_set()
         await follower.objects.create(replica_set(f"gone-{at}"))
         await follower.objects.delete(REPLICA_SET, "default", f"gone-{at}")
-    await until(follower.plane.is_worn.is_set, what="a worn plane")
+    await until(follower.plane.needs_replacement.is_set, what="a worn plane")
 
 
 async def test_new_keys_overtake_the_backlog_without_starving_it():

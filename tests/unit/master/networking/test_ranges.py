@@ -7,7 +7,7 @@ import pytest
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.daemons.network_flags import FLAGS, master_arguments, requested_ranges
 from orchestra.cli.flags import parse
-from orchestra.master.networking.machine_networks import Route
+from orchestra.master.networking.machine_networks import KernelRoute
 from orchestra.master.networking.range_choice import choose
 from orchestra.objects.network.node_ranges import TakenRanges
 from orchestra.objects.network.ranges import joined
@@ -67,7 +67,7 @@ def test_up_passes_the_flags_on():
     ],
 )
 def test_defaults_avoid_what_is_in_use(line, version, route, device, ranges, notes):
-    chosen, said = choose(asked(line), [version], [Route(ip_network(route), device)], [])
+    chosen, said = choose(asked(line), [version], [KernelRoute(ip_network(route), device)], [])
     assert (joined((*chosen.pods, *chosen.services)), len(said)) == (ranges, notes)
 
 
@@ -83,13 +83,13 @@ def test_defaults_avoid_what_is_in_use(line, version, route, device, ranges, not
     ],
 )
 def test_a_default_pod_range_has_room_for_thousands_of_nodes(line, version, route, limits):
-    chosen, _ = choose(asked(line), [version], [Route(ip_network(route), "eth0")], [])
+    chosen, _ = choose(asked(line), [version], [KernelRoute(ip_network(route), "eth0")], [])
     assert joined(chosen.pod_limits) == limits
 
 
 def test_a_flag_that_overlaps_is_refused():
     with pytest.raises(OrchestraError, match=r"overlaps this machine's network 10.1.2.0/24 \(eth0\)"):
-        choose(asked("--service-cidr 10.1.0.0/16"), [4], [Route(ip_network("10.1.2.0/24"), "eth0")], [])
+        choose(asked("--service-cidr 10.1.0.0/16"), [4], [KernelRoute(ip_network("10.1.2.0/24"), "eth0")], [])
 
 
 @pytest.mark.parametrize(

@@ -49,7 +49,7 @@ async def test_errors_keep_their_class_and_fields_and_a_bug_is_logged(caplog):
 
 async def test_a_stream_stays_one_item_ahead_and_ends_with_its_reader():
     async with linked(service := Service()) as (link, _):
-        stream = link.open("count")
+        stream = link.open_stream("count")
         assert [await anext(stream), await anext(stream)] == [1, 2]
         await asyncio.sleep(1)
         assert service.made == 3
@@ -66,11 +66,11 @@ async def test_a_cancelled_call_ends_its_method():
 
 async def test_a_lost_link_fails_calls_and_streams_and_ends_their_methods():
     async with linked(service := Service()) as (link, far):
-        call, stream = asyncio.ensure_future(link.call("hang")), link.open("count")
+        call, stream = asyncio.ensure_future(link.call("hang")), link.open_stream("count")
         await asyncio.sleep(1)
         far.close()
         assert await anext(stream) == 1
-        for waiting in (call, anext(stream), link.call("hang"), anext(link.open("count"))):
+        for waiting in (call, anext(stream), link.call("hang"), anext(link.open_stream("count"))):
             with pytest.raises(StoreUnavailable):
                 await waiting
         await until(lambda: sorted(service.ended) == ["count", "hang"])
