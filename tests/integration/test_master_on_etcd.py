@@ -10,7 +10,7 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, Conflict, Forbidden, NotFound, Unavailable
-from orchestra.control.controllers.custom_resources.plans import settled
+from orchestra.control.controllers.custom_resources.plans import with_desired_status
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, POD
 from orchestra.objects.selectors import parse_field_selector
 from orchestra.pb import core
@@ -63,7 +63,7 @@ def label(obj: Any, value: str) -> None:
 
 async def test_masters_follow_definitions(objects: ObjectStore) -> None:
     def establish(live: Any) -> None:
-        live.status.CopyFrom(settled(live, lambda claim: False, 0).status)
+        live.status.CopyFrom(with_desired_status(live, lambda claim: False, 0).status)
 
     widget, lagging = definition().kind, ObjectStore(objects.store, clock=SystemClock())
     following = asyncio.create_task(objects.defined.run())

@@ -125,7 +125,7 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
     ),
     "a definition goes before its objects": ((CleanupReconciler, "_has_objects", lambda real: _nothing),),
     "names are given twice": (
-        (DefinitionsReconciler, "_is_claimed", lambda real: lambda self, claim: False),
+        (DefinitionsReconciler, "_is_name_taken", lambda real: lambda self, claim: False),
     ),
     "an owner of an unknown kind is gone": (
         (GarbageCollector, "_confirmed_state", _unknown_is_absent),

@@ -1,6 +1,7 @@
-"""The controllers of APIServices, and the leader's client for aggregated API servers.
+"""The controllers of APIServices, and the leading master's client for aggregated API servers.
 
-`availability` checks the servers, and `plans` decides their condition Available. `local` keeps the
-APIServices of the masters' own groups. `apis` tracks the kinds that the servers offer. The garbage collector,
-the namespace controller and autoscalers reach their objects through `client`.
+`availability` checks the servers, and `plans` decides the Available condition of their APIServices. `local`
+maintains the APIServices of the API groups that the masters serve themselves. `apis` tracks the kinds that
+the aggregated servers offer. The garbage collector, the namespace controller and the autoscalers read and
+write objects of these kinds through `client`.
 """

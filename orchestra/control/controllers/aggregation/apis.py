@@ -1,4 +1,10 @@
-"""The kinds of the available aggregated servers, and a cache of the metadata of their objects."""
+"""Tracks the kinds of the available aggregated API servers, and caches the metadata of their objects.
+
+An aggregated server is an extension API server that an APIService registers. Its objects are not in the
+masters' store, so no informer has them. The garbage collector uses this cache to find owners and dependents
+among them, the namespace controller deletes them with their namespace, and autoscalers look up the kinds of
+their targets. `availability` refreshes the list of kinds with each check of a server.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -8,7 +14,12 @@ from typing import Final, NamedTuple
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.control.controllers.aggregation.client import OBJECTS_MAX, Client, RemoteKind, RemoteObject
+from orchestra.control.controllers.aggregation.client import (
+    OBJECTS_MAX,
+    AggregatedApiClient,
+    RemoteKind,
+    RemoteObject,
+)
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects.aggregation import is_aggregated, is_available, why_unavailable
@@ -19,80 +30,90 @@ from orchestra.store.objects.extension_client import aggregated_server, routine_
 
 log = get_logger("controllers.aggregation")
 
-# This annotation of an APIService names the resources that its server keeps in namespaces. It outlasts the
-# server and the leader, and tells whether the deletion of a namespace has to wait for a server that is down.
-KEEPS: Final = "orchestra.dev/namespaced-resources"
-# Each takes a connection. Of a server with more kinds, the others are only deleted with their namespace.
-_WATCHED_MAX: Final = 64
+# This annotation of an APIService lists the namespaced resources of its server. Because it is stored, even a
+# new leading master knows whether the deletion of a namespace has to wait for a server that is down.
+NAMESPACED_RESOURCES_ANNOTATION: Final = "orchestra.dev/namespaced-resources"
+# The most kinds of one server that are watched, since each watch takes a connection. Objects of further kinds
+# are not garbage collected, but they are still deleted with their namespace.
+_WATCHED_KINDS_MAX: Final = 64
 
 
-class Emptied(NamedTuple):
-    """What is left of a namespace at the aggregated servers, and why some of them could not be asked."""
+class NamespaceDeletionResult(NamedTuple):
+    """The result of deleting a namespace's objects from the aggregated servers."""
 
-    left: dict[RemoteKind, Sequence[RemoteObject]]
+    # The objects that still exist, for example because they have finalizers.
+    remaining: dict[RemoteKind, Sequence[RemoteObject]]
+    # An error message for each server whose kinds could not be discovered.
     undiscovered: list[str]
+    # An error message for each server that failed to list or to delete objects.
     undeleted: list[str]
 
 
 class AggregatedApis:
-    """What the leader knows of aggregated servers. Give `run` to a supervisor."""
+    """The kinds and the cached objects of all aggregated servers. `run` keeps the cache current."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.client = Client(context.objects.remote)
-        self.services = context.informers.of(API_SERVICE)
-        # The garbage collector sets these. They tell of an object that has changed, of a kind that has been
-        # listed, and of an object whose server is no longer watched.
+        self.client = AggregatedApiClient(context.objects.remote)
+        self.api_services = context.informers.of(API_SERVICE)
+        # The garbage collector sets these three callbacks. This one is called when a cached object is added,
+        # changed or deleted.
         self.on_change: Handler = lambda old, new: None
-        self.on_kind: Callable[[RemoteKind], None] = lambda kind: None
-        self.on_unseen: Callable[[RemoteObject], None] = lambda obj: None
+        # Called after all objects of a kind have been listed into the cache.
+        self.on_kind_listed: Callable[[RemoteKind], None] = lambda kind: None
+        # Called for each object that leaves the cache because its kind is no longer watched.
+        self.on_unwatched: Callable[[RemoteObject], None] = lambda obj: None
         self._rng = context.objects.rng
-        # By the name of the APIService.
+        # The discovered kinds, by the name of the APIService.
         self._kinds: dict[str, tuple[RemoteKind, ...]] = {}
-        # One version of each kind, by group and kind.
+        # The watched version of each kind, by API group and kind name.
         self._watched: dict[tuple[str, str], RemoteKind] = {}
+        # For each watched kind, its objects by namespace and name.
         self._caches: dict[RemoteKind, dict[Key, RemoteObject]] = {}
+        # The same objects, by the uid of each of their owners.
         self._by_owner: dict[str, dict[tuple[RemoteKind, Key], RemoteObject]] = {}
-        self._changed = asyncio.Event()
-        self._versions: set[str] = set()
-        self.services.subscribe(self._service_changed)
+        # Set when `run` has to choose again which kinds to watch.
+        self._kinds_changed = asyncio.Event()
+        # The `GROUP/VERSION` of each APIService that has an aggregated server.
+        self._group_versions: set[str] = set()
+        self.api_services.subscribe(self._api_service_changed)
 
-    def _service_changed(
+    def _api_service_changed(
         self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
     ) -> None:
         spec = latest(old, new).spec
         if new is not None and is_aggregated(new):
-            self._versions.add(f"{spec.group}/{spec.version}")
+            self._group_versions.add(f"{spec.group}/{spec.version}")
         else:
-            self._versions.discard(f"{spec.group}/{spec.version}")
-        self._changed.set()
+            self._group_versions.discard(f"{spec.group}/{spec.version}")
+        self._kinds_changed.set()
 
     async def discover(self, api: apiregistration.APIService) -> Sequence[RemoteKind]:
         """Asks a server for its kinds, and remembers them. Raises: ApiError."""
         kinds = await self.client.kinds(api)
         if self._kinds.get(api.metadata.name) != kinds:
             self._kinds[api.metadata.name] = kinds
-            self._changed.set()
+            self._kinds_changed.set()
         return kinds
 
     async def _kinds_of(self, api: apiregistration.APIService) -> Sequence[RemoteKind]:
         if not is_available(api):
             raise Unavailable(why_unavailable(api))
-        known = self._kinds.get(api.metadata.name)
-        if known is not None and all(each.server == aggregated_server(api) for each in known):
-            return known
+        discovered = self._kinds.get(api.metadata.name)
+        if discovered is not None and all(each.server == aggregated_server(api) for each in discovered):
+            return discovered
         return await self.discover(api)
 
-    def _aggregated(self) -> list[apiregistration.APIService]:
-        """Returns the APIServices that lead to other servers, the preferred version of a group first."""
-        found = filter(is_aggregated, self.services.list())
+    def _aggregated_api_services(self) -> list[apiregistration.APIService]:
+        """Returns the APIServices that have an aggregated server, a group's preferred version first."""
+        found = filter(is_aggregated, self.api_services.list())
         return sorted(found, key=lambda each: (-each.spec.versionPriority, each.metadata.name))
 
     def serves(self, api_version: str) -> bool:
-        """Whether a version of a group belongs to an aggregated server, be that available or not."""
-        return api_version in self._versions
+        """Whether `GROUP/VERSION` belongs to an aggregated server, even if that server is unavailable."""
+        return api_version in self._group_versions
 
     def kind_named(self, group: str, kind: str) -> RemoteKind | None:
-        """Returns the kind of an owner, if a server that is available has it."""
+        """Returns the watched kind with this group and name, or None if no available server has it."""
         return self._watched.get((group, kind))
 
     def get(self, kind: RemoteKind, namespace: str, name: str) -> RemoteObject | None:
@@ -104,35 +125,45 @@ class AggregatedApis:
         return [obj for cache in self._caches.values() for obj in cache.values()]
 
     def dependents(self, uid: str) -> list[RemoteObject]:
-        """Returns the cached objects that have this owner."""
+        """Returns the cached objects that have an owner with this uid."""
         return list(self._by_owner.get(uid, {}).values())
 
-    async def dependents_now(self, owner: meta.ObjectMeta) -> list[RemoteObject]:
-        """Asks the available servers for the dependents of an owner. Raises: ApiError."""
+    async def fetch_dependents(self, owner: meta.ObjectMeta) -> list[RemoteObject]:
+        """Lists an owner's dependents from the available servers, bypassing the cache. Raises: ApiError."""
         found: dict[str, RemoteObject] = {}
-        for api in filter(is_available, self._aggregated()):
+        for api in filter(is_available, self._aggregated_api_services()):
             for kind in await self._kinds_of(api):
-                if kind.listed.supports("watch") and (kind.namespaced or not owner.namespace):
-                    for obj in (await self.client.list(kind, owner.namespace))[0]:
+                if kind.discovery_entry.supports("watch") and (kind.namespaced or not owner.namespace):
+                    objects, _ = await self.client.list(kind, owner.namespace)
+                    for obj in objects:
                         if any(each.uid == owner.uid for each in obj.metadata.ownerReferences):
                             found.setdefault(obj.metadata.uid, obj)
         return list(found.values())
 
-    async def empty(self, namespace: str, *, of_own_servers: bool) -> Emptied:
-        """Deletes a namespace's objects at the servers that run in it, or else at all others."""
-        result = Emptied({}, [], [])
+    async def delete_namespace_content(
+        self, namespace: str, *, from_servers_in_namespace: bool
+    ) -> NamespaceDeletionResult:
+        """Deletes all objects of a namespace from aggregated servers.
+
+        With `from_servers_in_namespace`, only the servers whose Service is in that namespace are called.
+        Without it, only the other servers are.
+        """
+        result = NamespaceDeletionResult({}, [], [])
+        # The group and the plural of each handled resource, which may be served in several versions.
         seen = set[tuple[str, str]]()
-        for api in self._aggregated():
+        for api in self._aggregated_api_services():
+            is_in_namespace = api.spec.service.namespace == namespace
             if (
-                KEEPS not in api.metadata.annotations
-                or (api.spec.service.namespace == namespace) != of_own_servers
+                NAMESPACED_RESOURCES_ANNOTATION not in api.metadata.annotations
+                or is_in_namespace != from_servers_in_namespace
             ):
+                continue
                 continue
             try:
                 kinds = await self._kinds_of(api)
             except ApiError as error:
                 result.undiscovered.append(
-                    f"{api.spec.group}/{api.spec.version}: {error}: mend its server, or give up its objects "
+                    f"{api.spec.group}/{api.spec.version}: {error}: fix its server, or give up its objects "
                     f"with `kubectl delete apiservice {api.metadata.name}`"
                 )
                 continue
@@ -140,29 +171,31 @@ class AggregatedApis:
                 for kind in kinds:
                     if kind.namespaced and (kind.group, kind.plural) not in seen:
                         seen.add((kind.group, kind.plural))
-                        if left := await self._empty_kind(kind, namespace):
-                            result.left[kind] = left
+                        if left := await self._delete_all_of_kind(kind, namespace):
+                            result.remaining[kind] = left
             except ApiError as error:
                 result.undeleted.append(f"the APIService {api.metadata.name}: {error}")
         return result
 
-    async def _empty_kind(self, kind: RemoteKind, namespace: str) -> Sequence[RemoteObject]:
+    async def _delete_all_of_kind(self, kind: RemoteKind, namespace: str) -> Sequence[RemoteObject]:
+        """Deletes a namespace's objects of one kind, and returns the objects that still exist afterwards."""
         found, _ = await self.client.list(kind, namespace)
         if all(obj.metadata.HasField("deletionTimestamp") for obj in found):
             return found
-        if kind.listed.supports("deletecollection"):
+        if kind.discovery_entry.supports("deletecollection"):
             await self.client.delete(kind, namespace, "", meta.DeleteOptions(propagationPolicy="Background"))
         else:
             for obj in found:
                 await unless_gone(self.client.delete(kind, namespace, obj.metadata.name, delete_options(obj)))
-        return (await self.client.list(kind, namespace))[0]
+        remaining, _ = await self.client.list(kind, namespace)
+        return remaining
 
     async def run(self) -> None:
         """Watches the kinds of the available servers, until cancelled."""
         tasks: dict[RemoteKind, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:
-                self._changed.clear()
+                self._kinds_changed.clear()
                 self._choose_kinds()
                 wanted = dict.fromkeys(self._watched.values())
                 if ended := [tasks.pop(kind) for kind in list(tasks) if kind not in wanted]:
@@ -171,62 +204,71 @@ class AggregatedApis:
                     await asyncio.wait(ended)
                 for kind in wanted:
                     if kind not in tasks:
-                        tasks[kind] = group.create_task(self._follow(kind))
-                await self._changed.wait()
+                        tasks[kind] = group.create_task(self._list_and_watch(kind))
+                await self._kinds_changed.wait()
 
     def _choose_kinds(self) -> None:
-        apis = {api.metadata.name: api for api in self._aggregated()}
+        """Recomputes `_watched`, and forgets the kinds of APIServices that are gone."""
+        apis = {api.metadata.name: api for api in self._aggregated_api_services()}
         self._kinds = {name: kinds for name, kinds in self._kinds.items() if name in apis}
         self._watched = {}
         for name, api in apis.items():
-            kinds = [each for each in self._kinds.get(name, ()) if each.listed.supports("watch")]
-            for kind in kinds[:_WATCHED_MAX] if is_available(api) else ():
-                self._watched.setdefault((kind.group, kind.kind), kind)
+            if is_available(api):
+                kinds = [each for each in self._kinds.get(name, ()) if each.discovery_entry.supports("watch")]
+                for kind in kinds[:_WATCHED_KINDS_MAX]:
+                    self._watched.setdefault((kind.group, kind.kind), kind)
 
-    async def _follow(self, kind: RemoteKind) -> None:
+    async def _list_and_watch(self, kind: RemoteKind) -> None:
+        """Keeps the cache of one kind current until cancelled, like a client-go reflector."""
         cache = self._caches[kind] = {}
-        backoff = Backoff(500, 30_000, rng=self._rng)
-        has_warned = False
+        backoff = Backoff(500, 30_000, rng=self._rng)  # In milliseconds.
+        has_logged_failure = False
         try:
             while True:
                 try:
+                    # These calls must not start, or keep running, a server that can be scaled to zero.
                     with routine_calls():
-                        version = await self._fill(kind, cache)
+                        resource_version = await self._relist(kind, cache)
                         while True:
-                            version = await self._watch(kind, cache, version)
+                            resource_version = await self._watch(kind, cache, resource_version)
                             backoff.reset()
                             await asyncio.sleep(1)
                 except ApiError as error:
-                    (log.debug if has_warned else log.info)("cannot watch", kind=kind, why=error)
-                    has_warned = True
+                    write_log = log.debug if has_logged_failure else log.info
+                    write_log("cannot watch", kind=kind, why=error)
+                    has_logged_failure = True
                 await asyncio.sleep(backoff.next_ms() / 1000)
         finally:
             for key, obj in list(cache.items()):
                 self._put(kind, key, None)
-                self.on_unseen(obj)
+                self.on_unwatched(obj)
             del self._caches[kind]
 
-    async def _fill(self, kind: RemoteKind, cache: dict[Key, RemoteObject]) -> str:
-        listed, version = await self.client.list(kind)
+    async def _relist(self, kind: RemoteKind, cache: dict[Key, RemoteObject]) -> str:
+        """Replaces the cache's content by a new list. Returns the resourceVersion from which to watch."""
+        listed, resource_version = await self.client.list(kind)
+        # A cached object that is missing from the list maps to None, and is removed.
         fresh: dict[Key, RemoteObject | None] = dict.fromkeys(cache) | {key_of(obj): obj for obj in listed}
         for count, (key, obj) in enumerate(fresh.items()):
-            self._change(kind, key, obj)
+            self._apply_change(kind, key, obj)
             if count % 500 == 0:
                 await asyncio.sleep(0)
-        self.on_kind(kind)
-        return version
+        self.on_kind_listed(kind)
+        return resource_version
 
-    async def _watch(self, kind: RemoteKind, cache: dict[Key, RemoteObject], version: str) -> str:
-        async with aclosing(self.client.watch(kind, version)) as events:
+    async def _watch(self, kind: RemoteKind, cache: dict[Key, RemoteObject], resource_version: str) -> str:
+        """Applies watch events to the cache until the watch ends. Returns the last resourceVersion."""
+        async with aclosing(self.client.watch(kind, resource_version)) as events:
             async for type_, obj in events:
-                version = obj.metadata.resourceVersion or version
+                resource_version = obj.metadata.resourceVersion or resource_version
                 if type_ != "BOOKMARK":
-                    self._change(kind, key_of(obj), None if type_ == "DELETED" else obj)
+                    self._apply_change(kind, key_of(obj), None if type_ == "DELETED" else obj)
                 if len(cache) > OBJECTS_MAX:
                     raise Unavailable(f"the server of {kind} has more than {OBJECTS_MAX} objects")
-        return version
+        return resource_version
 
-    def _change(self, kind: RemoteKind, key: Key, new: RemoteObject | None) -> None:
+    def _apply_change(self, kind: RemoteKind, key: Key, new: RemoteObject | None) -> None:
+        """Stores an object's new state, None if it is deleted, and calls `on_change` if the state differs."""
         if (old := self._put(kind, key, new)) == new:
             return
         if old is not None and new is not None and old.metadata.uid != new.metadata.uid:
@@ -235,12 +277,13 @@ class AggregatedApis:
         self.on_change(old, new)
 
     def _put(self, kind: RemoteKind, key: Key, new: RemoteObject | None) -> RemoteObject | None:
-        """Changes the cache and the index, and returns what was there."""
+        """Updates the cache and the index of owners. Returns the object that was cached before."""
         old = self._caches[kind].pop(key, None)
-        for uid in {each.uid for each in old.metadata.ownerReferences} if old is not None else ():
-            del self._by_owner[uid][kind, key]
-            if not self._by_owner[uid]:
-                del self._by_owner[uid]
+        if old is not None:
+            for uid in {each.uid for each in old.metadata.ownerReferences}:
+                del self._by_owner[uid][kind, key]
+                if not self._by_owner[uid]:
+                    del self._by_owner[uid]
         if new is not None:
             self._caches[kind][key] = new
             for owner in new.metadata.ownerReferences:

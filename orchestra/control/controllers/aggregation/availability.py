@@ -1,18 +1,25 @@
-"""Checks the servers of APIServices, and writes the condition Available when it changes."""
+"""Keeps the Available condition of APIServices, like kube-aggregator's availability controller.
+
+A check first looks at the APIService's Service and endpoints, and then requests the aggregated server's
+discovery document. The resulting *verdict* is the status, reason and message of the condition.
+
+A server's workload may use Orchestra's scale to zero (docs/scale-to-zero.md): it *sleeps* with zero replicas
+while it is unused, and a connection *wakes* it. Such a server stays available without ready endpoints.
+"""
 
 from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.aggregation.apis import KEEPS, AggregatedApis
+from orchestra.control.controllers.aggregation.apis import NAMESPACED_RESOURCES_ANNOTATION, AggregatedApis
 from orchestra.control.controllers.aggregation.plans import (
-    FAILED,
+    FAILED_DISCOVERY_CHECK,
     MISSING_ENDPOINTS,
     PASSED,
-    Verdict,
+    AvailabilityVerdict,
     set_verdict,
-    verdict_without_asking,
+    verdict_from_cluster_state,
 )
 from orchestra.control.controllers.framework.contract import (
     DONE,
@@ -31,23 +38,24 @@ from orchestra.pb import apiregistration, core, discovery
 from orchestra.store.informer import Informer, latest
 from orchestra.store.objects.extension_client import routine_calls
 
-# A server that hangs holds a worker for the time of one check.
+# The number of concurrent checks. A server that hangs occupies one worker until its check times out.
 WORKERS: Final = 8
-_CHECK_NS: Final = 10 * NS_PER_SECOND
-# After the first failure. It doubles with each further one.
-_AGAIN_NS: Final = NS_PER_SECOND // 2
-# A server that has slept stays available for this long while its pods start.
-_WAKE_NS: Final = HOLD_SECONDS * NS_PER_SECOND
-_BY_BACKEND: Final = "backend"
-_KEPT_CHARS_MAX: Final = 1024
+_CHECK_INTERVAL_NS: Final = 10 * NS_PER_SECOND
+# The delay after the first failed check. It doubles with each further failure, up to the check interval.
+_FIRST_RETRY_NS: Final = NS_PER_SECOND // 2
+# A server that has been woken stays available for this long while its pods start.
+_WAKE_GRACE_NS: Final = HOLD_SECONDS * NS_PER_SECOND
+# The index of APIServices by `NAMESPACE/NAME` of their Service.
+_BY_BACKING_SERVICE: Final = "backend"
+_ANNOTATION_CHARS_MAX: Final = 1024
 
 
-def _backend(api: apiregistration.APIService) -> list[str]:
+def _backing_service(api: apiregistration.APIService) -> list[str]:
     return [f"{api.spec.service.namespace}/{api.spec.service.name}"] if api.spec.HasField("service") else []
 
 
 class AvailabilityReconciler:
-    """Its keys are the names of APIServices."""
+    """Checks each APIService periodically and after relevant changes. The keys are APIService names."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis, sleepers: Sleepers) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -55,23 +63,23 @@ class AvailabilityReconciler:
         self._clock = context.clock
         self._apis = apis
         self._sleepers = sleepers
-        # Since when the pods of a server have been woken and not ready.
-        self._waking_ns: dict[str, int] = {}
-        # How many checks in a row have failed.
+        # By APIService name: the monotonic time since which its woken server has had no ready pod.
+        self._waking_since_ns: dict[str, int] = {}
+        # By APIService name: the number of consecutive failed checks.
         self._failures: dict[str, int] = {}
-        self._named = context.informers.of(API_SERVICE)
+        self._api_services = context.informers.of(API_SERVICE)
         self._services = context.informers.of(SERVICE)
         self._slices = context.informers.of(ENDPOINT_SLICE)
-        self.informers: tuple[Informer, ...] = (self._named, self._slices, *sleepers.informers)
-        self._named.add_index(_BY_BACKEND, _backend)
+        self.informers: tuple[Informer, ...] = (self._api_services, self._slices, *sleepers.informers)
+        self._api_services.add_index(_BY_BACKING_SERVICE, _backing_service)
         self._slices.add_index(BY_SERVICE, service_of)
-        self._named.subscribe(self._api_changed)
+        self._api_services.subscribe(self._api_changed)
         self._services.subscribe(self._service_changed)
         self._slices.subscribe(self._slice_changed)
 
     def all_keys(self) -> list[str]:
-        """Every APIService."""
-        return [each.metadata.name for each in self._named.list()]
+        """Returns the names of all APIServices."""
+        return [each.metadata.name for each in self._api_services.list()]
 
     def _api_changed(
         self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
@@ -81,64 +89,73 @@ class AvailabilityReconciler:
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
-        self._queue_users(*service_of(latest(old, new)))
+        self._queue_api_services_of(*service_of(latest(old, new)))
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         metadata = latest(old, new).metadata
-        self._queue_users(f"{metadata.namespace}/{metadata.name}")
+        self._queue_api_services_of(f"{metadata.namespace}/{metadata.name}")
 
-    def _queue_users(self, *backends: str) -> None:
-        for backend in backends:
-            for api in self._named.by_index(_BY_BACKEND, backend):
+    def _queue_api_services_of(self, *services: str) -> None:
+        for backend in services:
+            for api in self._api_services.by_index(_BY_BACKING_SERVICE, backend):
                 self.queue.add(api.metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Checks one APIService."""
-        await self._writes.wait_until_cached(key, self._named)
-        waking_ns = self._waking_ns.pop(key, None)
-        if (api := self._named.get("", key)) is None:
+        """Checks one APIService, and writes its condition and its list of namespaced resources."""
+        await self._writes.wait_until_cached(key, self._api_services)
+        waking_since_ns = self._waking_since_ns.pop(key, None)
+        if (api := self._api_services.get("", key)) is None:
             self._failures.pop(key, None)
             return DONE
         reference = api.spec.service
         service = self._services.get(reference.namespace, reference.name)
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
-        verdict = verdict_without_asking(api, service, slices)
+        verdict = verdict_from_cluster_state(api, service, slices)
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
-            behind = self._sleepers.behind((reference.namespace, reference.name))
-            if any(each.is_dozing or waking_replicas(each.workload) for each in behind):
+            workloads = self._sleepers.behind((reference.namespace, reference.name))
+            # The server is about to sleep, or it sleeps and so has a number of replicas to wake with.
+            if any(each.is_dozing or waking_replicas(each.workload) for each in workloads):
                 if is_available(api):
-                    return ReconcileResult(_CHECK_NS)
-                # The check wakes the server.
+                    return ReconcileResult(_CHECK_INTERVAL_NS)
+                # Go on to the discovery request, which wakes the server.
                 verdict = None
             elif is_available(api):
+                # The server has been woken, and its pods are starting.
                 now_ns = self._clock.monotonic_ns()
-                since_ns = self._waking_ns[key] = now_ns if waking_ns is None else waking_ns
-                if now_ns < since_ns + _WAKE_NS:
-                    return requeue_at(since_ns + _WAKE_NS, now_ns)
+                since_ns = self._waking_since_ns[key] = now_ns if waking_since_ns is None else waking_since_ns
+                if now_ns < since_ns + _WAKE_GRACE_NS:
+                    return requeue_at(since_ns + _WAKE_GRACE_NS, now_ns)
         if verdict is not None:
             self._failures.pop(key, None)
-            await self._write(api, verdict)
+            await self._write_condition(api, verdict)
             return DONE
         try:
+            # A routine call does not wake a sleeping server or keep it awake.
             with routine_calls(is_available(api)):
                 kinds = await self._apis.discover(api)
         except ApiError as error:
             failures = self._failures[key] = self._failures.get(key, 0) + 1
             # One failure may come from a pod that is just being replaced.
             if failures > 1 or not is_available(api):
-                await self._write(api, Verdict(False, FAILED, f"failing or missing response: {error}"))
-            return ReconcileResult(min(_AGAIN_NS << min(failures - 1, 8), _CHECK_NS))
+                await self._write_condition(
+                    api,
+                    AvailabilityVerdict(
+                        False, FAILED_DISCOVERY_CHECK, f"failing or missing response: {error}"
+                    ),
+                )
+            return ReconcileResult(min(_FIRST_RETRY_NS << min(failures - 1, 8), _CHECK_INTERVAL_NS))
         self._failures.pop(key, None)
-        kept = ",".join(sorted(each.plural for each in kinds if each.namespaced))[:_KEPT_CHARS_MAX]
-        if api.metadata.annotations.get(KEEPS, "") != kept:
+        resources = ",".join(sorted(each.plural for each in kinds if each.namespaced))[:_ANNOTATION_CHARS_MAX]
+        if api.metadata.annotations.get(NAMESPACED_RESOURCES_ANNOTATION, "") != resources:
             api = copy_of(api)
-            api.metadata.annotations[KEEPS] = kept
-            if not kept:
-                del api.metadata.annotations[KEEPS]
+            api.metadata.annotations[NAMESPACED_RESOURCES_ANNOTATION] = resources
+            if not resources:
+                del api.metadata.annotations[NAMESPACED_RESOURCES_ANNOTATION]
             api = await self._writes.update(key, api)
-        await self._write(api, PASSED)
-        return ReconcileResult(_CHECK_NS)
+        await self._write_condition(api, PASSED)
+        return ReconcileResult(_CHECK_INTERVAL_NS)
 
-    async def _write(self, api: apiregistration.APIService, verdict: Verdict) -> None:
-        if set_verdict(changed := copy_of(api), verdict, self._clock.wall_ns()):
+    async def _write_condition(self, api: apiregistration.APIService, verdict: AvailabilityVerdict) -> None:
+        changed = copy_of(api)
+        if set_verdict(changed, verdict, self._clock.wall_ns()):
             await self._writes.update(api.metadata.name, changed, "status")

@@ -1,4 +1,8 @@
-"""Keeps a Local APIService for each version of each built-in and custom group, as Kubernetes does."""
+"""Maintains the Local APIServices, like kube-apiserver's autoregister controller.
+
+A Local APIService has no Service, and means that the masters serve the API themselves. There is one for each
+version of each built-in API group, and of each group that CustomResourceDefinitions add.
+"""
 
 import contextlib
 from typing import Final
@@ -11,58 +15,67 @@ from orchestra.objects.aggregation import BUILT_IN_PRIORITIES, CUSTOM_PRIORITIES
 from orchestra.objects.kinds import API_SERVICE
 from orchestra.pb import apiregistration, meta
 
-# "onstart" for a built-in group, and "true" for a custom one. Without the label an APIService is a user's.
-MANAGED: Final = "kube-aggregator.kubernetes.io/automanaged"
+# This label is "onstart" for a built-in group, and "true" for a custom group. An APIService without it was
+# created by a user.
+AUTOMANAGED_LABEL: Final = "kube-aggregator.kubernetes.io/automanaged"
 _ALL: Final = "all"
-_DONE: Final = ReconcileResult(cooldown_ns=100_000_000)
+# The next reconcile starts no sooner than 100 ms later, so that it handles many changes together.
+_DONE_WITH_COOLDOWN: Final = ReconcileResult(cooldown_ns=100_000_000)
 
 
-def _local(name: str) -> apiregistration.APIService:
+def _local_api_service(name: str) -> apiregistration.APIService:
+    """Builds the Local APIService with a name of the form `VERSION.GROUP`."""
     version, _, group = name.partition(".")
-    of_group, of_version = BUILT_IN_PRIORITIES.get(name, CUSTOM_PRIORITIES)
+    group_priority, version_priority = BUILT_IN_PRIORITIES.get(name, CUSTOM_PRIORITIES)
     return apiregistration.APIService(
         metadata=meta.ObjectMeta(
-            name=name, labels={MANAGED: "onstart" if name in BUILT_IN_PRIORITIES else "true"}
+            name=name, labels={AUTOMANAGED_LABEL: "onstart" if name in BUILT_IN_PRIORITIES else "true"}
         ),
         spec=apiregistration.APIServiceSpec(
-            group=group or None, version=version, groupPriorityMinimum=of_group, versionPriority=of_version
+            group=group or None,
+            version=version,
+            groupPriorityMinimum=group_priority,
+            versionPriority=version_priority,
         ),
     )
 
 
 class LocalApisReconciler:
-    """Its one key stands for all of them."""
+    """Reconciles all Local APIServices together, under a single queue key."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
-        self._services = context.informers.of(API_SERVICE)
-        self.informers = (self._services,)
-        self._services.subscribe(lambda old, new: self.queue.add(_ALL))
+        self._api_services = context.informers.of(API_SERVICE)
+        self.informers = (self._api_services,)
+        self._api_services.subscribe(lambda old, new: self.queue.add(_ALL))
         context.informers.follow_kinds(lambda kind: self.queue.add(_ALL))
 
     def all_keys(self) -> list[str]:
-        """Returns the one key."""
+        """Returns the only key."""
         return [_ALL]
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Creates the missing ones, and mends or deletes those of custom groups."""
+        """Creates missing APIServices, and corrects or deletes the APIServices of custom groups."""
         objects = self._objects
+        # Wait until this master knows the kinds of all stored CustomResourceDefinitions.
         await objects.defined.catch_up()
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)
-        wanted = {*BUILT_IN_PRIORITIES, *(f"{each.version}.{each.group}" for each in custom)} - {
-            METRICS_API_SERVICE
-        }
-        for found in self._services.list():
-            name = found.metadata.name
-            if found.metadata.labels.get(MANAGED) != "true" or name in BUILT_IN_PRIORITIES:
+        wanted = {*BUILT_IN_PRIORITIES, *(f"{each.version}.{each.group}" for each in custom)}
+        # This name stays free for the APIService that metrics-server's manifests create.
+        wanted.discard(METRICS_API_SERVICE)
+        for existing in self._api_services.list():
+            name = existing.metadata.name
+            if existing.metadata.labels.get(AUTOMANAGED_LABEL) != "true" or name in BUILT_IN_PRIORITIES:
                 continue
             if name not in wanted:
-                await unless_gone(objects.delete(API_SERVICE, "", name, delete_options(found)))
-            elif found.spec != (spec := _local(name).spec):
-                await objects.update(apiregistration.APIService(metadata=found.metadata, spec=spec))
+                await unless_gone(objects.delete(API_SERVICE, "", name, delete_options(existing)))
+                continue
+            spec = _local_api_service(name).spec
+            if existing.spec != spec:
+                await objects.update(apiregistration.APIService(metadata=existing.metadata, spec=spec))
         for name in sorted(wanted):
-            if self._services.get("", name) is None:
+            if self._api_services.get("", name) is None:
                 with contextlib.suppress(AlreadyExists):
-                    await objects.create(_local(name))
-        return _DONE
+                    await objects.create(_local_api_service(name))
+        return _DONE_WITH_COOLDOWN

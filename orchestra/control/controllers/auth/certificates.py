@@ -1,4 +1,8 @@
-"""The controllers of the cluster's authority: one signs approved requests, one publishes its certificates."""
+"""The two controllers that use the cluster's certificate authority (CA).
+
+`SigningReconciler` combines Kubernetes' CSR signer and CSR cleaner. `RootCaReconciler` is its root CA
+publisher. The master passes both an implementation of the `Authority` protocol.
+"""
 
 import contextlib
 from collections.abc import Callable
@@ -31,22 +35,22 @@ from orchestra.security.auth.default_roles import EXTENSION_SETTINGS, SYSTEM_NAM
 from orchestra.store.informer import latest
 
 # A request is deleted this long after its creation or its last condition, whichever is later.
-_KEPT_NS: Final = 86400 * NS_PER_SECOND
+_RETENTION_NS: Final = 86400 * NS_PER_SECOND
 
 
 class Authority(Protocol):
     """The cluster's certificate authority."""
 
     def notify(self, method: Callable[[], None]) -> None:
-        """Registers a bound method to be called when the certificates may have changed."""
+        """Registers a bound method, which is held weakly, to be called when the CA may have changed."""
         ...
 
     def certificates(self) -> bytes:
-        """Returns the certificates that clients trust, as PEM. An open cluster has none."""
+        """Returns the CA certificates that clients trust, as PEM, or b"" if the cluster has no CA."""
         ...
 
     def front_proxy_certificates(self) -> bytes:
-        """Returns the certificates by which aggregated servers know the masters, as PEM."""
+        """Returns the CA certificates with which aggregated API servers authenticate the masters, as PEM."""
         ...
 
     async def sign(self, request: CertificateSigningRequest) -> bytes:
@@ -58,7 +62,7 @@ class Authority(Protocol):
         ...
 
     def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
-        """Signs a token of the account that ends with the Secret."""
+        """Signs a token for the ServiceAccount with the key of this id. The token is bound to the Secret."""
         ...
 
 
@@ -75,7 +79,7 @@ class SigningReconciler:
         self._requests.subscribe(self._changed)
 
     def all_keys(self) -> list[str]:
-        """Every request."""
+        """Returns the names of all CertificateSigningRequests."""
         return [request.metadata.name for request in self._requests.list()]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -89,23 +93,26 @@ class SigningReconciler:
         if request is None or request.metadata.HasField("deletionTimestamp"):
             return DONE
         times = request.metadata.creationTimestamp, *(c.lastUpdateTime for c in request.status.conditions)
-        ends_ns = max(map(ns_of, times)) + _KEPT_NS
-        if ends_ns <= now_ns:
+        expires_ns = max(map(ns_of, times)) + _RETENTION_NS
+        if expires_ns <= now_ns:
             await unless_gone(self._writes.delete(key, request, unchanged=True))
             return DONE
         if _awaits_signature(request):
-            await self._writes.write_status(key, request, (await self._answered(request, now_ns)).status)
-        return requeue_at(ends_ns, now_ns)
-
-    async def _answered(self, request: CertificateSigningRequest, now_ns: int) -> CertificateSigningRequest:
-        answered = copy_of(request)
-        try:
-            answered.status.certificate = await self._authority.sign(request)
-        except (AlreadyExists, BadRequest, NotSupported, PreconditionFailed) as error:
-            requests.add_condition(
-                answered, requests.FAILED, "SignerValidationFailure", error.message, now_ns
+            await self._writes.write_status(
+                key, request, (await self._signed_or_failed(request, now_ns)).status
             )
-        return answered
+        return requeue_at(expires_ns, now_ns)
+
+    async def _signed_or_failed(
+        self, request: CertificateSigningRequest, now_ns: int
+    ) -> CertificateSigningRequest:
+        """Returns a copy of the request with its certificate, or with the Failed condition."""
+        updated = copy_of(request)
+        try:
+            updated.status.certificate = await self._authority.sign(request)
+        except (AlreadyExists, BadRequest, NotSupported, PreconditionFailed) as error:
+            requests.add_condition(updated, requests.FAILED, "SignerValidationFailure", error.message, now_ns)
+        return updated
 
 
 def _awaits_signature(request: CertificateSigningRequest) -> bool:
@@ -118,9 +125,10 @@ def _awaits_signature(request: CertificateSigningRequest) -> bool:
 
 
 class RootCaReconciler:
-    """Keeps the ConfigMap kube-root-ca.crt in each namespace. Its keys are namespaces.
+    """Maintains the ConfigMap kube-root-ca.crt in each namespace. The keys are the names of namespaces.
 
-    In kube-system it also keeps the one that tells aggregated servers how to know their callers.
+    In kube-system it also maintains extension-apiserver-authentication (`EXTENSION_SETTINGS`), from which
+    aggregated API servers learn how to authenticate their callers.
     """
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
@@ -128,14 +136,14 @@ class RootCaReconciler:
         self._authority = authority
         self._objects = context.objects
         self._namespaces = context.informers.of(NAMESPACE)
-        self._maps = context.informers.of(CONFIG_MAP)
-        self.informers = (self._namespaces, self._maps)
+        self._config_maps = context.informers.of(CONFIG_MAP)
+        self.informers = (self._namespaces, self._config_maps)
         for informer in self.informers:
             informer.subscribe(self._changed)
         authority.notify(self._authority_changed)
 
     def all_keys(self) -> list[str]:
-        """Every namespace."""
+        """Returns the names of all namespaces."""
         return [namespace.metadata.name for namespace in self._namespaces.list()]
 
     def _authority_changed(self) -> None:
@@ -143,6 +151,7 @@ class RootCaReconciler:
             self.queue.add(key)
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        """Handles a change of a ConfigMap, or of a Namespace, which has no namespace itself."""
         metadata = latest(old, new).metadata
         if not metadata.namespace or metadata.name in (ROOT_CA, EXTENSION_SETTINGS):
             self.queue.add(metadata.namespace or metadata.name)
@@ -153,14 +162,18 @@ class RootCaReconciler:
         pem = self._authority.certificates()
         if not pem or namespace is None or namespace.metadata.HasField("deletionTimestamp"):
             return DONE
-        await self._keep(key, ROOT_CA, {"ca.crt": pem.decode()})
+        await self._ensure_config_map(key, ROOT_CA, {"ca.crt": pem.decode()})
         if key == SYSTEM_NAMESPACE:
-            found = self._maps.get(key, EXTENSION_SETTINGS)
-            before = {} if found is None else found.data
-            await self._keep(key, EXTENSION_SETTINGS, {**before, **self._extension_settings(pem)})
+            existing = self._config_maps.get(key, EXTENSION_SETTINGS)
+            existing_data = {} if existing is None else existing.data
+            await self._ensure_config_map(
+                key, EXTENSION_SETTINGS, {**existing_data, **self._extension_settings(pem)}
+            )
         return DONE
 
-    def _extension_settings(self, clients: bytes) -> dict[str, str]:
+    def _extension_settings(self, client_ca_pem: bytes) -> dict[str, str]:
+        """Returns the data of the ConfigMap extension-apiserver-authentication."""
+        # Each of these values is written as a JSON list of one string.
         lists = {
             "allowed-names": aggregation.FRONT_PROXY_NAME,
             "extra-headers-prefix": aggregation.EXTRA_PREFIX,
@@ -169,18 +182,20 @@ class RootCaReconciler:
             "username-headers": aggregation.USER_HEADER,
         }
         return {
-            "client-ca-file": clients.decode(),
+            "client-ca-file": client_ca_pem.decode(),
             "requestheader-client-ca-file": self._authority.front_proxy_certificates().decode(),
             **{f"requestheader-{key}": f'["{value}"]' for key, value in lists.items()},
         }
 
-    async def _keep(self, namespace: str, name: str, data: dict[str, str]) -> None:
-        found = self._maps.get(namespace, name)
-        if found is None:
+    async def _ensure_config_map(self, namespace: str, name: str, data: dict[str, str]) -> None:
+        """Creates or updates a ConfigMap so that it has exactly this data."""
+        existing = self._config_maps.get(namespace, name)
+        if existing is None:
             metadata = meta.ObjectMeta(name=name, namespace=namespace)
             with contextlib.suppress(AlreadyExists, NotFound):
                 await self._objects.create(core.ConfigMap(metadata=metadata, data=data))
-        elif dict(found.data) != data and found.immutable:
-            await self._objects.delete(CONFIG_MAP, namespace, name, delete_options(found))
-        elif dict(found.data) != data:
-            await self._objects.update(core.ConfigMap(metadata=found.metadata, data=data))
+        elif dict(existing.data) != data and existing.immutable:
+            # The deletion queues the namespace again, and the next reconcile creates the ConfigMap.
+            await self._objects.delete(CONFIG_MAP, namespace, name, delete_options(existing))
+        elif dict(existing.data) != data:
+            await self._objects.update(core.ConfigMap(metadata=existing.metadata, data=data))

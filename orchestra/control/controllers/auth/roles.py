@@ -1,4 +1,8 @@
-"""The role controller: keeps the default roles and bindings, and fills aggregated ClusterRoles."""
+"""The RBAC controller: maintains the default roles and bindings, and the rules of aggregated ClusterRoles.
+
+It combines Kubernetes' reconciliation of the bootstrap policy with its ClusterRole aggregation controller.
+`plans.roles` computes the objects to write.
+"""
 
 import contextlib
 from functools import partial
@@ -16,7 +20,7 @@ from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, Ap
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 from orchestra.store.informer import latest
 
-# The only key: any role may be part of any other.
+# The only queue key. All roles are reconciled together, because any ClusterRole may aggregate any other.
 _ALL = "all"
 
 
@@ -39,18 +43,22 @@ class RolesReconciler:
             self.queue.add(_ALL)
 
     def all_keys(self) -> list[str]:
-        """The only key."""
+        """Returns the only key."""
         return [_ALL]
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Writes what differs from the plan."""
-        roles, bindings, local = self.informers
-        planned = *plan(roles.list(), bindings.list()), *plan_in_namespace(local.list(SYSTEM_NAMESPACE))
+        """Creates or updates each role and binding that differs from its desired state."""
+        cluster_roles, bindings, roles = self.informers
+        planned = (
+            *plan(cluster_roles.list(), bindings.list()),
+            *plan_in_namespace(roles.list(SYSTEM_NAMESPACE)),
+        )
         await run_in_batches([partial(self._write, obj) for obj in planned])
-        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(roles)))
+        # With many roles, pause before the next reconcile, so that it handles several changes together.
+        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(cluster_roles)))
 
     async def _write(self, obj: ApiObject) -> None:
         write = self._objects.update if obj.metadata.resourceVersion else self._objects.create
-        # The cache is behind. The change that it has missed queues the key again.
+        # These errors mean that the cache is stale. When the missing change arrives, it queues the key again.
         with contextlib.suppress(AlreadyExists, Conflict, NotFound):
             await write(obj)

@@ -13,13 +13,13 @@ from orchestra.store.objects import ObjectStore
 
 
 async def create_default_account(objects: ObjectStore, namespace: str) -> None:
-    """Does nothing if it exists, or if the namespace is gone or going."""
+    """Creates the ServiceAccount `default`, unless it exists or the namespace is terminating or gone."""
     with contextlib.suppress(AlreadyExists, Forbidden, NotFound):
         await objects.create(core.ServiceAccount(metadata=meta.ObjectMeta(name=DEFAULT, namespace=namespace)))
 
 
 class ServiceAccountsReconciler:
-    """Its keys are namespaces."""
+    """Creates missing `default` ServiceAccounts. The keys are the names of namespaces."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -31,15 +31,16 @@ class ServiceAccountsReconciler:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[str]:
-        """Every namespace."""
+        """Returns the names of all namespaces."""
         return [namespace.metadata.name for namespace in self._namespaces.list()]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        """Handles a change of a ServiceAccount, or of a Namespace, which has no namespace itself."""
         metadata = latest(old, new).metadata
         self.queue.add(metadata.namespace or metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Creates the namespace's account if it is missing."""
+        """Creates the namespace's default ServiceAccount if it is missing."""
         if self._namespaces.get("", key) is not None and self._accounts.get(key, DEFAULT) is None:
             await create_default_account(self._objects, key)
         return DONE

@@ -1,6 +1,8 @@
-"""The controller of token Secrets: fills each with a token of its ServiceAccount that lasts as long as both.
+"""The token controller: fills Secrets of the type `kubernetes.io/service-account-token`.
 
-A token that it has not issued stays as it is, and so does a Secret whose account is not there yet.
+Each such Secret names a ServiceAccount in an annotation. It gets a token that is valid as long as both the
+Secret and the ServiceAccount exist, and the cluster's CA certificates. A Secret stays unchanged if it holds a
+token that Orchestra has not issued, or if its ServiceAccount does not exist yet.
 """
 
 from typing import Final
@@ -17,10 +19,13 @@ from orchestra.pb import core
 from orchestra.security.pki.service_account_tokens import unverified_secret_binding
 from orchestra.store.informer import latest
 
-# Releases up to 0.5.0 noted in this annotation what the token itself says. Terraform saw it as drift.
+# Releases up to 0.5.0 repeated facts about the token in this annotation. It is removed, because Terraform
+# reported it as drift.
 _FORMER_ANNOTATION: Final = "orchestra.dev/token"
+# The index of token Secrets by `NAMESPACE/NAME` of their ServiceAccount.
 _BY_ACCOUNT: Final = "token-account"
 
+# The namespace and the name of a Secret.
 Key = tuple[str, str]
 
 
@@ -34,7 +39,7 @@ def _accounts_of(secret: core.Secret) -> list[str]:
 
 
 class TokenSecretsReconciler:
-    """Its keys are the namespaces and names of token Secrets."""
+    """Fills, renews and deletes token Secrets. `authority` is the cluster's CA, which also signs tokens."""
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -49,7 +54,7 @@ class TokenSecretsReconciler:
         authority.notify(self._authority_changed)
 
     def all_keys(self) -> list[Key]:
-        """Every token Secret."""
+        """Returns the keys of all token Secrets."""
         found = (each.metadata for each in self._secrets.list() if each.type == TOKEN_TYPE)
         return [(each.namespace, each.name) for each in found]
 
@@ -68,37 +73,38 @@ class TokenSecretsReconciler:
             self.queue.add((metadata.namespace, secret.metadata.name))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Fills a Secret, renews it when the authority is replaced, and deletes it with its account."""
+        """Fills a Secret, renews it when the CA is rotated, and deletes it when its account is deleted."""
         await self._writes.wait_until_cached(key, self._secrets)
         secret = self._secrets.get(*key)
-        authorities = self._authority.certificates()
-        if secret is None or secret.type != TOKEN_TYPE or not authorities:
+        ca_pem = self._authority.certificates()
+        if secret is None or secret.type != TOKEN_TYPE or not ca_pem:
             return DONE
         metadata = secret.metadata
         annotations = secret.metadata.annotations
         token = secret.data.get(service_account_files.TOKEN, b"")
+        # The signing key's id and the Secret's uid from the token, or None if Orchestra has not issued it.
         claimed = unverified_secret_binding(token)
         if token and claimed is None:
             return DONE
+        # With a stale cache, an existing ServiceAccount could look deleted.
         await self._accounts.wait_revision(int(metadata.resourceVersion))
         account = self._accounts.get(key[0], annotations.get(ACCOUNT_NAME, ""))
-        is_issued = claimed is not None and claimed[1] == metadata.uid
-        if is_issued and (account is None or account.metadata.uid != annotations.get(ACCOUNT_UID)):
+        is_issued_for_secret = claimed is not None and claimed[1] == metadata.uid
+        if is_issued_for_secret and (account is None or account.metadata.uid != annotations.get(ACCOUNT_UID)):
             await unless_gone(self._writes.delete(key, secret, unchanged=True))
         elif account is not None and not secret.immutable:
-            filled = await self._filled(secret, account, authorities)
+            filled = await self._filled(secret, account, ca_pem)
             if filled != secret:
                 await unless_gone(self._writes.update(key, filled))
         return DONE
 
-    async def _filled(
-        self, secret: core.Secret, account: core.ServiceAccount, authorities: bytes
-    ) -> core.Secret:
+    async def _filled(self, secret: core.Secret, account: core.ServiceAccount, ca_pem: bytes) -> core.Secret:
+        """Returns a copy of the Secret with the CA certificates, the namespace and a current token."""
         filled = copy_of(secret)
         annotations = filled.metadata.annotations
         data = filled.data
         annotations[ACCOUNT_UID] = account.metadata.uid
-        data[service_account_files.AUTHORITIES] = authorities
+        data[service_account_files.AUTHORITIES] = ca_pem
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
         key = await self._authority.token_key()
         annotations.pop(_FORMER_ANNOTATION, None)

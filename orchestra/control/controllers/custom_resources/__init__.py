@@ -1,5 +1,5 @@
 """The controllers of CustomResourceDefinitions.
 
-`definitions` establishes a definition with the names that `plans` accepts, and deletes the custom objects of
-a deleted definition.
+`definitions` has both controllers. One accepts a definition's names and marks it Established, as `plans`
+decides. The other deletes the custom objects of a deleted definition.
 """

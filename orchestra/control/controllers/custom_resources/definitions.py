@@ -1,6 +1,11 @@
-"""The controllers of CustomResourceDefinitions: one gives them their names, one cleans up after them.
+"""The two controllers of CustomResourceDefinitions, which this module calls definitions.
 
-Every master serves a kind once its definition is Established: see `orchestra.store.objects.defined_kinds`.
+`DefinitionsReconciler` combines Kubernetes' naming and establishing controllers. `CleanupReconciler` is its
+CRD finalizer. Every master serves a custom kind once the definition is Established (see
+`orchestra.store.objects.defined_kinds`).
+
+A *name key* is a string such as `example.com/kind/Widget` that identifies a name within an API group. Only
+one definition may hold each.
 """
 
 import asyncio
@@ -11,7 +16,7 @@ from weakref import WeakValueDictionary
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError, Conflict
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.custom_resources.plans import claims_of, settled
+from orchestra.control.controllers.custom_resources.plans import accepted_name_keys, with_desired_status
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import remove_finalizer, unless_gone
 from orchestra.objects.copying import copy_of
@@ -27,12 +32,15 @@ from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind,
 from orchestra.pb import apiextensions
 from orchestra.store.objects.authors import EXEMPT, writing_as
 
-_BY_NAME: Final = "name"
+# The index of definitions by the name keys that they hold.
+_BY_NAME_KEY: Final = "name"
+# The index, by API group, of the definitions whose names were refused.
 _BY_CONFLICT: Final = "conflict"
-# A deleted definition waits this long for the garbage collector, which cannot tell later that the owners of a
-# kind are gone.
-COLLECTING_NS: Final = 30 * NS_PER_SECOND
-_COLLECTING_RECHECK_NS: Final = NS_PER_SECOND // 5
+# A deleted definition waits at most this long for the garbage collector to handle the dependents of its
+# objects. Once the kind is unknown, the garbage collector cannot verify that those owners are gone.
+_GARBAGE_COLLECTION_WAIT_NS: Final = 30 * NS_PER_SECOND
+_GARBAGE_COLLECTION_POLL_NS: Final = NS_PER_SECOND // 5
+# While custom objects remain, the longest and the shortest time between two reconciles of their definition.
 _RECHECK_NS: Final = 30 * NS_PER_SECOND
 _COOLDOWN_NS: Final = NS_PER_SECOND // 5
 _IN_PROGRESS: Final = Condition(
@@ -44,28 +52,28 @@ _NEVER_ESTABLISHED: Final = Condition(
 )
 
 
-def _conflicting_in(definition: apiextensions.CustomResourceDefinition) -> list[str]:
+def _group_if_refused(definition: apiextensions.CustomResourceDefinition) -> list[str]:
     is_refused = bool(definition.status.conditions) and not is_condition_true(definition, NAMES_ACCEPTED)
-    return [definition.spec.group] * is_refused
+    return [definition.spec.group] if is_refused else []
 
 
 class DefinitionsReconciler:
-    """Accepts the names of definitions and establishes them, in one write."""
+    """Accepts a definition's names and marks it Established, in one write. The keys are definition names."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._clock = context.clock
-        # The names of a group are given out one definition at a time.
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        # A lock for each API group, so that two definitions never get the same name concurrently.
+        self._group_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._definitions = context.informers.of(CUSTOM_RESOURCE_DEFINITION)
-        self._definitions.add_index(_BY_NAME, claims_of)
-        self._definitions.add_index(_BY_CONFLICT, _conflicting_in)
+        self._definitions.add_index(_BY_NAME_KEY, accepted_name_keys)
+        self._definitions.add_index(_BY_CONFLICT, _group_if_refused)
         self._definitions.subscribe(self._changed)
         self.informers = (self._definitions,)
 
     def all_keys(self) -> list[str]:
-        """Every definition, the oldest first."""
+        """Returns all definitions' names, oldest first, so that the oldest definition wins a conflict."""
         found = sorted(self._definitions.list(), key=lambda each: each.metadata.creationTimestamp.seconds)
         return [each.metadata.name for each in found]
 
@@ -76,20 +84,26 @@ class DefinitionsReconciler:
     ) -> None:
         if new is not None:
             self.queue.add(new.metadata.name)
-        if old is not None and (new is None or not set(claims_of(old)) <= set(claims_of(new))):
+        if old is not None and (
+            new is None or not set(accepted_name_keys(old)) <= set(accepted_name_keys(new))
+        ):
+            # A name has become free, and a definition that was refused may get it now.
             for waiting in self._definitions.by_index(_BY_CONFLICT, old.spec.group):
                 self.queue.add(waiting.metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Writes the definition's status if it has to change."""
-        if self._due(key) is None:
+        if self._status_update(key) is None:
             return DONE
-        async with self._turns.setdefault(key.partition(".")[2], asyncio.Lock()):
-            # The names that earlier writes have given count, also if their outcome was never reported.
+        # A definition's name is PLURAL.GROUP.
+        group = key.partition(".")[2]
+        async with self._group_locks.setdefault(group, asyncio.Lock()):
+            # The cache must show all names that earlier writes have assigned, including writes that failed
+            # with an unknown outcome.
             await self._definitions.wait_revision(await self._objects.newest_revision())
-            if (due := self._due(key)) is None:
+            if (update := self._status_update(key)) is None:
                 return DONE
-            definition, status = due
+            definition, status = update
 
             def change(live: apiextensions.CustomResourceDefinition) -> None:
                 if live.metadata.resourceVersion != definition.metadata.resourceVersion:
@@ -99,24 +113,25 @@ class DefinitionsReconciler:
             await self._objects.mutate(CUSTOM_RESOURCE_DEFINITION, "", key, change, subresource="status")
         return DONE
 
-    def _due(
+    def _status_update(
         self, name: str
     ) -> tuple[apiextensions.CustomResourceDefinition, apiextensions.CustomResourceDefinitionStatus] | None:
-        """A cached definition and its next status, None if it needs no other."""
+        """Returns a cached definition and its desired status, or None if it is gone or has that status."""
         if (definition := self._definitions.get("", name)) is None:
             return None
-        status = settled(definition, self._is_claimed, self._clock.wall_ns()).status
+        status = with_desired_status(definition, self._is_name_taken, self._clock.wall_ns()).status
         return None if status == definition.status else (definition, status)
 
-    def _is_claimed(self, claim: str) -> bool:
-        return bool(self._definitions.by_index(_BY_NAME, claim))
+    def _is_name_taken(self, name_key: str) -> bool:
+        return bool(self._definitions.by_index(_BY_NAME_KEY, name_key))
 
 
 class CleanupReconciler:
-    """Deletes the objects of a deleted definition's kind, and then lets the definition go.
+    """Deletes the custom objects of a deleted definition, and then removes the definition's finalizer.
 
-    No object can appear meanwhile: each create has the definition as a premise of its transaction.
-    is_collecting: whether the garbage collector still has dependents of owners of a kind.
+    No object can be created meanwhile, because the transaction of each create has the definition as a
+    precondition. `is_collecting` returns whether the garbage collector still has to handle dependents whose
+    owners are of a given kind.
     """
 
     def __init__(self, context: ControllerContext, is_collecting: Callable[[Kind], bool]) -> None:
@@ -124,55 +139,56 @@ class CleanupReconciler:
         self._objects = context.objects
         self._clock = context.clock
         self._is_collecting = is_collecting
-        # Since when the kind of each deleted definition has been without objects, on the monotonic clock.
-        self._empty_since: dict[str, int] = {}
+        # By the name of a deleted definition: the monotonic time since which its kind has had no objects.
+        self._empty_since_ns: dict[str, int] = {}
         self._definitions = context.informers.of(CUSTOM_RESOURCE_DEFINITION)
         self._definitions.subscribe(self._changed)
         context.informers.subscribe_all(lambda kind: not kind.is_built_in, self._object_changed)
         self.informers = (self._definitions,)
 
     def all_keys(self) -> list[str]:
-        """Every definition that waits for its objects."""
-        return [each.metadata.name for each in self._definitions.list() if _is_ending(each)]
+        """Returns the names of the deleted definitions that still have the cleanup finalizer."""
+        return [each.metadata.name for each in self._definitions.list() if _needs_cleanup(each)]
 
     def _changed(
         self,
         old: apiextensions.CustomResourceDefinition | None,
         new: apiextensions.CustomResourceDefinition | None,
     ) -> None:
-        if new is not None and _is_ending(new):
-            if not _is_ending(old):
+        if new is not None and _needs_cleanup(new):
+            if not _needs_cleanup(old):
                 self.queue.add(new.metadata.name)
         elif old is not None:
-            self._empty_since.pop(old.metadata.name, None)
+            self._empty_since_ns.pop(old.metadata.name, None)
 
     def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        if (
-            new is None
-            and old is not None
-            and _is_ending(self._definitions.get("", name := kind_of(old).resource))
-        ):
-            self.queue.add(name)
+        if new is None and old is not None:
+            definition_name = kind_of(old).resource
+            if _needs_cleanup(self._definitions.get("", definition_name)):
+                self.queue.add(definition_name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Takes the next step of the deletion. It reads the store: caches may not show the newest objects."""
+        """Takes the next step of a deletion. Objects are listed from the store, since a cache may lag."""
         definition = self._definitions.get("", key)
-        if definition is None or not _is_ending(definition):
+        if definition is None or not _needs_cleanup(definition):
             return DONE
+        # Wait until this master knows the kinds of all stored definitions. A definition that was never
+        # established has no kind.
         await self._objects.defined.catch_up()
         kind = self._objects.defined.kind_of(definition)
         if kind is not None:
             if await self._has_objects(kind) and not await self._delete_objects(definition, kind):
-                # The removal of an object queues the definition, unless the kind's cache has missed it.
+                # The removal of an object normally queues the definition. The timer is a fallback, in case
+                # the kind's informer misses the removal.
                 return ReconcileResult(_RECHECK_NS, _COOLDOWN_NS)
             now_ns = self._clock.monotonic_ns()
-            if now_ns - self._empty_since.setdefault(key, now_ns) < COLLECTING_NS and self._is_collecting(
-                kind
-            ):
-                return ReconcileResult(_COLLECTING_RECHECK_NS)
+            empty_for_ns = now_ns - self._empty_since_ns.setdefault(key, now_ns)
+            if empty_for_ns < _GARBAGE_COLLECTION_WAIT_NS and self._is_collecting(kind):
+                return ReconcileResult(_GARBAGE_COLLECTION_POLL_NS)
         if len(definition.metadata.finalizers) > 1:
-            # Otherwise nothing would see the condition, and the write of a large definition costs much.
-            await self._report(definition, _NEVER_ESTABLISHED if kind is None else _COMPLETED)
+            # Without another finalizer the definition disappears at once, so no client would see the
+            # condition, and writing a large definition is expensive.
+            await self._write_condition(definition, _NEVER_ESTABLISHED if kind is None else _COMPLETED)
         await remove_finalizer(self._objects, definition, CLEANUP_FINALIZER)
         return DONE
 
@@ -180,21 +196,28 @@ class CleanupReconciler:
         return bool((await self._objects.list_encoded(kind, limit=1)).items)
 
     async def _delete_objects(self, definition: apiextensions.CustomResourceDefinition, kind: Kind) -> bool:
-        """Returns whether all are gone."""
+        """Deletes all objects of the kind, and returns whether they are gone."""
         try:
-            # As in Kubernetes. The operator behind a webhook is often uninstalled before its definitions.
+            # These deletes bypass admission webhooks, as in Kubernetes, because the operator that serves a
+            # webhook is often uninstalled before its definitions.
             with writing_as(EXEMPT):
                 await self._objects.delete_collection(kind)
         except ApiError as error:
             why = f"could not issue all deletes: {error.message}"
-            await self._report(definition, Condition(TERMINATING, True, "InstanceDeletionFailed", why))
+            await self._write_condition(
+                definition, Condition(TERMINATING, True, "InstanceDeletionFailed", why)
+            )
             raise
         if not await self._has_objects(kind):
             return True
-        await self._report(definition, _IN_PROGRESS)
+        await self._write_condition(definition, _IN_PROGRESS)
         return False
 
-    async def _report(self, definition: apiextensions.CustomResourceDefinition, condition: Condition) -> None:
+    async def _write_condition(
+        self, definition: apiextensions.CustomResourceDefinition, condition: Condition
+    ) -> None:
+        """Sets a condition in the definition's status, unless the cached status has it already."""
+
         def change(live: apiextensions.CustomResourceDefinition) -> bool:
             before = copy_of(live.status)
             set_condition(live, condition, self._clock.wall_ns())
@@ -210,7 +233,8 @@ class CleanupReconciler:
             )
 
 
-def _is_ending(definition: apiextensions.CustomResourceDefinition | None) -> bool:
+def _needs_cleanup(definition: apiextensions.CustomResourceDefinition | None) -> bool:
+    """Whether a definition is being deleted and still has the cleanup finalizer."""
     return (
         definition is not None
         and definition.metadata.HasField("deletionTimestamp")

@@ -1,4 +1,8 @@
-"""Decides which names a CustomResourceDefinition gets, and whether it is established.
+"""Decides, without I/O, which names a CustomResourceDefinition gets and whether it is established.
+
+The controller in `definitions` writes the resulting status. Names are compared as *name keys*:
+`GROUP/resource/NAME` for a plural, a singular or a short name, and `GROUP/kind/NAME` for a kind or a list
+kind. Only one definition or built-in resource may hold each name key.
 
 Source: the controllers in k8s.io/apiextensions-apiserver/pkg/controller.
 """
@@ -21,7 +25,8 @@ from orchestra.pb.apiextensions import CustomResourceDefinition
 _APPROVAL: Final = "api-approved.kubernetes.io"
 _CONFORMANT: Final = "KubernetesAPIApprovalPolicyConformant"
 _ACCEPTED: Final = "the initial names have been accepted"
-# The built-in resources that are not stored, by group and kind.
+# The built-in resources that are served but never stored, and so are missing from `built_in()`: their kind
+# names, by API group.
 _UNSTORED: Final = {
     "authentication.k8s.io": ("SelfSubjectReview", "TokenReview"),
     "authorization.k8s.io": (
@@ -34,65 +39,70 @@ _UNSTORED: Final = {
 }
 
 
-def _claims(group: str, resources: tuple[str, ...], kinds: tuple[str, ...]) -> list[str]:
-    """Names in one spelling for both sorts. Those of resources and those of kinds never conflict."""
+def _name_keys(group: str, resources: tuple[str, ...], kinds: tuple[str, ...]) -> list[str]:
+    """Returns the name keys of these names. A resource name never conflicts with a kind name."""
     return [
         *(f"{group}/resource/{name}" for name in resources if name),
         *(f"{group}/kind/{name}" for name in kinds if name),
     ]
 
 
-def claims_of(definition: CustomResourceDefinition) -> list[str]:
-    """The names that a definition has been given."""
+def accepted_name_keys(definition: CustomResourceDefinition) -> list[str]:
+    """Returns the name keys of a definition's accepted names."""
     names = definition.status.acceptedNames
     resources = names.plural, names.singular, *names.shortNames
-    return _claims(definition.spec.group, resources, (names.kind, names.listKind))
+    return _name_keys(definition.spec.group, resources, (names.kind, names.listKind))
 
 
 @cache
-def _built_in_claims() -> frozenset[str]:
+def _built_in_name_keys() -> frozenset[str]:
     found = set()
-    for one in built_in():
-        found.update(
-            _claims(one.group, (one.plural, one.singular, *one.short_names), (one.kind, one.list_kind))
-        )
+    for resource in built_in():
+        resource_names = (resource.plural, resource.singular, *resource.short_names)
+        found.update(_name_keys(resource.group, resource_names, (resource.kind, resource.list_kind)))
     for group, kinds in _UNSTORED.items():
-        found.update(_claims(group, tuple(f"{kind.lower()}s" for kind in kinds), kinds))
+        found.update(_name_keys(group, tuple(f"{kind.lower()}s" for kind in kinds), kinds))
     return frozenset(found)
 
 
-def settled(
-    definition: CustomResourceDefinition, is_claimed: Callable[[str], bool], now_ns: int
+def with_desired_status(
+    definition: CustomResourceDefinition, is_name_taken: Callable[[str], bool], now_ns: int
 ) -> CustomResourceDefinition:
-    """A copy of the definition with the status that it should have.
+    """Returns a copy of the definition with the status that it should have.
 
-    is_claimed: whether another definition has a name, as `claims_of` spells it.
+    `is_name_taken` returns whether any definition holds a name key. `now_ns` is wall time.
     """
     new: CustomResourceDefinition = copy_of(definition)
-    named = _accept_names(new, lambda claim: claim in _built_in_claims() or is_claimed(claim))
-    for condition in (*_approval(new), named):
+    names_condition = _accept_names(
+        new, lambda name_key: name_key in _built_in_name_keys() or is_name_taken(name_key)
+    )
+    for condition in (*_approval_conditions(new), names_condition):
         set_condition(new, condition, now_ns)
-    # A kind that is served stays so, under its earlier names if the new ones conflict.
+    # An established definition stays established. If its new names conflict, it keeps its earlier names.
     if not is_condition_true(new, ESTABLISHED):
-        set_condition(new, _established(new), now_ns)
+        set_condition(new, _established_condition(new), now_ns)
     return new
 
 
 def _accept_names(definition: CustomResourceDefinition, is_taken: Callable[[str], bool]) -> Condition:
-    """Accepts each of the wanted names that is free. The condition names the last conflict."""
+    """Copies each free name from the spec to `status.acceptedNames`, in place.
+
+    Returns the NamesAccepted condition, which reports only the last field that has a conflict.
+    """
     wanted = definition.spec.names
     accepted = definition.status.acceptedNames
     group = definition.spec.group
-    own = set(claims_of(definition))
+    own = set(accepted_name_keys(definition))
     condition = Condition(NAMES_ACCEPTED, True, "NoConflicts", "no conflicts found")
     for field in ("plural", "singular", "shortNames", "kind", "listKind"):
         value = getattr(wanted, field)
-        sort = "kind" if field in ("kind", "listKind") else "resource"
-        taken = [
-            f'"{name}" is already in use'
-            for name in dict.fromkeys(value if field == "shortNames" else (value,))
-            if (claim := f"{group}/{sort}/{name}") not in own and is_taken(claim)
-        ]
+        category = "kind" if field in ("kind", "listKind") else "resource"
+        names = value if field == "shortNames" else (value,)
+        taken = []
+        for name in dict.fromkeys(names):
+            name_key = f"{group}/{category}/{name}"
+            if name_key not in own and is_taken(name_key):
+                taken.append(f'"{name}" is already in use')
         if taken:
             message = taken[0] if len(taken) == 1 else f"[{', '.join(taken)}]"
             condition = Condition(NAMES_ACCEPTED, False, f"{field[0].upper()}{field[1:]}Conflict", message)
@@ -104,7 +114,7 @@ def _accept_names(definition: CustomResourceDefinition, is_taken: Callable[[str]
     return condition
 
 
-def _established(definition: CustomResourceDefinition) -> Condition:
+def _established_condition(definition: CustomResourceDefinition) -> Condition:
     if not is_condition_true(definition, NAMES_ACCEPTED):
         return Condition(ESTABLISHED, False, "NotAccepted", "not all names are accepted")
     if bundle := definition.spec.conversion.webhook.clientConfig.caBundle:
@@ -117,8 +127,11 @@ def _established(definition: CustomResourceDefinition) -> Condition:
     return Condition(ESTABLISHED, True, "InitialNamesAccepted", _ACCEPTED)
 
 
-def _approval(definition: CustomResourceDefinition) -> Iterator[Condition]:
-    """Validation has seen to it that a definition in one of Kubernetes' own groups has the annotation."""
+def _approval_conditions(definition: CustomResourceDefinition) -> Iterator[Condition]:
+    """Yields the API approval condition if the definition is in one of Kubernetes' own API groups.
+
+    Validation guarantees that such a definition has the approval annotation.
+    """
     if f".{definition.spec.group}".endswith((".k8s.io", ".kubernetes.io")):
         text = definition.metadata.annotations.get(_APPROVAL, "")
         if text.startswith("unapproved"):

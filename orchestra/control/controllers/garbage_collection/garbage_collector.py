@@ -76,8 +76,8 @@ class GarbageCollector:
         # These are called when a remote object changes, when a remote kind has been listed, and when an
         # object's server is no longer watched.
         apis.on_change = self._changed
-        apis.on_kind = self._remote_kind_listed
-        apis.on_unseen = self._queue_waiting_owners
+        apis.on_kind_listed = self._remote_kind_listed
+        apis.on_unwatched = self._queue_waiting_owners
         # `subscribe_all` below already calls the handler, which then finds this mapping empty. That is
         # harmless, because `all_keys` later finds the objects that need work.
         self._caches: Mapping[Kind, Informer] = {}
@@ -318,7 +318,7 @@ class GarbageCollector:
         orphans = [each for each in plan.orphan if not isinstance(each, RemoteObject)]
         if plan.finish == FINALIZER_ORPHAN:
             # Remote dependents are listed from their servers, because there is no revision to wait for.
-            orphans += await self._apis.dependents_now(obj.metadata)
+            orphans += await self._apis.fetch_dependents(obj.metadata)
         await run_in_batches(
             [partial(self._remove_owner, dependent, obj.metadata.uid) for dependent in orphans]
         )

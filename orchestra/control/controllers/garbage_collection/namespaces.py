@@ -8,7 +8,7 @@ delete theirs. It reports in the namespace's conditions what is left. Once nothi
 from collections.abc import Mapping, Sequence
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.control.controllers.aggregation.apis import AggregatedApis, Emptied
+from orchestra.control.controllers.aggregation.apis import AggregatedApis, NamespaceDeletionResult
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
@@ -53,8 +53,8 @@ class NamespacesReconciler:
         # The controller does not wait for the caches of custom kinds: one may be deleted before its cache
         # syncs.
         built_in = (cache for kind, cache in caches.items() if kind.is_built_in and kind.namespaced)
-        self.informers: tuple[Informer, ...] = (self._namespaces, apis.services, *built_in)
-        apis.services.subscribe(self._api_changed)
+        self.informers: tuple[Informer, ...] = (self._namespaces, apis.api_services, *built_in)
+        apis.api_services.subscribe(self._api_changed)
 
     def all_keys(self) -> list[str]:
         """Returns the names of all namespaces that are being deleted."""
@@ -108,9 +108,11 @@ class NamespacesReconciler:
         plan = namespaces.plan(NamespaceObserved(namespace, counts))
         # An aggregated server that runs in this namespace is asked to delete its objects while its pods still
         # run, and its result is ignored. The other servers are asked only once the namespace's pods are gone.
-        await self._apis.empty(key, of_own_servers=True)
+        await self._apis.delete_namespace_content(key, from_servers_in_namespace=True)
         remote = (
-            Emptied({}, [], []) if POD in plan.delete else await self._apis.empty(key, of_own_servers=False)
+            NamespaceDeletionResult({}, [], [])
+            if POD in plan.delete
+            else await self._apis.delete_namespace_content(key, from_servers_in_namespace=False)
         )
         # Whether the aggregated servers have objects left, or have failed.
         has_remote_work = any(remote)
@@ -129,7 +131,10 @@ class NamespacesReconciler:
         return ReconcileResult(RECHECK_NS, min(RECHECK_NS, _COOLDOWN_FACTOR * cooldown_ns_for(deleted)))
 
     async def _report(
-        self, namespace: core.Namespace, remaining: Mapping[Kind, Sequence[ApiObject]], remote: Emptied
+        self,
+        namespace: core.Namespace,
+        remaining: Mapping[Kind, Sequence[ApiObject]],
+        remote: NamespaceDeletionResult,
     ) -> None:
         """Writes the conditions that show what the namespace's deletion is waiting for."""
 
@@ -137,7 +142,7 @@ class NamespacesReconciler:
             now_ns = self._objects.clock.wall_ns()
             failures = (remote.undiscovered, remote.undeleted)
             wanted = namespaces.conditions(
-                live, dict((*remaining.items(), *remote.left.items())), now_ns, *failures
+                live, dict((*remaining.items(), *remote.remaining.items())), now_ns, *failures
             )
             live.status.CopyFrom(core.NamespaceStatus(phase=live.status.phase, conditions=wanted))
 

@@ -1,4 +1,7 @@
-"""Writes `status.typeChecking` of each ValidatingAdmissionPolicy, once for each generation."""
+"""The ValidatingAdmissionPolicy status controller: type-checks the CEL expressions of each policy.
+
+It writes the warnings to `status.typeChecking`, once for each generation of the policy.
+"""
 
 import copy
 from functools import partial
@@ -14,7 +17,7 @@ from orchestra.store.informer import latest
 
 
 class PolicyStatusReconciler:
-    """Checks the types in policies' expressions. Its keys are their names."""
+    """Type-checks policies. The keys are the policies' names."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -32,7 +35,7 @@ class PolicyStatusReconciler:
         self.queue.add(latest(old, new).metadata.name)
 
     def all_keys(self) -> list[str]:
-        """Every policy."""
+        """Returns the names of all policies."""
         return [each.metadata.name for each in self._policies.list()]
 
     async def reconcile(self, key: str) -> ReconcileResult:
@@ -41,11 +44,15 @@ class PolicyStatusReconciler:
         policy = self._policies.get("", key)
         if policy is None or policy.status.observedGeneration >= policy.metadata.generation:
             return DONE
+        # The type checker is imported late, so that a cluster without policies never loads it.
         checking = await import_in_thread("orchestra.objects.expressions.type_checking")
-        forms = checking.forms_to_check(policy.spec, self._kinds)
+        # The resources that the expressions are checked against.
+        resources = checking.forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation
-        checked = await compute_in_thread(partial(checking.type_check, policy.spec, *forms), "type-checking")
+        checked = await compute_in_thread(
+            partial(checking.type_check, policy.spec, *resources), "type-checking"
+        )
         status.typeChecking.CopyFrom(checked)
         await self._writes.write_status(key, policy, status)
         return DONE

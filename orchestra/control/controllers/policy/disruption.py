@@ -1,4 +1,8 @@
-"""The disruption controller: keeps the status of PodDisruptionBudgets."""
+"""The disruption controller: maintains the status of PodDisruptionBudgets, as in Kubernetes.
+
+The status depends on the pods that a budget selects and, for some budgets, on the desired replicas of the
+workloads that own these pods. `orchestra.objects.policies.budgets` computes it.
+"""
 
 from typing import Any, cast
 
@@ -29,7 +33,7 @@ from orchestra.store.objects.verbs.evicting import custom_replicas
 class BudgetsReconciler:
     """Counts the pods of each budget, and writes the counts to its status.
 
-    An eviction counts the pods again by itself, so an outdated status never lets one through.
+    The eviction API counts the pods again itself, so an outdated status never allows an eviction wrongly.
     """
 
     def __init__(self, context: ControllerContext) -> None:
@@ -50,7 +54,7 @@ class BudgetsReconciler:
         self.informers: tuple[Informer, ...] = (self._budgets, self._pods, *self._owners.values())
 
     def all_keys(self) -> list[Key]:
-        """Every budget."""
+        """Returns the keys of all budgets."""
         return [key_of(budget) for budget in self._budgets.list()]
 
     def _budget_changed(
@@ -61,8 +65,9 @@ class BudgetsReconciler:
         self.queue.add(key)
 
     def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        if self._budgets and (old is None or new is None or _counted(old) != _counted(new)):
-            for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(latest(old, new))[0])):
+        if self._budgets and (old is None or new is None or _budget_inputs(old) != _budget_inputs(new)):
+            namespace = latest(old, new).metadata.namespace
+            for budget in filter(budgets.needs_replicas, self._budgets.list(namespace)):
                 self.queue.add(key_of(budget))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
@@ -70,29 +75,35 @@ class BudgetsReconciler:
         budget = self._budgets.get(*key)
         if budget is None:
             return DONE
-        # An eviction writes the budget and the pod at one revision.
+        # An eviction writes the budget and the pod in one transaction. Wait until the pod cache shows it too.
         await self._pods.wait_revision(int(budget.metadata.resourceVersion))
         selected = [pod async for pod in iterate_time_sliced(self._selectors.pods(key))]
         now_ns = self._clock.wall_ns()
-        custom = await custom_replicas(
+        # The desired replicas of the pods' owners that are custom objects.
+        custom_owner_replicas = await custom_replicas(
             selected if budgets.needs_replicas(budget) else (),
             self._objects.kinds,
-            lambda *named: unless_gone(self._objects.get(*named)),
+            lambda kind, namespace, name: unless_gone(self._objects.get(kind, namespace, name)),
         )
         status = budgets.status_of(
-            budget, selected, lambda kind, name: self._owners[kind].get(key[0], name), now_ns, custom
+            budget,
+            selected,
+            lambda kind, name: self._owners[kind].get(key[0], name),
+            now_ns,
+            custom_owner_replicas,
         )
         if status != budget.status:
-            counted = copy_of(budget)
-            counted.status.CopyFrom(status)
-            await self._objects.update(counted, subresource="status")
+            updated = copy_of(budget)
+            updated.status.CopyFrom(status)
+            await self._objects.update(updated, subresource="status")
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
         expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
         return requeue_at(min(expiries, default=None), now_ns, cooldown_ns=cooldown_ns_for(len(selected)))
 
 
-def _counted(owner: ApiObject) -> object:
+def _budget_inputs(owner: ApiObject) -> object:
+    """Returns a value that changes whenever a workload changes in a way that can affect a budget."""
     if not kind_of(owner).is_built_in:
         return owner.metadata.generation
     return cast("ScalableObject", owner).spec.replicas, budgets.scalable_controller(owner)

@@ -1,4 +1,9 @@
-"""Keeps the default FlowSchemas and priority levels, and tells each schema whether its level exists."""
+"""The controller of API Priority and Fairness objects.
+
+It maintains the default FlowSchemas and PriorityLevelConfigurations (*schemas* and *levels*), and the
+Dangling condition of each schema, which reports whether the schema's level exists. `plans.flow_control`
+decides.
+"""
 
 import contextlib
 import copy
@@ -15,16 +20,16 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches
 from orchestra.control.controllers.policy.plans.flow_control import (
+    corrected_default,
     is_outdated_default,
-    revised,
-    with_dangling,
+    with_dangling_condition,
 )
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION
 from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.policies.flow_defaults import LEVELS, SCHEMAS
 from orchestra.store.informer import Informer
 
-# The only key: there are few such objects, and a level concerns any schema.
+# The only queue key. There are few such objects, and a change of a level can affect any schema.
 _ALL: Final = "all"
 
 
@@ -43,31 +48,38 @@ class FlowControlReconciler:
             informer.subscribe(lambda old, new: self.queue.add(_ALL))
 
     def all_keys(self) -> list[str]:
-        """The only key."""
+        """Returns the only key."""
         return [_ALL]
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Writes the levels first, so that no default schema dangles."""
+        """Reconciles the levels before the schemas, so that no default schema refers to a missing level."""
         levels, schemas = self.informers
         for cache, defaults in ((levels, LEVELS), (schemas, SCHEMAS)):
             await self._writes.wait_until_cached(_ALL, *self.informers)
             names = sorted({*defaults, *(each.metadata.name for each in cache.list())})
-            await run_in_batches(partial(self._keep, cache, defaults, name) for name in names)
+            await run_in_batches(partial(self._reconcile_object, cache, defaults, name) for name in names)
         return ReconcileResult(cooldown_ns=cooldown_ns_for(len(schemas) + len(levels)))
 
-    async def _keep(self, cache: Informer[Any], defaults: Mapping[str, ObjectWithSpec], name: str) -> None:
+    async def _reconcile_object(
+        self, cache: Informer[Any], defaults: Mapping[str, ObjectWithSpec], name: str
+    ) -> None:
+        """Makes the next write, if any, that the level or the schema with this name needs."""
         stored = cache.get("", name)
         default = defaults.get(name)
-        # The cache is behind. The change that it has missed queues the key again.
+        # These errors mean that the cache is stale. When the missing change arrives, it queues the key again.
         with contextlib.suppress(AlreadyExists, Conflict, NotFound, PreconditionFailed):
             if stored is None:
                 if default is not None:
                     await self._writes.create(_ALL, copy.deepcopy(default))
-            elif default is None and is_outdated_default(stored):
+                return
+            corrected = None if default is None else corrected_default(stored, default)
+            if default is None and is_outdated_default(stored):
                 await self._writes.delete(_ALL, stored, unchanged=True)
-            elif default is not None and (wanted := revised(stored, default)) is not None:
-                await self._writes.update(_ALL, wanted)
+            elif corrected is not None:
+                await self._writes.update(_ALL, corrected)
             elif cache.kind is FLOW_SCHEMA:
-                level = self.informers[0].get("", stored.spec.priorityLevelConfiguration.name)
-                if (wanted := with_dangling(stored, level is not None, self._clock.wall_ns())) is not None:
+                levels, _ = self.informers
+                level = levels.get("", stored.spec.priorityLevelConfiguration.name)
+                wanted = with_dangling_condition(stored, level is not None, self._clock.wall_ns())
+                if wanted is not None:
                     await self._writes.update(_ALL, wanted, "status")

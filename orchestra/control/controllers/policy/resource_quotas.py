@@ -1,4 +1,8 @@
-"""The quota controller: counts what namespaces use of their ResourceQuotas."""
+"""The resource quota controller: maintains `status.used` of each ResourceQuota.
+
+It counts a namespace's objects once when a quota appears or its spec changes. Afterwards it applies only the
+changes that the informers report, so a reconcile need not read all objects again.
+"""
 
 from dataclasses import field
 from weakref import WeakSet
@@ -23,44 +27,49 @@ from orchestra.store.informer import Informer, latest
 
 
 @dataclass(slots=True)
-class _Count:
-    """The use of one quota by one kind."""
+class _KindUsage:
+    """The usage of one quota by the objects of one kind."""
 
     cache: Informer
+    # The running sum of the usage.
     tally: quotas.Tally
-    # The names of the objects that the first count has not reached yet.
+    # The names of the objects that the initial count has not reached yet, as an ordered set.
     uncounted: dict[str, None]
-    # The objects that have changed since they were counted, by name: the counted state and the newest one.
+    # The objects that have changed since they were counted, by name: the counted state and the newest state.
+    # None means that the object does not exist.
     changes: dict[str, tuple[ApiObject | None, ApiObject | None]] = field(default_factory=dict)
 
 
 class QuotasReconciler:
-    """Counts the use of new quotas, and gives back what deleted objects used.
+    """Computes the usage of new quotas, and releases the usage of deleted objects.
 
-    It does not charge for new objects: each write does that in its own transaction.
+    It does not have to *charge* a quota for new objects, that is, add their usage to its status. The write of
+    each object does that in its own transaction.
     """
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._context = context
-        self._followed: WeakSet[Informer] = WeakSet()
+        # The informers that `_changed` is subscribed to.
+        self._subscribed: WeakSet[Informer] = WeakSet()
         self._quotas = context.informers.of(RESOURCE_QUOTA)
-        self._counts: dict[Key, dict[Kind, _Count]] = {}
+        self._usages: dict[Key, dict[Kind, _KindUsage]] = {}
         self._quotas.subscribe(self._quota_changed)
         self.informers = (self._quotas,)
         context.informers.follow_kinds(self._kind_changed)
 
     def all_keys(self) -> list[Key]:
-        """Every quota."""
+        """Returns the keys of all quotas."""
         return [key_of(quota) for quota in self._quotas.list()]
 
     def _quota_changed(self, old: core.ResourceQuota | None, new: core.ResourceQuota | None) -> None:
         key = key_of(latest(old, new))
         if old is None or new is None or old.spec != new.spec:
-            self._counts.pop(key, None)
+            self._usages.pop(key, None)
         self.queue.add(key)
 
     def _kind_changed(self, kind: Kind) -> None:
+        """Queues the quotas that count a kind which has been added to the API, or removed from it."""
         for quota in self._quotas.list():
             if kind in quotas.kinds_counted(quota, [kind]):
                 self.queue.add(key_of(quota))
@@ -68,53 +77,56 @@ class QuotasReconciler:
     def _cache(self, kind: Kind) -> Informer:
         """Returns the informer of a kind, and subscribes to it the first time that a quota names the kind."""
         cache = self._context.informers.of(kind)
-        if cache not in self._followed:
-            self._followed.add(cache)
+        if cache not in self._subscribed:
+            self._subscribed.add(cache)
             cache.subscribe(self._changed, replays=False)
         return cache
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         obj = latest(old, new)
         namespace, name = key_of(obj)
-        found = self._quotas.list(namespace)
-        if found and (old is None or new is None or quotas.may_differ(old, new)):
-            for key in map(key_of, found):
-                count = self._counts.get(key, {}).get(kind_of(obj))
-                if count and name not in count.uncounted:
-                    count.changes[name] = count.changes.get(name, (old, new))[0], new
+        namespace_quotas = self._quotas.list(namespace)
+        if namespace_quotas and (old is None or new is None or quotas.may_differ(old, new)):
+            for key in map(key_of, namespace_quotas):
+                usage = self._usages.get(key, {}).get(kind_of(obj))
+                if usage and name not in usage.uncounted:
+                    counted_state, _ = usage.changes.get(name, (old, new))
+                    usage.changes[name] = counted_state, new
                 self.queue.add(key)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Writes the quota's status if it has changed.
 
-        No charge is lost. The caches include all charges up to the quota's revision, and a later charge makes
-        this write fail.
+        No charge is lost: the caches are awaited until they have all objects up to the quota's revision, and
+        a later charge changes the quota, so that this write fails with a conflict.
         """
         quota = self._quotas.get(*key)
         if quota is None:
             return DONE
         now_ns = self._context.clock.wall_ns()
         used = dict.fromkeys(quota.spec.hard, ZERO)
-        counts = self._counts.setdefault(key, {})
-        ends = []
-        size = 0
+        usages = self._usages.setdefault(key, {})
+        # For each kind, the next time at which a terminating pod stops counting, or None.
+        expiries_ns = []
+        object_count = 0
         for kind in quotas.kinds_counted(quota, self._context.objects.kinds.stored()):
             cache = self._cache(kind)
             await cache.wait_revision(int(quota.metadata.resourceVersion))
-            count = counts.get(kind)
-            if count is None or count.cache is not cache:
-                count = counts[kind] = _Count(
+            usage = usages.get(kind)
+            if usage is None or usage.cache is not cache:
+                usage = usages[kind] = _KindUsage(
                     cache, quotas.Tally(quota, kind), dict.fromkeys(cache.names(key[0]))
                 )
-            async for name in iterate_time_sliced(list(count.uncounted)):
-                del count.uncounted[name]
-                count.tally.count(None, cache.get(key[0], name))
-            async for name in iterate_time_sliced(list(count.changes)):
-                count.tally.count(*count.changes.pop(name))
-            used |= await run_time_sliced(count.tally.used_at(now_ns))
-            ends.append(count.tally.next_ns())
-            size += count.tally.size
-        counted = quotas.with_use(quota, used)
-        if counted.status != quota.status:
-            await self._context.objects.update(counted, subresource="status")
-        return requeue_at(min(filter(None, ends), default=None), now_ns, cooldown_ns=cooldown_ns_for(size))
+            async for name in iterate_time_sliced(list(usage.uncounted)):
+                del usage.uncounted[name]
+                usage.tally.count(None, cache.get(key[0], name))
+            async for name in iterate_time_sliced(list(usage.changes)):
+                usage.tally.count(*usage.changes.pop(name))
+            used |= await run_time_sliced(usage.tally.used_at(now_ns))
+            expiries_ns.append(usage.tally.next_ns())
+            object_count += usage.tally.size
+        updated = quotas.with_use(quota, used)
+        if updated.status != quota.status:
+            await self._context.objects.update(updated, subresource="status")
+        next_ns = min(filter(None, expiries_ns), default=None)
+        return requeue_at(next_ns, now_ns, cooldown_ns=cooldown_ns_for(object_count))

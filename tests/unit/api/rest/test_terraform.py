@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.api.rest.terraform import ADDED_ANNOTATIONS
-from orchestra.control.controllers.aggregation.apis import KEEPS
+from orchestra.control.controllers.aggregation.apis import NAMESPACED_RESOURCES_ANNOTATION
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
 from orchestra.control.edge.certificates import certificate_secrets
 from orchestra.objects import volumes
@@ -20,7 +20,7 @@ PODS = "/api/v1/namespaces/shop/pods"
 
 def test_the_list_has_the_annotations_that_controllers_and_admission_write():
     written = {
-        KEEPS,
+        NAMESPACED_RESOURCES_ANNOTATION,
         STANDINGS,
         ASLEEP,
         isolation.CONFINED,

@@ -1,1 +1,1 @@
-"""The decisions of the controllers of identities and permissions. Pure."""
+"""Pure functions, without I/O, that compute what the RBAC controller (`auth.roles`) has to write."""

@@ -1,4 +1,8 @@
-"""Plans the default roles and bindings, and the rules of aggregated ClusterRoles."""
+"""Computes the desired default RBAC roles and bindings, and the rules of aggregated ClusterRoles.
+
+These are pure functions. The controller in `auth.roles` passes them the cached objects, and writes the
+objects that they return.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -12,24 +16,24 @@ from orchestra.security.auth.default_roles import AUTO_UPDATE, default_bindings,
 def plan(
     roles: Sequence[rbac.ClusterRole], bindings: Sequence[rbac.ClusterRoleBinding]
 ) -> Iterator[rbac.ClusterRole | rbac.ClusterRoleBinding]:
-    """The objects to write. Those without a resourceVersion are new."""
+    """Yields the ClusterRoles and bindings to write. An object without a resourceVersion is to be created."""
     stored = {role.metadata.name: role for role in roles}
     wanted = _with_defaults(stored, default_roles(), "rules")
     for name, role in wanted.items():
         if role.HasField("aggregationRule"):
             role = copy_of(role)
             del role.rules[:]
-            role.rules.extend(_aggregated(role, wanted))
+            role.rules.extend(_aggregated_rules(role, wanted))
         if role != stored.get(name):
             yield role
-    bound = {binding.metadata.name: binding for binding in bindings}
-    for name, binding in _with_defaults(bound, default_bindings(), "subjects").items():
-        if binding != bound.get(name):
+    stored_bindings = {binding.metadata.name: binding for binding in bindings}
+    for name, binding in _with_defaults(stored_bindings, default_bindings(), "subjects").items():
+        if binding != stored_bindings.get(name):
             yield binding
 
 
 def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[rbac.Role]:
-    """The Roles to write in kube-system, given those that it has."""
+    """Returns the Roles to write in kube-system, given the Roles that exist there."""
     stored = {role.metadata.name: role for role in roles}
     wanted = _with_defaults(stored, system_roles(), "rules")
     return [role for name, role in wanted.items() if role != stored.get(name)]
@@ -38,30 +42,39 @@ def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[rbac.Role]:
 def _with_defaults(
     stored: Mapping[str, ObjectT], defaults: Sequence[ObjectT], field: str
 ) -> dict[str, ObjectT]:
-    """Adds missing objects, and missing items of their list `field`. What users have added stays."""
+    """Returns the stored objects by name, merged with the default objects.
+
+    A missing default object is added. An existing one gets the default's labels, and the missing items of the
+    list named `field`, unless its autoupdate annotation is "false". Items that users have added stay.
+    """
     wanted = dict(stored)
     for default in defaults:
         obj = wanted[default.metadata.name] = copy_of(stored.get(default.metadata.name, default))
         if default.metadata.name not in stored:
             continue
-        # A binding of the same name to another role is a user's own: the default subjects must not get it.
-        is_same = getattr(obj, "roleRef", None) == getattr(default, "roleRef", None)
-        if is_same and obj.metadata.annotations.get(AUTO_UPDATE) != "false":
+        # A user may have created a binding with a default's name but another role. The default subjects must
+        # not be granted that role.
+        has_same_role = getattr(obj, "roleRef", None) == getattr(default, "roleRef", None)
+        if has_same_role and obj.metadata.annotations.get(AUTO_UPDATE) != "false":
             items = getattr(obj, field)
             items.extend([item for item in getattr(default, field) if item not in items])
             obj.metadata.labels.update(default.metadata.labels)
     return wanted
 
 
-def _aggregated(role: rbac.ClusterRole, roles: Mapping[str, rbac.ClusterRole]) -> list[rbac.PolicyRule]:
-    """Only rules of roles that do not aggregate count, so roles that select each other keep no stale rule."""
+def _aggregated_rules(role: rbac.ClusterRole, roles: Mapping[str, rbac.ClusterRole]) -> list[rbac.PolicyRule]:
+    """Returns the distinct rules of all ClusterRoles that `role` selects, directly or transitively.
+
+    Rules are taken only from roles that have no aggregationRule. Otherwise two roles that select each other
+    would keep a removed rule forever.
+    """
     reached = {role.metadata.name}
-    waiting = [role]
-    while waiting:
-        for selector in map(selector_from, waiting.pop().aggregationRule.clusterRoleSelectors):
+    unvisited = [role]
+    while unvisited:
+        for selector in map(selector_from, unvisited.pop().aggregationRule.clusterRoleSelectors):
             for name, other in roles.items():
                 if name not in reached and selector.matches(other.metadata.labels):
                     reached.add(name)
-                    waiting.append(other)
+                    unvisited.append(other)
     parts = [roles[name] for name in sorted(reached) if not roles[name].HasField("aggregationRule")]
     return list({rule.SerializeToString(): rule for part in parts for rule in part.rules}.values())

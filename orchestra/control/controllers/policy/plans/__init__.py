@@ -1,1 +1,1 @@
-"""The decisions of the policy controllers. Pure."""
+"""Pure functions, without I/O, that compute what the controllers in `policy` have to write."""

@@ -1,4 +1,9 @@
-"""What the default FlowSchemas and priority levels should be, and the condition Dangling.
+"""Computes the desired default objects of API Priority and Fairness, and the Dangling condition.
+
+The controller in `policy.flow_control` calls these pure functions. As in Kubernetes, a default FlowSchema or
+PriorityLevelConfiguration is either *mandatory* or *suggested*. The masters always own the spec of a
+mandatory object. A user can take over a suggested object by setting its autoupdate-spec annotation to
+"false".
 
 Source: k8s.io/kubernetes/pkg/registry/flowcontrol/ensurer.
 """
@@ -14,7 +19,7 @@ from orchestra.objects.times import time_from_ns
 from orchestra.pb import flowcontrol
 
 _DANGLING: Final = "Dangling"
-# Go's spellings.
+# The spellings that Go's strconv.ParseBool accepts.
 _BOOLEANS: Final = {
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
     **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
@@ -26,31 +31,42 @@ def _auto_update(obj: ApiObject) -> bool | None:
 
 
 def is_outdated_default(obj: ApiObject) -> bool:
-    """Whether an object that is no default says that the masters own it, as one of another release does."""
+    """Whether an object that is not a default of this release should be deleted.
+
+    That is so if its annotation marks it as owned by the masters, which means that another release made it.
+    """
     return bool(_auto_update(obj))
 
 
-def revised(stored: ObjectWithSpec, default: ObjectWithSpec) -> ObjectWithSpec | None:
-    """Returns a default object as it should be, or None if it is so.
+def corrected_default(stored: ObjectWithSpec, default: ObjectWithSpec) -> ObjectWithSpec | None:
+    """Returns a corrected copy of a stored default object, or None if it needs no correction.
 
-    A user takes over a suggested object with the annotation. Without one, an unchanged spec is the masters'.
+    A suggested object without a valid annotation belongs to the masters if its spec was never changed.
     """
-    said = _auto_update(stored)
-    is_ours = stored.metadata.name in MANDATORY or (stored.metadata.generation == 1 if said is None else said)
+    annotated = _auto_update(stored)
+    if stored.metadata.name in MANDATORY:
+        is_auto_updated = True
+    elif annotated is None:
+        is_auto_updated = stored.metadata.generation == 1
+    else:
+        is_auto_updated = annotated
     wanted = copy.deepcopy(stored)
-    if said != is_ours:
-        wanted.metadata.annotations[AUTO_UPDATE] = str(is_ours).lower()
-    # Users may set the shares of the exempt level.
+    if annotated != is_auto_updated:
+        wanted.metadata.annotations[AUTO_UPDATE] = str(is_auto_updated).lower()
+    # Users may set the concurrency shares of the exempt level.
     is_exempt = isinstance(stored, flowcontrol.PriorityLevelConfiguration) and stored.spec.type == "Exempt"
-    if is_ours and not is_exempt and not same(stored.spec, default.spec):
+    if is_auto_updated and not is_exempt and not same(stored.spec, default.spec):
         wanted.spec.CopyFrom(default.spec)
     return None if wanted == stored else wanted
 
 
-def with_dangling(
+def with_dangling_condition(
     schema: flowcontrol.FlowSchema, has_level: bool, now_ns: int
 ) -> flowcontrol.FlowSchema | None:
-    """Returns a FlowSchema with the condition that says if its level exists, or None if it has that."""
+    """Returns a copy of a FlowSchema with the right Dangling condition, or None if it has that already.
+
+    `has_level` is whether the priority level that the schema refers to exists.
+    """
     level = schema.spec.priorityLevelConfiguration.name
     status, reason, end = (
         ("False", "Found", "and it exists")
@@ -60,13 +76,13 @@ def with_dangling(
     message = f'This FlowSchema references the PriorityLevelConfiguration object named "{level}" {end}'
     wanted = copy.deepcopy(schema)
     conditions = wanted.status.conditions
-    one = next((each for each in conditions if each.type == _DANGLING), None) or conditions.add(
-        type=_DANGLING
-    )
-    if (one.status, one.reason, one.message) == (status, reason, message):
+    condition = next((each for each in conditions if each.type == _DANGLING), None)
+    if condition is None:
+        condition = conditions.add(type=_DANGLING)
+    if (condition.status, condition.reason, condition.message) == (status, reason, message):
         return None
-    one.status = status
-    one.reason = reason
-    one.message = message
-    one.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
+    condition.status = status
+    condition.reason = reason
+    condition.message = message
+    condition.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
     return wanted

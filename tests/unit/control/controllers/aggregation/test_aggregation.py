@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from orchestra.control.controllers.aggregation.plans import (
-    FAILED,
-    Verdict,
+    FAILED_DISCOVERY_CHECK,
+    AvailabilityVerdict,
     set_verdict,
-    verdict_without_asking,
+    verdict_from_cluster_state,
 )
 from orchestra.objects.aggregation import BUILT_IN_PRIORITIES, available_condition, is_available
 from orchestra.objects.kinds import API_SERVICE, CONFIG_MAP, NAMESPACE
@@ -56,11 +56,11 @@ def test_what_the_service_tells():
         endpoint = discovery.Endpoint(addresses=["10.0.0.1"], conditions={"ready": ready})
         return discovery.EndpointSlice(ports=[{"name": "tls", "port": 8443}], endpoints=[endpoint])
 
-    assert verdict_without_asking(api, core.Service(), []).reason == "ServicePortError"
-    assert verdict_without_asking(api, service, []).reason == "EndpointsNotFound"
-    assert verdict_without_asking(api, service, [slice_(False)]).reason == "MissingEndpoints"
-    assert verdict_without_asking(api, service, [slice_(False), slice_(True)]) is None
-    assert verdict_without_asking(api_service("v1.apps"), service, []).reason == "BuiltIn"
+    assert verdict_from_cluster_state(api, core.Service(), []).reason == "ServicePortError"
+    assert verdict_from_cluster_state(api, service, []).reason == "EndpointsNotFound"
+    assert verdict_from_cluster_state(api, service, [slice_(False)]).reason == "MissingEndpoints"
+    assert verdict_from_cluster_state(api, service, [slice_(False), slice_(True)]) is None
+    assert verdict_from_cluster_state(api_service("v1.apps"), service, []).reason == "BuiltIn"
 
 
 def test_another_pod_with_the_same_failure_is_no_change():
@@ -68,12 +68,14 @@ def test_another_pod_with_the_same_failure_is_no_change():
         api_service(),
         ("10.0.0.1:1 of pod a: refused", "10.0.0.2:1 of pod b: refused", "x509: expired"),
     )
-    assert [set_verdict(api, Verdict(False, FAILED, text), 0) for text in texts] == [True, False, True]
+    assert [
+        set_verdict(api, AvailabilityVerdict(False, FAILED_DISCOVERY_CHECK, text), 0) for text in texts
+    ] == [True, False, True]
 
 
 async def test_the_condition_follows_the_server_and_is_written_only_then(world):
     things = await serve(world)
-    for failure, reason in ((REFUSED, FAILED), (None, "Passed")):
+    for failure, reason in ((REFUSED, FAILED_DISCOVERY_CHECK), (None, "Passed")):
         things.failure = failure
         await asyncio.sleep(30)
         api = await until_reason(world, reason)
@@ -126,7 +128,7 @@ async def test_a_dead_server_is_named_until_its_api_service_goes(world):
 async def test_a_dead_server_that_only_reads_holds_no_namespace(world):
     things = await serve(world, verbs=["get", "list"])
     things.failure = REFUSED
-    await until_reason(world, FAILED)
+    await until_reason(world, FAILED_DISCOVERY_CHECK)
     await world.objects.delete(NAMESPACE, "", "doomed")
     await world.gone(NAMESPACE, "", "doomed")
 
@@ -167,7 +169,7 @@ async def test_dependents_stay_while_the_server_is_down(world):
     things.put("owner")
     await config_map(world, "child", "owner")
     things.failure = REFUSED
-    await until_reason(world, FAILED)
+    await until_reason(world, FAILED_DISCOVERY_CHECK)
     things.delete("owner")
     await asyncio.sleep(60)
     await world.objects.get(CONFIG_MAP, "default", "child")
