@@ -76,7 +76,7 @@ async def ask(
     for obj, subject in zip(objects, made, strict=True):
         uid = obj.metadata.uid if kind_of(obj) is POD else ""
         answer: SchedulingExplanation = await compute(partial(examine, model, subject, uid))
-        if answer.is_stuck and not model.facts.hidden:
+        if answer.is_stuck and not model.snapshot.hidden:
             short = [
                 node for node, reasons in answer.nearest.items() if any(r.kind == "resource" for r in reasons)
             ]
@@ -84,7 +84,7 @@ async def ask(
             await compute(partial(advise, model, answer, usages))
         if subject.file:
             simulate(model, subject)
-        results.append(Result(obj, answer, model.facts.hidden))
+        results.append(Result(obj, answer, model.snapshot.hidden))
     return results
 
 

@@ -88,7 +88,7 @@ class ListedStorage(VolumeCaches):
             changes.enter_context(self._changed(pod))
             yield
 
-    def homes(self, pod: core.Pod) -> Mapping[str, str]:
+    def claim_nodes(self, pod: core.Pod) -> Mapping[str, str]:
         """Returns the node of each claim of a pod whose data can be moved."""
         claims = (self.claims.get(pod.metadata.namespace, name) for name in volumes.claim_names(pod))
         bound = {claim.metadata.name: self.volume_of(claim) for claim in claims if claim is not None}

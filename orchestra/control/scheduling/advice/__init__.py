@@ -1,12 +1,16 @@
-"""Explains the scheduler's decisions, and finds small changes that let a pod run. Pure.
+"""Explains the scheduler's decisions, and finds small changes that let a pod run. It does no I/O.
 
-    explanation               the whole explanation of a pod or a workload
-    search                    tries changes, and keeps the smallest ones that help
-    changes, request_sizing   the changes that might remove a reason
-    commands                  the commands that make such changes
-    simulation                places a subject's pods one after the other
-    reasons                   what keeps a pod off a node, with numbers and names
-    subject, model            the pods in question, and a cluster on which changes can be tried
+This is the core of `orchestra why` and of the dashboard's advice. `orchestra.control.why` reads the cluster
+and calls it. Start with `explanation`.
+
+    explanation               the whole explanation for a pod or a workload
+    search                    tries changes in a simulation, and keeps the smallest ones that help
+    changes, request_sizing   propose changes that might make a node accept the pod
+    commands                  builds the commands that make such changes
+    simulation                places a workload's pods one after the other, as the scheduler would
+    reasons                   describes why a node rejects a pod, with amounts and names
+    subject                   the pod or workload that the user asks about
+    model                     a copy of the cluster on which changes can be tried and undone
     formatting                amounts and lists of names as text
 
 The scheduler's own filters decide every answer. This package only describes why they reject a node.

@@ -1,4 +1,9 @@
-"""Proposes the changes that might remove a reason. Only a rehearsal shows whether they help."""
+"""Proposes changes that might make a node accept an unschedulable pod, for the advice of `orchestra why`.
+
+Each change addresses one RejectionReason. `search.py` combines the changes, and simulates them to see whether
+they help. The "subject" is the pod or workload that the user asks about, and its `source` is that API object.
+The "model" is a simulated copy of the cluster, and a "shape" has the fields of a pod that affect scheduling.
+"""
 
 import shlex
 from collections.abc import Callable, Iterator, Sequence
@@ -27,25 +32,27 @@ from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 
-# Labels and taints with these words in their prefix state facts about a machine, which no command changes.
+# Labels and taints with these prefixes state facts about a machine, so the advice never sets or tolerates
+# them.
 _SYSTEM_PREFIXES: Final = ("kubernetes.io/", "k8s.io/", "orchestra.dev/")
-# A pod that ignores these labels passes the filters, but its image does not run.
+# Without a requirement on these labels a pod would pass the filters, but its image would not run.
 _PLATFORM: Final = ("kubernetes.io/arch", "kubernetes.io/os")
-# Advice leaves a running pod at least this many times what it has used.
+# The advice never lowers another pod's request below this many times its measured usage.
 _HEADROOM: Final = 2
 
 
 class ChangeImpact(IntEnum):
-    """How much a change disturbs, from nothing to giving up."""
+    """How disruptive a change is. Combinations of changes are ranked by the sum of these values."""
 
+    # The user only has to wait.
     WAIT = 1
-    # It restores a usual state, or is safe by measurements.
+    # The change restores the normal state, or measurements show that it is safe.
     SMALL = 2
-    # It changes one setting, which somebody may have had a reason for.
+    # It changes one setting, which the user may have chosen for a reason.
     SETTING = 3
-    # It affects other pods, or gives up a rule.
+    # It affects other pods, or drops a scheduling rule.
     WIDE = 4
-    # It takes work by hand, or is a guess.
+    # It takes manual work, or is a guess.
     LARGE = 6
     ADD_NODES = 9
     SCALE_DOWN = 12
@@ -55,11 +62,14 @@ class ChangeImpact(IntEnum):
 class ProposedChange:
     """One change of the pods' spec, of the cluster, or of the workload."""
 
-    # An imperative without a capital, such as "uncordon pi2".
+    # An imperative in lower case, such as "uncordon node-2".
     text: str
     impact: ChangeImpact
-    # The words that follow `orchestra`. An edit has none, because one command makes all edits of an advice.
+    # The arguments of the `orchestra` command that makes the change. It is empty if there is none, and for an
+    # `edit`, because `commands_of` combines all edits into one command.
     command: Sequence[str] = ()
+    # One of these three is set. It applies the change in a simulation: to the pods' spec, to the cluster, or
+    # to the workload's replicas or rollout strategy.
     edit: SpecEdit | None = None
     edit_cluster: Callable[[SimulatedCluster], None] | None = None
     edit_subject: Callable[[SchedulingSubject], SchedulingSubject] | None = None
@@ -68,29 +78,31 @@ class ProposedChange:
 def commands_of(
     subject: SchedulingSubject, changes: Sequence[ProposedChange], namespace: str
 ) -> tuple[list[str], str]:
-    """Returns the commands for some changes, and how to make the edits that no command makes, or "".
+    """Returns the command lines for some changes, and a note on where to edit manually, or "" if not needed.
 
-    `namespace` is the one that commands need not name.
+    `namespace` is the user's default namespace, which commands need not name.
     """
     lines = [change.command for change in changes if change.command]
     manual_note = ""
     edits = [change.edit for change in changes if change.edit]
     if subject.file:
-        manual_note = f"in {subject.file}" * bool(edits or any(change.edit_subject for change in changes))
-    elif edits and (words := edit_command(subject, edited(subject.source, edits))):
-        lines.append(words)
-    elif edits and kind_of(subject.source) not in (POD, JOB):
-        manual_note = (
-            f"in the template of {target_of(subject.source)}, whose waiting pods then have to be deleted"
-        )
+        if edits or any(change.edit_subject for change in changes):
+            manual_note = f"in {subject.file}"
     elif edits:
-        manual_note = f"in the manifest of {target_of(subject.source)}, which has to be created again"
+        if words := edit_command(subject, edited(subject.source, edits)):
+            lines.append(words)
+        elif kind_of(subject.source) not in (POD, JOB):
+            manual_note = (
+                f"in the template of {target_of(subject.source)}, whose waiting pods then have to be deleted"
+            )
+        else:
+            manual_note = f"in the manifest of {target_of(subject.source)}, which has to be created again"
     lines = [words[:-2] if tuple(words[-2:]) == ("-n", namespace) else words for words in lines]
     return [shlex.join(["orchestra", *words, *subject.flags]) for words in lines], manual_note
 
 
 def changes_for_blocker(reason: RejectionReason) -> Iterator[ProposedChange]:
-    """Yields the changes for something that keeps a pod off all nodes."""
+    """Yields the changes for a reason that keeps a pod off all nodes."""
     if reason.kind == "gates":
         text = "remove the scheduling gates, if what they wait for is done"
         yield ProposedChange(text, ChangeImpact.SETTING, edit=lambda spec: spec.ClearField("schedulingGates"))
@@ -102,7 +114,7 @@ def changes_for_blocker(reason: RejectionReason) -> Iterator[ProposedChange]:
 
 
 class ChangeProposer:
-    """Proposes changes for the reasons of one pod, on the model as that pod finds it."""
+    """Proposes changes for one pod. The model must be in the state in which that pod is scheduled."""
 
     def __init__(
         self,
@@ -119,7 +131,7 @@ class ChangeProposer:
         self._subject_uids = {each.metadata.uid for each in (*subject.placed, *subject.outdated)}
 
     def changes(self, reason: RejectionReason, node: str) -> Iterator[ProposedChange]:
-        """Yields the changes for one reason of a node, apart from lower requests of the pod itself."""
+        """Yields the changes for one reason of a node, except lowering the pod's own requests."""
         match reason.kind:
             case "cordon":
                 uncordon = _node_change(node, partial(_remove_taints, keys=(UNSCHEDULABLE_TAINT,)))
@@ -160,7 +172,7 @@ class ChangeProposer:
                 yield ProposedChange(text, ChangeImpact.WIDE, edit=partial(_spread_anyway, reason.key))
 
     def wait_for_terminating(self, node: str) -> Iterator[ProposedChange]:
-        """Yields the change that comes by itself: the pods of a node that are being deleted end."""
+        """Yields the option of waiting until the node's terminating pods are gone, if it has any."""
         pods = self._model.pods_on(node)
         if uids := [pod.metadata.uid for pod in pods if pod.metadata.HasField("deletionTimestamp")]:
             names = abbreviated_list(
@@ -184,10 +196,11 @@ class ChangeProposer:
         if not _is_system_key(key) and key != "metadata.name" and wanted.operator in ("In", "Exists"):
             value = next(iter(wanted.values), "true")
             is_new = key not in view.labels
+            flags = () if is_new else ("--overwrite",)
             yield ProposedChange(
                 f"label {node} with {key}={value}",
                 ChangeImpact.SETTING if is_new else ChangeImpact.LARGE,
-                ("label", "node", node, f"{key}={value}", *["--overwrite"] * (not is_new)),
+                ("label", "node", node, f"{key}={value}", *flags),
                 edit_cluster=_node_change(node, lambda each: each.metadata.labels.update({key: value})),
             )
         if key not in _PLATFORM:
@@ -196,13 +209,20 @@ class ChangeProposer:
             )
 
     def _volume_changes(self, node: str) -> Iterator[ProposedChange]:
-        storage = self._model.facts.storage
+        """Yields a move of the pod's volume to the node, if exactly one of its volumes is elsewhere."""
+        storage = self._model.snapshot.storage
+        if storage is None:
+            return
         namespace = self._pod.metadata.namespace
         nodes = self._model.view.nodes
-        away = {c: home for c, home in storage.homes(self._pod).items() if home != node} if storage else {}
+        elsewhere = {
+            claim: source for claim, source in storage.claim_nodes(self._pod).items() if source != node
+        }
+        if len(elsewhere) != 1:
+            return
+        ((claim, source),) = elsewhere.items()
         # The data can be copied only from a node that is ready.
-        if storage and len(away) == 1 and all(home in nodes and nodes[home].ready for home in away.values()):
-            (claim,) = away
+        if source in nodes and nodes[source].ready:
             yield ProposedChange(
                 f"move the data of the claim {claim} to {node}",
                 ChangeImpact.WIDE,
@@ -211,24 +231,31 @@ class ChangeProposer:
             )
 
     def _resize_other_pod(self, reason: RejectionReason, node: str) -> Iterator[ProposedChange]:
-        """Yields a resize of the pod on the node that asks the most beyond what it has used."""
+        """Yields a resize of another pod on the node that frees just enough of the scarce resource.
+
+        It picks the pod whose lowered request would still exceed its measured usage by the most.
+        """
         resource = reason.key
         step = REQUEST_STEPS.get(reason.key, 1)
-        spare = []
+        missing = reason.asked - reason.free
+        # (margin above the usage, uid, index of the container with the largest request, new request, usage)
+        options = []
         for pod in self._model.pods_on(node):
             use = measured_usage(resource, [pod], self._usages)
-            # A resize must keep the class of service, and so cannot lower only the request of such a pod.
+            # A resize must keep the QoS class, so it cannot lower only the request of a Guaranteed pod.
             if use is None or pod.status.qosClass == "Guaranteed" or mirrored_hash(pod):
                 continue
-            asked = [amounts_of(each.resources.requests).get(resource, 0) for each in pod.spec.containers]
-            left = (max(asked) - (reason.asked - reason.free)) // step * step
-            if pod.metadata.uid not in self._subject_uids and left >= max(step, _HEADROOM * use.amount):
-                spare.append((left - use.amount, pod.metadata.uid, asked.index(max(asked)), left, use))
-        if not spare:
+            requests = [amounts_of(each.resources.requests).get(resource, 0) for each in pod.spec.containers]
+            lowered = (max(requests) - missing) // step * step
+            if pod.metadata.uid not in self._subject_uids and lowered >= max(step, _HEADROOM * use.amount):
+                options.append(
+                    (lowered - use.amount, pod.metadata.uid, requests.index(max(requests)), lowered, use)
+                )
+        if not options:
             return
-        _, uid, index, left, use = max(spare, key=lambda each: each[:2])
+        _, uid, index, lowered, use = max(options, key=lambda each: each[:2])
         resized = copy_of(self._model.pods[uid])
-        lower = amount_text(resource, left)
+        lower = amount_text(resource, lowered)
         metadata = resized.metadata
         container = resized.spec.containers[index]
         before = container.resources.requests[resource].string
@@ -236,10 +263,11 @@ class ChangeProposer:
         changed = {"name": container.name, "resources": {"requests": {resource: lower}}}
         command = patch_command(resized, {"spec": {"containers": [changed]}}, "--subresource", "resize")
         name = self._model.display_name(self._pod.metadata.namespace, uid)
+        duration = " until it is replaced" if metadata.ownerReferences else ""
         if not self._model.admission_refusal(resized):
             yield ProposedChange(
                 f"lower the {resource} request of the pod {name} on {node}, which {use.verb_phrase}, from "
-                f"{before} to {lower}" + " until it is replaced" * bool(metadata.ownerReferences),
+                f"{before} to {lower}{duration}",
                 ChangeImpact.WIDE,
                 command,
                 edit_cluster=lambda model: model.set_pod(uid, resized, node) if uid in model.pods else None,
@@ -247,6 +275,7 @@ class ChangeProposer:
 
 
 def _is_system_key(key: str) -> bool:
+    """Whether the system manages a label or a taint. Administrators set node roles and topology labels."""
     return any(prefix in key for prefix in _SYSTEM_PREFIXES) and not key.startswith(
         ("node-role.", "topology.")
     )
@@ -257,7 +286,7 @@ def _node_change(node: str, edit: Callable[[core.Node], None]) -> Callable[[Simu
 
 
 def _remove_taints(node: core.Node, keys: Sequence[str], effect: str = "") -> None:
-    """Removes taints from a node, together with the state that they stand for."""
+    """Removes taints from a node, and also the cordon or the NotReady condition that they stand for."""
     kept = [each for each in node.spec.taints if each.key not in keys or effect not in ("", each.effect)]
     del node.spec.taints[:]
     node.spec.taints.extend(kept)
@@ -269,6 +298,7 @@ def _remove_taints(node: core.Node, keys: Sequence[str], effect: str = "") -> No
 
 
 def _taint_changes(formatted: str, node: str) -> Iterator[ProposedChange]:
+    """Yields the changes for an untolerated taint, which is given as `key=value:effect` or `key:effect`."""
     pair, _, effect = formatted.rpartition(":")
     key, _, value = pair.partition("=")
     remove = _node_change(node, partial(_remove_taints, keys=(key,), effect=effect))
@@ -303,7 +333,7 @@ def _drop_requirement(wanted: core.NodeSelectorRequirement, spec: core.PodSpec) 
 
 
 def _drop_host_port(formatted: str, spec: core.PodSpec) -> None:
-    # On the node's network, every port of a container is a port of the host.
+    # With hostNetwork, every container port is a host port, so none can be dropped.
     if not spec.hostNetwork:
         for port in long_running_ports(spec):
             if f"{port.hostPort}/{port.protocol or 'TCP'}" == formatted:
@@ -320,7 +350,8 @@ def _make_preferred(field: str, key: str, spec: core.PodSpec) -> None:
 
 def _spread_anyway(key: str, spec: core.PodSpec) -> None:
     constraints = [each for each in spec.topologySpreadConstraints if each.topologyKey == key]
-    # A key may have only one constraint of each sort, and only a required one may have minDomains.
+    # A topology key may have only one constraint for each value of whenUnsatisfiable, and only DoNotSchedule
+    # allows minDomains.
     for each in constraints:
         if each.whenUnsatisfiable == "DoNotSchedule" and len(constraints) > 1:
             spec.topologySpreadConstraints.remove(each)

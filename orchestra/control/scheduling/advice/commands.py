@@ -1,4 +1,8 @@
-"""Makes the commands that change the spec of a pod or a workload."""
+"""Builds the `orchestra` commands that `orchestra why` suggests for changing a pod's or a workload's spec.
+
+A command is a tuple of arguments, without the program's name. They are the same as kubectl's. The "subject"
+is what the user asks about, and its "source" is the pod or workload as an API object.
+"""
 
 import json
 from collections.abc import Sequence
@@ -39,27 +43,29 @@ def edited(source: "ObjectWithSpec", edits: Sequence[SpecEdit]) -> "ObjectWithSp
 
 
 def patch_command(source: "ObjectWithSpec", patch: Any, *flags: str) -> tuple[str, ...]:
-    """Returns the words of the command that patches an object."""
+    """Returns the command that applies a patch, given as JSON data, to an object."""
     text = json.dumps(patch, separators=(",", ":"))
     return ("patch", target_of(source), *flags, "-p", text, "-n", source.metadata.namespace)
 
 
 def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple[str, ...]:
-    """Returns the command that changes the source, or nothing if its pods cannot be changed so."""
+    """Returns the command that turns the source into `changed`, or () if that would not change its pods."""
     source = subject.source
     kind = kind_of(subject.source)
     before = to_json(source)
     after = to_json(changed)
     if kind is POD:
         patch = three_way(type(source), before, after, before)
+        # `validate_update` returns the violations, so an empty result means that the API accepts the update.
         if not validate_update(changed, source):
             return patch_command(source, _without_element_order(patch))
         if _set_resources_command(source, changed) and not validate_update(changed, source, "resize"):
             return patch_command(source, _without_element_order(patch), "--subresource", "resize")
         return ()
+    # A new template helps only if the workload rolls it out, or creates new Jobs from it.
     if not subject.rolls and kind is not CRON_JOB:
         return ()
-    # Two spread constraints may have the same topologyKey, by which a strategic patch would find them.
+    # A strategic merge patch identifies spread constraints by topologyKey, which is not always unique.
     keys = [each.topologyKey for each in spec_of(source).topologySpreadConstraints]
     if len(set(keys)) < len(keys):
         patch = three_way_merge(before, after, before)
@@ -71,7 +77,7 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
 
 
 def _without_element_order(patch: Any) -> Any:
-    """Returns a patch without the directives for the order of lists, which no edit changes."""
+    """Returns a patch without its $setElementOrder directives. No edit reorders a list."""
     if isinstance(patch, dict):
         return {
             key: _without_element_order(value)
@@ -82,7 +88,7 @@ def _without_element_order(patch: Any) -> Any:
 
 
 def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") -> tuple[str, ...]:
-    """Returns `set resources`, if the requests of one container are all that differs."""
+    """Returns a `set resources` command if only one container's requests differ, and otherwise ()."""
     old = resources_in(spec_of(source))
     new = resources_in(spec_of(changed))
     name = next((name for name in new if new[name] != old[name]), WHOLE_POD)
@@ -96,6 +102,7 @@ def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") 
         for key, each in new[name].requests.items()
         if old[name].requests.get(key) != each
     )
+    # `new` has an entry for each container, and one for the pod-level resources.
     container = ("-c", name) if len(new) > 2 else ()
     requests = f"--requests={','.join(sorted(lowered))}"
     return ("set", "resources", target_of(source), *container, requests, "-n", source.metadata.namespace)

@@ -1,4 +1,12 @@
-"""Explains where a subject's pods go, or why one of them goes nowhere and what would help."""
+"""Explains where the pods of a workload would be scheduled, or why one gets no node and what would help.
+
+This is the entry point of the package. `orchestra.control.why` calls `examine` and then `advise`.
+
+The "subject" is the pod or workload that the user asks about, with its `placed`, `waiting` and `outdated`
+(old revision) pods. The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to
+it are undone. A "shape" has the fields of a pod that affect scheduling. A pod is "stuck" if it gets no node
+in the simulation, and the "nearest" node is the one that comes closest to fitting it.
+"""
 
 from collections.abc import Sequence
 from dataclasses import field, replace
@@ -22,7 +30,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.pods.admission.priorities import USER_PRIORITY_MAX
 from orchestra.pb import core
 
-# Advice is searched for this many nodes, each the nearest of those with the same kinds of reasons.
+# Advice is searched for at most this many nodes, each the nearest of a group with the same kinds of reasons.
 _NEAREST_MAX: Final = 5
 
 
@@ -32,7 +40,7 @@ class NodeExplanation:
 
     name: str
     reasons: Sequence[RejectionReason]
-    # The weighted points of each score, for a node that fits.
+    # For a node that fits, the weighted points by score plugin.
     scores: dict[str, int]
 
     @property
@@ -43,24 +51,25 @@ class NodeExplanation:
 
 @dataclass(slots=True)
 class SchedulingExplanation:
-    """The explanation of a subject. Its details are those of one pod."""
+    """The explanation for a subject. All fields after `pod` describe that one pod."""
 
     subject: SchedulingSubject
     outcome: SimulationResult
-    # The pod that was asked for, or else the first one without a node, or else the first one.
+    # The pod that the user has named, or else the first that gets no node, or else the subject's first pod.
     pod: core.Pod
     shape: PodShape
-    # What keeps the pod off all nodes.
+    # The reasons that keep the pod off all nodes, such as scheduling gates or a quota.
     holds: Sequence[RejectionReason]
-    # The nodes that fit, the best first, and then the others, the nearest first.
+    # First the nodes that fit, by descending score. Then the others, the nearest first.
     nodes: Sequence[NodeExplanation]
-    # For a DaemonSet, the further nodes that get no pod of it.
+    # For a DaemonSet, the nodes besides `nodes` that get none of its pods.
     others: Sequence[NodeExplanation] = ()
-    # Whether preemption would help a pod that fits nowhere, as a sentence.
+    # For a pod that fits nowhere, a sentence on whether preemption would help.
     preemption: str = ""
-    # What the subject's running pods use of the resources that the nearest nodes lack.
+    # By resource that the nearest nodes lack, the measured usage of the subject's running pods.
     uses: dict[str, MeasuredUsage] = field(default_factory=dict)
     advice: Sequence[Advice] = ()
+    # Whether the search for advice stopped at its work limit, and so may have missed a smaller change.
     is_cut_short: bool = False
 
     @property
@@ -78,7 +87,7 @@ class SchedulingExplanation:
 
 
 def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") -> SchedulingExplanation:
-    """Rehearses a subject, and examines every node for one of its pods. `uid` asks for a certain pod."""
+    """Simulates scheduling a subject, and examines every node for one of its pods. `uid` selects that pod."""
     if requested_pod := next((pod for pod in subject.waiting if pod.metadata.uid == uid), None):
         subject = replace(
             subject, waiting=[requested_pod, *(pod for pod in subject.waiting if pod is not requested_pod)]
@@ -94,13 +103,14 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
     pod = requested_pod or outcome.stuck or (*subject.waiting, *subject.placed)[0]
     with model.trial():
         if pod.spec.nodeName:
+            # Takes the pod off its node, to show where it would go if it were scheduled again.
             model.set_pod(pod.metadata.uid, pod)
         else:
-            simulate(model, subject, pod)
+            simulate(model, subject, until=pod)
         shape, obstacle = model.shape(without_node(pod))
-        held = [] if pod.spec.nodeName else blocking_reasons(model, subject, pod, obstacle)
+        holds = [] if pod.spec.nodeName else blocking_reasons(model, subject, pod, obstacle)
         explanation = SchedulingExplanation(
-            subject, outcome, pod, shape, held, _explain_nodes(model, pod, shape)
+            subject, outcome, pod, shape, holds, _explain_nodes(model, pod, shape)
         )
         examined = {node.name for node in explanation.nodes}
         explanation.others = [node for node in others if node.name not in examined]
@@ -110,7 +120,7 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
 
 
 def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: Usages) -> None:
-    """Adds the measurements and the advice to the answer for a pod that gets no node."""
+    """Adds the measured usage and the advice to the explanation of a stuck pod."""
     subject = explanation.subject
     nearest = explanation.nearest
     for resource in {reason.key for each in nearest.values() for reason in each if reason.kind == "resource"}:
@@ -122,7 +132,7 @@ def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: 
 
 
 def _explain_nodes(model: SimulatedCluster, pod: core.Pod, shape: PodShape) -> list[NodeExplanation]:
-    storage = model.facts.storage if shape.volume_nodes else None
+    storage = model.snapshot.storage if shape.volume_nodes else None
     space = storage.shortages(model.view, pod) if storage else {}
     examiner = NodeExaminer(model.cycle, shape, partial(model.display_name, pod.metadata.namespace), space)
     scores = model.cycle.scores(shape)
@@ -135,8 +145,9 @@ def _explain_nodes(model: SimulatedCluster, pod: core.Pod, shape: PodShape) -> l
 def _nodes_without_daemon(
     model: SimulatedCluster, subject: SchedulingSubject, outcome: SimulationResult
 ) -> list[NodeExplanation]:
-    """Examines the nodes on which a DaemonSet has no pod after its rehearsal."""
+    """Examines the nodes on which a DaemonSet has no pod at the end of the simulation."""
     pod = without_node((*subject.waiting, *subject.placed)[0])
+    # Replaces the pod's affinity to its own node by the template's.
     pod.spec.affinity.nodeAffinity.CopyFrom(subject.source.spec.template.spec.affinity.nodeAffinity)
     served = {each.spec.nodeName for each in subject.placed} | {each.node for each in outcome.placements}
     return [
@@ -150,9 +161,9 @@ def _explain_preemption(
     model: SimulatedCluster, subject: SchedulingSubject, pod: core.Pod, shape: PodShape
 ) -> str:
     priority = pod.spec.priority
-    # A higher priority would be that of all replicas, and so would not evict one of them.
-    own = {each.metadata.uid for each in (*subject.placed, *subject.waiting, *subject.outdated)}
-    found = preempt(model, pod, shape, priority) or preempt(model, pod, shape, USER_PRIORITY_MAX, own)
+    # A higher priority would apply to all replicas, so they could not preempt each other.
+    replicas = {each.metadata.uid for each in (*subject.placed, *subject.waiting, *subject.outdated)}
+    found = preempt(model, pod, shape, priority) or preempt(model, pod, shape, USER_PRIORITY_MAX, replicas)
     if found is None:
         return "Preemption would not help, whatever the pod's priority."
     victims = [each.pod for each in found.victims]

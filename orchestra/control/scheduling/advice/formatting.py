@@ -1,4 +1,4 @@
-"""Writes amounts and lists of names for the sentences of an explanation."""
+"""Formats resource amounts, counts and lists of names for `orchestra why` and the dashboard."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -10,7 +10,7 @@ _NAMES_MAX: Final = 3
 
 
 def as_sentence(text: str) -> str:
-    """Returns a text with a capital at its start."""
+    """Returns a text with its first letter capitalized."""
     return text[:1].upper() + text[1:]
 
 
@@ -20,22 +20,24 @@ def is_bytes(resource: str) -> bool:
 
 
 def amount_text(resource: str, amount: int, *, round_up: bool = True) -> str:
-    """Returns an amount as a quantity, such as `250m` or `120Mi`. Bytes are rounded to whole MiB."""
+    """Returns millicores or bytes as a quantity, such as `250m` or `120Mi`. Bytes are rounded to MiB."""
     if resource == "cpu":
         return str(quantity_of_milli(amount))
     if not is_bytes(resource):
         return str(amount)
-    return str(quantity_of_bytes((amount + (MIB - 1) * round_up) // MIB * MIB))
+    if round_up:
+        amount += MIB - 1
+    return str(quantity_of_bytes(amount // MIB * MIB))
 
 
 def abbreviated_list(names: Sequence[str], total: int = 0) -> str:
-    """Returns the first few of `total` names, as in `a, b, c and 7 more`."""
+    """Joins the first few names, as in `a, b, c and 7 more`. Pass `total` if `names` is incomplete."""
     shown = list(names[:_NAMES_MAX])
-    if left := max(total, len(names)) - len(shown):
-        shown.append(f"{left} more")
+    if omitted := max(total, len(names)) - len(shown):
+        shown.append(f"{omitted} more")
     return " and ".join(filter(None, (", ".join(shown[:-1]), *shown[-1:])))
 
 
 def count_text(count: int, noun: str) -> str:
     """Returns a number with its noun, such as `1 pod` or `2 pods`."""
-    return f"{count} {noun}{'s' * (count != 1)}"
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

@@ -1,4 +1,9 @@
-"""A copy of the cluster in the scheduler's own view, on which changes can be tried and taken back."""
+"""A simulated copy of the cluster, on which `orchestra why` tries changes and then undoes them.
+
+It runs the real scheduling cycle on a ClusterView that is built from a snapshot of API objects. A "trial" is
+a `with` block whose changes are undone at its end. A "shape" has the fields of a pod that affect scheduling,
+and a "claim" is a PersistentVolumeClaim.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -22,22 +27,28 @@ from orchestra.pb import core, networking, policy
 
 
 class SimulatedStorage(Protocol):
-    """The claims and volumes of a cluster. Each change lasts until the end of its block."""
+    """The claims and volumes of the simulated cluster. `orchestra.control.why` implements it.
+
+    The methods that return a context manager make a change, and undo it on exit.
+    """
 
     def needs(self, view: ClusterView, pod: core.Pod) -> tuple[str, Sequence[tuple[frozenset[str], str]]]:
-        """Returns why a pod's claims allow no node at all or "", and the nodes that each need allows."""
+        """Returns why a pod's claims allow no node at all (or ""), and their constraints.
+
+        Each constraint is (names of the allowed nodes, rejection reason for all other nodes).
+        """
         ...
 
     def shortages(self, view: ClusterView, pod: core.Pod) -> Mapping[str, tuple[int, int]]:
-        """Returns the wanted and the free bytes of each node that lacks space for a pod's claims."""
+        """Returns (needed bytes, free bytes) for each node that lacks space for a pod's claims."""
         ...
 
     def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> AbstractContextManager[None]:
         """Records that a pod is placed on a node, where its new volumes take space."""
         ...
 
-    def homes(self, pod: core.Pod) -> Mapping[str, str]:
-        """Returns the node of each claim of a pod whose data can be moved."""
+    def claim_nodes(self, pod: core.Pod) -> Mapping[str, str]:
+        """Returns the node that has the data of each claim of a pod, for the claims that can be moved."""
         ...
 
     def moved(self, namespace: str, claim: str, node: str) -> AbstractContextManager[None]:
@@ -47,7 +58,7 @@ class SimulatedStorage(Protocol):
 
 @dataclass(slots=True)
 class ClusterSnapshot:
-    """The objects that decide where pods go."""
+    """The API objects that scheduling depends on, as far as the user may read them."""
 
     nodes: Sequence[core.Node] = ()
     pods: Sequence[core.Pod] = ()
@@ -58,42 +69,44 @@ class ClusterSnapshot:
     limit_ranges: Sequence[core.LimitRange] = ()
     # None if no pod in question has claims, or if the claims are not known.
     storage: SimulatedStorage | None = None
-    # What the user may not read, in plural nouns such as "nodes".
+    # The resources that the user may not list, such as "nodes". If there are any, the snapshot is incomplete.
     hidden: list[str] = field(default_factory=list)
 
 
 class SimulatedCluster:
-    """The scheduler's view of some Facts. A change within `trial` is taken back at the end of the block."""
+    """The scheduler's view of a snapshot. A change within `trial` is undone at the end of the block."""
 
-    def __init__(self, facts: ClusterSnapshot) -> None:
-        self.facts = facts
+    def __init__(self, snapshot: ClusterSnapshot) -> None:
+        self.snapshot = snapshot
         self.view = ClusterView()
         self.cycle = SchedulingCycle(self.view)
-        self.nodes = {node.metadata.name: node for node in facts.nodes}
+        self.nodes = {node.metadata.name: node for node in snapshot.nodes}
         # All pods that have not finished, by uid.
         self.pods: dict[str, core.Pod] = {}
+        # PodDisruptionBudgets by namespace.
         self.budgets: defaultdict[str, list[policy.PodDisruptionBudget]] = defaultdict(list)
-        for budget in facts.budgets:
+        for budget in snapshot.budgets:
             self.budgets[budget.metadata.namespace].append(budget)
-        self._selections = PolicySelections(facts.policies)
-        self._quota_usage = [amounts.parsed(quota.status.used) for quota in facts.quotas]
+        self._selections = PolicySelections(snapshot.policies)
+        # The simulated `status.used` of each of the snapshot's quotas, in the same order.
+        self._quota_usage = [amounts.parsed(quota.status.used) for quota in snapshot.quotas]
         self._undo = ExitStack()
-        # No pod of the model has ever had a lower priority.
+        # A lower bound for the priorities of all placed pods. A pod at or below it cannot preempt.
         self.lowest_priority = USER_PRIORITY_MAX
-        for namespace in facts.namespaces:
+        for namespace in snapshot.namespaces:
             self.view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
-        for node in facts.nodes:
+        for node in snapshot.nodes:
             self.view.set_node(node)
-        for pod in facts.pods:
+        for pod in snapshot.pods:
             if pod.status.phase not in FINISHED:
-                # The scheduler keeps the room on a nominated node for the pod that has preempted others.
+                # As in the scheduler, a pod that has preempted others is reserved on its nominated node.
                 self._put(pod.metadata.uid, pod, pod.spec.nodeName or pod.status.nominatedNodeName)
 
     @contextmanager
     def trial(self) -> Iterator[None]:
-        """Takes back all changes of the block at its end."""
+        """Undoes all changes of the block at its end. Trials can be nested."""
         outer, self._undo = self._undo, ExitStack()
-        # A new cycle breaks ties as the last one did, so that equal trials have equal results.
+        # A new cycle starts from the same seed for breaking ties, so that equal trials have equal results.
         self.cycle = SchedulingCycle(self.view)
         try:
             with self._undo:
@@ -102,23 +115,23 @@ class SimulatedCluster:
             self._undo = outer
 
     def during_trial(self, change: AbstractContextManager[None]) -> None:
-        """Makes a change that ends with the present trial."""
+        """Enters a context manager, and exits it at the end of the current trial."""
         self._undo.enter_context(change)
 
     def pods_on(self, node: str) -> Sequence[core.Pod]:
-        """Returns the pods that take room on a node."""
+        """Returns the pods that use resources on a node."""
         return [self.pods[uid] for uid in self.view.pods_on(node)]
 
     def display_name(self, namespace: str, uid: str) -> str:
-        """Returns a pod's name, with its namespace if that is another one."""
+        """Returns a pod's name, prefixed with its namespace if that differs from `namespace`."""
         return name_of(self.pods[uid]).removeprefix(f"{namespace}/")
 
     def shape(self, pod: core.Pod) -> tuple[PodShape, str]:
-        """Returns the shape of a pod that has no node, and why its claims allow no node at all or ""."""
+        """Returns the shape of a pending pod, and why its claims allow no node at all (or "")."""
         shape = shape_of(pod, self._selections.first_of(pod))
-        if self.facts.storage is None or not claim_names(pod):
+        if self.snapshot.storage is None or not claim_names(pod):
             return shape, ""
-        obstacle, nodes = self.facts.storage.needs(self.view, pod)
+        obstacle, nodes = self.snapshot.storage.needs(self.view, pod)
         return replace(shape, volume_nodes=tuple(nodes)), obstacle
 
     def admission_refusal(self, pod: core.Pod) -> str:
@@ -127,22 +140,22 @@ class SimulatedCluster:
         namespace = pod.metadata.namespace
         if old is not None and old.spec.containers == pod.spec.containers:
             return ""
-        ranges = [each for each in self.facts.limit_ranges if each.metadata.namespace == namespace]
+        ranges = [each for each in self.snapshot.limit_ranges if each.metadata.namespace == namespace]
         found = limit_ranges.violations(pod, ranges) if ranges else []
-        for quota, used in zip(self.facts.quotas, self._quota_usage, strict=True):
+        for quota, used in zip(self.snapshot.quotas, self._quota_usage, strict=True):
             if quota.metadata.namespace == namespace:
                 more = quotas.growth(quota, pod, old, 0)
                 found.append(quotas.excess(quota, defaultdict(lambda: ZERO, used), more))
         return next(filter(None, found), "")
 
     def set_pod(self, uid: str, pod: core.Pod | None, node: str = "") -> None:
-        """Adds, changes or moves a pod. Without a node it takes no room, and None removes it."""
+        """Adds, changes or moves a pod. Without `node` it is on no node. None as `pod` removes it."""
         old = self.pods.get(uid)
         self._undo.callback(self._put, uid, old, self.view.node_of(uid) or "")
         self._undo.callback(partial(setattr, self, "_quota_usage", self._quota_usage))
         self._quota_usage = [
             _quota_usage_after(quota, _quota_usage_after(quota, used, old, -1), pod, 1)
-            for quota, used in zip(self.facts.quotas, self._quota_usage, strict=True)
+            for quota, used in zip(self.snapshot.quotas, self._quota_usage, strict=True)
         ]
         self._put(uid, pod, node)
 
@@ -182,8 +195,8 @@ class SimulatedCluster:
 def _quota_usage_after(
     quota: core.ResourceQuota, used: amounts.Amounts, pod: core.Pod | None, sign: int
 ) -> amounts.Amounts:
-    """Returns the use of a quota with a pod added (sign 1) or removed (sign -1)."""
+    """Returns the usage of a quota with a pod added (sign 1) or removed (sign -1)."""
     if pod is None or pod.metadata.namespace != quota.metadata.namespace:
         return used
-    own = quotas.growth(quota, pod, None, 0)
-    return used | {name: used.get(name, ZERO) + (a if sign > 0 else -a) for name, a in own.items()}
+    of_pod = quotas.growth(quota, pod, None, 0)
+    return used | {name: used.get(name, ZERO) + (a if sign > 0 else -a) for name, a in of_pod.items()}

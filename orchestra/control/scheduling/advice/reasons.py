@@ -1,4 +1,9 @@
-"""Says why the filters refuse a node, with the numbers, and with the taints, labels and pods in the way."""
+"""Describes why the scheduler's filters reject a node, with the amounts, taints, labels and pods involved.
+
+The filters return only kube-scheduler's short messages, such as "Insufficient cpu". NodeExaminer recognizes
+each message and adds the details, for `orchestra why` and for the scheduler's Event about the "nearest" node,
+which is the node that comes closest to fitting. A "shape" has the fields of a pod that affect scheduling.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -18,6 +23,7 @@ from orchestra.pb import core
 
 UNSCHEDULABLE_TAINT: Final = "node.kubernetes.io/unschedulable"
 HOSTNAME: Final = "kubernetes.io/hostname"
+# The `kind` of the reason for each message of the plugin InterPodAffinity.
 _RULE_KINDS: Final = {
     pod_affinity.AFFINITY: "affinity",
     pod_affinity.ANTI_AFFINITY: "antiAffinity",
@@ -30,56 +36,66 @@ _OPERATORS: Final = {"In": "in", "NotIn": "notin", "Gt": ">", "Lt": "<"}
 class RejectionReason:
     """One thing that keeps a pod off a node, or off all nodes."""
 
+    # A category such as "resource", "taint", "label" or "spread". It appears in the JSON output.
     kind: str
-    # For a node, the words that follow its name.
+    # For a reason of one node, the words that follow the node's name, such as "is cordoned".
     text: str
-    # The resource, taint, label, port or topology key. Reasons with the same kind and key are alike.
+    # The resource, taint, label requirement, port or topology key that the reason is about.
     key: str = ""
-    # The pods in the way.
+    # The names of the pods that cause the rejection.
     pods: Sequence[str] = ()
-    # For a resource, how much the pod asks and how much the node has free.
+    # For a resource, the amount that the pod requests and the amount that is free on the node.
     asked: int = 0
     free: int = 0
 
     @property
     def distance(self) -> float:
-        """How far the reason is from being gone, from 0 to 1."""
+        """The fraction of the request that is missing, or 1 for a reason that is not about a resource."""
         return min(1, (self.asked - self.free) / self.asked) if self.asked else 1
 
 
 def distance(reasons: Sequence[RejectionReason]) -> float:
-    """How far a node is from fitting. A node that only lacks a little room is nearest."""
+    """Returns how far a node is from fitting. A node that lacks only a little of a resource is nearest."""
     return sum(reason.distance for reason in reasons)
 
 
 def nearest_text(node: str, reasons: Sequence[RejectionReason]) -> str:
-    """Returns a node's reasons in one sentence without its full stop, with what the pod asks."""
+    """Returns a sentence, without a full stop, with a node's reasons and the pod's unmet requests."""
     asked = [amount_text(reason.key, reason.asked) for reason in reasons if reason.asked]
     texts = abbreviated_list([reason.text for reason in reasons])
-    return f"{node} {texts}" + f"; the pod asks {abbreviated_list(asked)}" * bool(asked)
+    return f"{node} {texts}; the pod asks {abbreviated_list(asked)}" if asked else f"{node} {texts}"
 
 
 def unmet_requirements(shape: PodShape, node: NodeView) -> list[core.NodeSelectorRequirement]:
-    """Returns what a node misses of the pod's nodeSelector, and of the nearest term of its node affinity."""
+    """Returns the requirements that a node fails: of the nodeSelector, and of the closest affinity term."""
     found = [
         core.NodeSelectorRequirement(key=key, operator="In", values=[value])
         for key, value in shape.node_selector
         if node.labels.get(key) != value
     ]
     required = (shape.affinity or core.NodeAffinity()).requiredDuringSchedulingIgnoredDuringExecution
-    missed = (
-        [e for e in t.matchExpressions if not term_matches(core.NodeSelectorTerm(matchExpressions=[e]), node)]
-        + [e for e in t.matchFields if not term_matches(core.NodeSelectorTerm(matchFields=[e]), node)]
-        for t in required.nodeSelectorTerms
-        if t.matchExpressions or t.matchFields
-    )
-    return found + min(missed, key=len, default=[])
+    unmet_by_term = []
+    for term in required.nodeSelectorTerms:
+        if not term.matchExpressions and not term.matchFields:
+            continue
+        unmet = [
+            each
+            for each in term.matchExpressions
+            if not term_matches(core.NodeSelectorTerm(matchExpressions=[each]), node)
+        ]
+        unmet += [
+            each
+            for each in term.matchFields
+            if not term_matches(core.NodeSelectorTerm(matchFields=[each]), node)
+        ]
+        unmet_by_term.append(unmet)
+    return found + min(unmet_by_term, key=len, default=[])
 
 
 def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
-    """Writes a requirement as in a label selector, such as `disk=ssd` or `zone in (a,b)`."""
+    """Formats a requirement as in a label selector, such as `disk=ssd` or `zone in (a,b)`."""
     if wanted.operator not in _OPERATORS:
-        return "!" * (wanted.operator == "DoesNotExist") + wanted.key
+        return f"!{wanted.key}" if wanted.operator == "DoesNotExist" else wanted.key
     if len(wanted.values) == 1:
         sign = {"In": "=", "NotIn": "!="}.get(wanted.operator, _OPERATORS[wanted.operator])
         return f"{wanted.key}{sign}{wanted.values[0]}"
@@ -87,11 +103,11 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
 
 
 class NodeExaminer:
-    """Finds the reasons of nodes for one pod. It changes nothing, and so may use the scheduler's own view.
+    """Finds each node's reasons to reject one pod. It is read-only, so it may use the live view.
 
-    `name_of` returns the name of a pod by its uid. Without it the reasons are for a reader who may see only
-    this pod: they have no other pod's name or rule, and no value of a node's label. `space` has the wanted
-    and the free bytes of each node that lacks space for the pod's claims.
+    name_of: returns the name of a pod by its uid. If it is None, the reasons are redacted for a user who may
+        see only this pod: they have no other pod's name or rule, and no value of a node's label.
+    space: (needed bytes, free bytes) for each node that lacks space for the pod's PersistentVolumeClaims.
     """
 
     def __init__(
@@ -108,7 +124,7 @@ class NodeExaminer:
         self._name_of = name_of
 
     def candidates(self) -> list[NodeView]:
-        """Returns all nodes, or the only one that the pod is for, as with the pod of a DaemonSet."""
+        """Returns all nodes, or only the node that the pod is pinned to, as a DaemonSet's pod is."""
         pinned = pinned_node(self._shape.affinity) if self._shape.affinity is not None else ""
         nodes = self._view.nodes
         return [nodes[pinned]] if pinned in nodes else list(nodes.values())
@@ -117,15 +133,17 @@ class NodeExaminer:
         """Returns the reasons why a node does not fit. A node that fits has none."""
         found: dict[str, RejectionReason] = {}
         for message in islice(self._cycle.rejection_reasons(self._shape, node), _REASONS_MAX):
-            for reason in list(islice(self._details(message, node), _REASONS_MAX)) or [
-                _generic_reason(message)
-            ]:
+            details = list(islice(self._details(message, node), _REASONS_MAX))
+            for reason in details or [_generic_reason(message)]:
                 found[reason.text] = reason
-        # Replicas that avoid each other would be named twice, for the pod's rule and for theirs.
-        own = [(each.key, each.pods) for each in found.values() if each.kind == "antiAffinity"]
-        return [r for r in found.values() if r.kind != "existingAntiAffinity" or (r.key, r.pods) not in own]
+        # Replicas that avoid each other would be named twice, for the pod's rule and for their own.
+        reported = [(each.key, each.pods) for each in found.values() if each.kind == "antiAffinity"]
+        return [
+            r for r in found.values() if r.kind != "existingAntiAffinity" or (r.key, r.pods) not in reported
+        ]
 
     def _details(self, message: str, node: NodeView) -> Iterator[RejectionReason]:
+        """Yields the detailed reasons behind a filter's message, or none if there is nothing to add."""
         if message.startswith("Insufficient "):
             yield self._shortage(message.removeprefix("Insufficient "), node)
         elif message == "Too many pods":
@@ -148,12 +166,14 @@ class NodeExaminer:
 
     def _shortage(self, resource: str, node: NodeView) -> RejectionReason:
         asked = dict(self._shape.requests)[resource]
-        whole = node.allocatable.get(resource, 0)
-        free = whole - node.requested.get(resource, 0)
+        allocatable = node.allocatable.get(resource, 0)
+        free = allocatable - node.requested.get(resource, 0)
         text = f"has no {resource}"
-        if whole:
-            left, of = (amount_text(resource, each, round_up=False) for each in (max(0, free), whole))
-            text = f"lacks {amount_text(resource, asked - free)} of {resource} ({left} of {of} free)"
+        if allocatable:
+            free_text = amount_text(resource, max(0, free), round_up=False)
+            total_text = amount_text(resource, allocatable, round_up=False)
+            missing_text = amount_text(resource, asked - free)
+            text = f"lacks {missing_text} of {resource} ({free_text} of {total_text} free)"
         return RejectionReason("resource", text, resource, asked=asked, free=free)
 
     def _taints(self, node: NodeView) -> Iterator[RejectionReason]:
@@ -165,7 +185,8 @@ class NodeExaminer:
             elif taint.key == UNSCHEDULABLE_TAINT:
                 yield _CORDONED
             else:
-                formatted = f"{taint.key}{'=' * bool(taint.value)}{taint.value}:{taint.effect}"
+                pair = f"{taint.key}={taint.value}" if taint.value else taint.key
+                formatted = f"{pair}:{taint.effect}"
                 yield RejectionReason("taint", f"has the taint {formatted}", formatted)
 
     def _labels(self, node: NodeView) -> Iterator[RejectionReason]:
@@ -192,7 +213,8 @@ class NodeExaminer:
         for port in ports:
             uids = [uid for uid, taken in taken_by.items() if port in taken]
             names = self._names(uids)
-            formatted = f"{port[2]}/{port[0]}"
+            protocol, _, number = port
+            formatted = f"{number}/{protocol}"
             by = f" by {abbreviated_list(names, len(uids))}" if names else ""
             yield RejectionReason("port", f"has its port {formatted} taken{by}", formatted, names)
 
@@ -200,6 +222,7 @@ class NodeExaminer:
         return sorted(filter(None, map(self._name_of, uids))) if self._name_of else []
 
     def _rule(self, violation: RuleViolation) -> RejectionReason:
+        """Describes a violated affinity, anti-affinity or spread rule."""
         exclusion = violation.exclusion
         rule = violation.exclusion.rule
         names = self._names(violation.pods)
@@ -207,11 +230,14 @@ class NodeExaminer:
             return _generic_reason(exclusion.reason)
         kind = "spread" if isinstance(rule, SpreadConstraint) else _RULE_KINDS[exclusion.reason]
         key = rule.key
-        wanted = str(rule.scope.selector)
+        selector = str(rule.scope.selector)
         domain = f"{key}={violation.domain}"
         if self._name_of is None:
             domain = f"of {key}"
-            wanted = wanted * (kind != "existingAntiAffinity")
+            if kind == "existingAntiAffinity":
+                # The selector belongs to another pod.
+                selector = ""
+        to_selector = f" to {selector}" if selector else ""
         where = "" if key == HOSTNAME else f" in its domain {domain}"
         pods = abbreviated_list(names, violation.count) if names else count_text(violation.count, "pod")
         if violation.domain is None:
@@ -221,15 +247,16 @@ class NodeExaminer:
             text = (
                 f"has {count_text(violation.count, 'matching pod')}{listed}{where}, "
                 f"against {exclusion.min_count} in the emptiest domain, with maxSkew {rule.max_skew}"
-            ) + f" and minDomains {rule.min_domains}" * (rule.min_domains > 1)
-        elif kind == "affinity":
-            text = f"has no pod{f' with {wanted}' * bool(wanted)}{where}, which the pod's affinity wants"
-        elif kind == "antiAffinity":
-            text = (
-                f"has {pods}{where}, which the pod's anti-affinity{f' to {wanted}' * bool(wanted)} rules out"
             )
+            if rule.min_domains > 1:
+                text += f" and minDomains {rule.min_domains}"
+        elif kind == "affinity":
+            with_selector = f" with {selector}" if selector else ""
+            text = f"has no pod{with_selector}{where}, which the pod's affinity wants"
+        elif kind == "antiAffinity":
+            text = f"has {pods}{where}, which the pod's anti-affinity{to_selector} rules out"
         else:
-            text = f"has {pods}{where}, whose anti-affinity{f' to {wanted}' * bool(wanted)} rules the pod out"
+            text = f"has {pods}{where}, whose anti-affinity{to_selector} rules the pod out"
         return RejectionReason(kind, text, key, names)
 
 
@@ -249,7 +276,7 @@ _NOT_READY: Final = RejectionReason("ready", "is not ready")
 
 
 def _generic_reason(message: str) -> RejectionReason:
-    """Returns a filter's own words, which already have the names in them."""
+    """Turns a filter's message into a reason about one node, in the present tense, without adding details."""
     is_storage = any(word in message.lower() for word in ("claim", "volume", "storage"))
     text = message.removeprefix("node(s) ")
     for past, present in (

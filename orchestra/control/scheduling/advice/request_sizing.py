@@ -1,4 +1,7 @@
-"""What pods have used, and how far their requests can therefore be lowered."""
+"""Helpers for the advice of `orchestra why` to lower a pod's requests: measured usage, and edits of requests.
+
+`search.py` and `changes.py` use them. Amounts of cpu are in millicores, and those of memory in bytes.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, TypeAlias
@@ -13,25 +16,26 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 # The measurements of running pods, by uid.
 Usages: TypeAlias = Mapping[str, metrics.Usage]
 
-# The resources whose requests are estimates, each with the step in which advice lowers it.
+# The resources whose requests the advice may lower, each with the granularity of the new request.
 REQUEST_STEPS: Final = {"cpu": 10, "memory": MIB, "ephemeral-storage": MIB}
-# The name under which the pod's own `spec.resources` stands among its containers.
+# In dictionaries by container name, the key for the pod-level `spec.resources`.
 WHOLE_POD: Final = ""
 
 
 @dataclass(frozen=True, slots=True)
 class MeasuredUsage:
-    """The most that any of some pods uses of one resource."""
+    """The highest usage of one resource among a set of pods."""
 
     resource: str
     amount: int
+    # The number of pods that were measured.
     pods: int
-    # Whether it is the most since each pod started. Otherwise it is only the present use.
+    # True if `amount` is the peak since the pods started, and False if it is only their current usage.
     is_peak: bool
 
     @property
     def verb_phrase(self) -> str:
-        """Says what was measured, as in `has used at most 90Mi`."""
+        """The measurement as words that follow the pods in a sentence, such as `has used at most 90Mi`."""
         amount = amount_text(self.resource, self.amount)
         are_many = self.pods > 1
         if self.is_peak:
@@ -40,20 +44,22 @@ class MeasuredUsage:
 
     @property
     def text(self) -> str:
-        """Says that of the pods of a workload."""
+        """A clause about a workload, such as `its 2 running replicas have used at most 90Mi`."""
         return f"its {count_text(self.pods, 'running replica').removeprefix('1 ')} {self.verb_phrase}"
 
 
 def measured_usage(resource: str, pods: Iterable[core.Pod], usages: Usages) -> MeasuredUsage | None:
-    """Returns the most that one of the pods uses, or None if none was measured."""
+    """Returns the highest usage among the pods, or None if the resource was measured for none of them."""
     found = [usages[pod.metadata.uid] for pod in pods if pod.metadata.uid in usages]
     if not found or resource not in ("cpu", "memory"):
         return None
     if resource == "cpu":
         return MeasuredUsage(resource, max(each.cpu_millis for each in found), len(found), is_peak=False)
     is_peak = all(each.memory_peak_bytes for each in found)
-    most = max(max(each.memory_peak_bytes * is_peak, each.memory_bytes) for each in found)
-    return MeasuredUsage(resource, most, len(found), is_peak)
+    highest = max(each.memory_bytes for each in found)
+    if is_peak:
+        highest = max(highest, *(each.memory_peak_bytes for each in found))
+    return MeasuredUsage(resource, highest, len(found), is_peak)
 
 
 def resources_in(spec: core.PodSpec) -> dict[str, core.ResourceRequirements]:
@@ -64,12 +70,14 @@ def resources_in(spec: core.PodSpec) -> dict[str, core.ResourceRequirements]:
 
 def requests_in(spec: core.PodSpec, resource: str, names: Iterable[str]) -> dict[str, int]:
     """Returns what the named containers request of a resource."""
-    held = resources_in(spec)
-    return {name: amounts_of(held[name].requests).get(resource, 0) for name in names if name in held}
+    resources = resources_in(spec)
+    return {
+        name: amounts_of(resources[name].requests).get(resource, 0) for name in names if name in resources
+    }
 
 
 def cap_requests(resource: str, requested: Mapping[str, int], cap: int) -> SpecEdit:
-    """Returns the edit that lowers each request above `cap` to it. So only the largest ones change."""
+    """Returns an edit that lowers each request above `cap` to `cap`. `requested` is by container name."""
 
     def edit(spec: core.PodSpec) -> None:
         for name, resources in resources_in(spec).items():

@@ -1,4 +1,13 @@
-"""Searches the smallest changes that give more of a subject's pods a node. It rehearses every one of them."""
+"""Searches for the least disruptive changes that let more pods of a workload be scheduled.
+
+`explanation.advise` runs it for `orchestra why`. Every combination of changes is checked by simulating the
+scheduler, so only advice that works is reported.
+
+The "subject" is the pod or workload that the user asks about, with its `placed`, `waiting` and `outdated`
+(old revision) pods, and its `source` is the API object. The "model" is a simulated copy of the cluster, and a
+"trial" is a block whose changes to it are undone. The "stuck" pod is the first that gets no node. A "cap" is
+an upper limit to which the requests of the pod's containers are lowered.
+"""
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -36,30 +45,30 @@ from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, meta
 
 ADVICE_MAX: Final = 3
-# The search ends after this much work: a rehearsal costs one unit for each node and five for each pod. A
-# pod with claims costs one for each node.
+# The search ends after this much work. A simulation costs one unit for each node and five for each pod, but a
+# pod with PersistentVolumeClaims costs one unit for each node.
 WORK_MAX: Final = 400_000
 _COMBINATIONS_PER_NODE: Final = 4
-# Without a measured peak, advice lowers a request to no less than this share.
+# Without a measured peak usage, the advice lowers a request to no less than this fraction.
 _SHARE_MIN: Final = 0.1
 _SCALABLE_KINDS: Final = (DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET)
 
 
 @dataclass(frozen=True, slots=True)
 class Advice:
-    """Changes that help together, with the outcome of their rehearsal."""
+    """Changes that help together, with the result of simulating them."""
 
     changes: Sequence[ProposedChange]
     outcome: SimulationResult
 
     @property
     def impact(self) -> int:
-        """How much the changes disturb."""
+        """How disruptive the changes are in total."""
         return sum(change.impact for change in self.changes)
 
 
 class AdviceSearch:
-    """The search for one subject, whose rehearsal has left a pod without a node."""
+    """The search for one subject. `outcome` is its simulation without changes, which has a stuck pod."""
 
     def __init__(
         self, model: SimulatedCluster, subject: SchedulingSubject, outcome: SimulationResult, usages: Usages
@@ -69,6 +78,7 @@ class AdviceSearch:
         self._subject = subject
         self._usages = usages
         self._pod = outcome.stuck
+        # The number of pods that get a node without any change.
         self._placed = outcome.placed
         self._work = 0
 
@@ -80,13 +90,18 @@ class AdviceSearch:
     def run(
         self, holds: Sequence[RejectionReason], nearest: Mapping[str, Sequence[RejectionReason]]
     ) -> list[Advice]:
-        """Returns the best advice first. `nearest` has the reasons of the nodes that are worth a try."""
+        """Returns the advice, the best first.
+
+        holds: the reasons that keep the pod off all nodes.
+        nearest: by node name, the rejection reasons of the nodes that come closest to fitting.
+        """
         unblocking = [change for reason in holds for change in changes_for_blocker(reason)]
         found = [self._try_changes(unblocking)] if unblocking else []
         rollout_changes = list(self._raise_max_unavailable())
         for changes, scarce in self._combinations(nearest):
-            found.append(advice := self._try_lower_requests([*unblocking, *changes], scarce))
-            # An edit starts a rollout, for which an old pod may have to make way.
+            advice = self._try_lower_requests([*unblocking, *changes], scarce)
+            found.append(advice)
+            # An edit of the template starts a rollout, in which an old pod may have to leave first.
             if (scarce or any(each.edit for each in changes)) and (advice is None or advice.outcome.stuck):
                 found += [
                     self._try_lower_requests([*unblocking, *changes, each], scarce)
@@ -98,54 +113,52 @@ class AdviceSearch:
         found += [self._try_new_nodes(unblocking, node) for node in islice(nearest, 1)]
         best: list[Advice] = []
         for advice in sorted(filter(None, found), key=self._rank):
+            # Advice that only adds changes to a better one is dropped.
             texts = {change.text for change in advice.changes}
             if not any(texts >= {change.text for change in each.changes} for each in best):
                 best.append(advice)
         return best[:ADVICE_MAX]
 
     def _rank(self, advice: Advice) -> tuple[bool, int, int, int]:
+        """Returns a sort key: advice that places all pods first, then the least disruptive."""
         outcome = advice.outcome
         victims = sum(len(each.victims) for each in outcome.placements)
-        return (
-            outcome.stuck is not None,
-            advice.impact + ChangeImpact.WIDE * bool(victims),
-            -outcome.placed,
-            victims,
-        )
+        impact = advice.impact + ChangeImpact.WIDE if victims else advice.impact
+        return outcome.stuck is not None, impact, -outcome.placed, victims
 
     def _combinations(
         self, nearest: Mapping[str, Sequence[RejectionReason]]
     ) -> list[tuple[list[ProposedChange], list[str]]]:
-        """Returns sets of changes that each remove all reasons of a node, with the requests to lower too."""
+        """Returns (changes, resources to lower) that each address all reasons of one node."""
         found: dict[tuple[str, ...], tuple[list[ProposedChange], list[str]]] = {}
         with self._model.trial():
-            simulate(self._model, self._subject, self._pod)
+            simulate(self._model, self._subject, until=self._pod)
             shape, _ = self._model.shape(self._pod)
             proposer = ChangeProposer(self._model, self._subject, self._pod, shape, self._usages)
             for node, reasons in nearest.items():
-                options: list[list[ProposedChange | str]] = [
-                    [
-                        *[r.key] * (r.kind == "resource" and r.key in REQUEST_STEPS),
-                        *self._applicable(proposer.changes(r, node)),
-                    ]
-                    for r in reasons
-                ]
-                for picked in (
-                    *zip(proposer.wait_for_terminating(node)),
-                    *islice(product(*options), _COMBINATIONS_PER_NODE),
-                ):
+                # The alternatives for each reason. A string means lowering the pod's request of that
+                # resource.
+                options: list[list[ProposedChange | str]] = []
+                for reason in reasons:
+                    alternatives: list[ProposedChange | str] = []
+                    if reason.kind == "resource" and reason.key in REQUEST_STEPS:
+                        alternatives.append(reason.key)
+                    alternatives += self._applicable(proposer.changes(reason, node))
+                    options.append(alternatives)
+                only_waiting = [(change,) for change in proposer.wait_for_terminating(node)]
+                for picked in (*only_waiting, *islice(product(*options), _COMBINATIONS_PER_NODE)):
                     changes = {each.text: each for each in picked if isinstance(each, ProposedChange)}
                     scarce = [each for each in picked if isinstance(each, str)]
                     found[*changes, *scarce] = (list(changes.values()), scarce)
         return [each for key, each in found.items() if key]
 
     def _applicable(self, changes: Iterator[ProposedChange]) -> list[ProposedChange]:
-        """Drops the edits of what the user has not written, such as the selector of a RuntimeClass."""
+        """Drops the edits of fields that admission has added, such as the nodeSelector of a RuntimeClass."""
         source = self._subject.source
         return [each for each in changes if each.edit is None or edited(source, [each.edit]) != source]
 
     def _try_changes(self, changes: Sequence[ProposedChange]) -> Advice | None:
-        """Rehearses some changes. Returns them as advice if they help."""
+        """Simulates some changes. Returns them as advice if they help."""
         if self.is_cut_short:
             return None
         model = self._model
@@ -158,13 +171,16 @@ class AdviceSearch:
                     subject = change.edit_subject(subject)
             if edits := [change.edit for change in changes if change.edit]:
                 subject = subject.edited(edits)
-            each_pod = len(model.nodes) if claim_names(self._pod) else 5
-            self._work += len(model.nodes) + each_pod * len(subject.waiting)
+            work_per_pod = len(model.nodes) if claim_names(self._pod) else 5
+            self._work += len(model.nodes) + work_per_pod * len(subject.waiting)
             outcome = simulate(model, subject)
         return Advice(changes, outcome) if outcome.stuck is None or outcome.placed > self._placed else None
 
     def _try_lower_requests(self, others: Sequence[ProposedChange], scarce: Sequence[str]) -> Advice | None:
-        """Finds the highest requests of the `scarce` resources that help as much as the lowest ones do."""
+        """Tries the changes `others` together with lower requests of the `scarce` resources.
+
+        It finds the highest requests that help as much as the lowest possible ones.
+        """
         ranges = {resource: self._possible_caps(resource) for resource in scarce}
         if not all(ranges.values()):
             return None
@@ -184,11 +200,11 @@ class AdviceSearch:
         return best
 
     def _editable_requests(self, resource: str) -> dict[str, int]:
-        """Returns the requests that the user can change. Those of injected containers are not among them."""
+        """Returns the requests by container name, without containers that admission has injected."""
         return requests_in(self._pod.spec, resource, resources_in(spec_of(self._subject.source)))
 
     def _possible_caps(self, resource: str) -> range:
-        """Returns the caps for the containers' requests that leave the pod what it is known to need."""
+        """Returns the caps, in ascending order, that still leave the pod what it is known to need."""
         requested = self._editable_requests(resource)
         spec = self._pod.spec
         step = REQUEST_STEPS[resource]
@@ -207,22 +223,22 @@ class AdviceSearch:
     def _lower_request(self, resource: str, cap: int) -> ProposedChange:
         requested = self._editable_requests(resource)
         names = [name or "the pod" for name, amount in requested.items() if amount > cap]
+        # `requested` has an entry for each container, and one for the pod-level resources.
         whose = f" of {abbreviated_list(names)}" if len(requested) > 2 or requested[WHOLE_POD] else ""
-        most = max(requested.values())
+        largest = max(requested.values())
         use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
-        size = (
-            ChangeImpact.SMALL
-            if use and use.is_peak
-            else ChangeImpact.SETTING
-            if 2 * cap >= most
-            else ChangeImpact.LARGE
-        )
-        before = f" from {amount_text(resource, most)}" if len(names) == 1 else ""
+        if use and use.is_peak:
+            impact = ChangeImpact.SMALL
+        elif 2 * cap >= largest:
+            impact = ChangeImpact.SETTING
+        else:
+            impact = ChangeImpact.LARGE
+        before = f" from {amount_text(resource, largest)}" if len(names) == 1 else ""
         text = f"lower the {resource} request{whose}{before} to {amount_text(resource, cap)}"
-        return ProposedChange(text, size, edit=cap_requests(resource, requested, cap))
+        return ProposedChange(text, impact, edit=cap_requests(resource, requested, cap))
 
     def _raise_max_unavailable(self) -> Iterator[ProposedChange]:
-        """Yields the maxUnavailable that lets one more pod of a Deployment leave than may now."""
+        """Yields a change of a Deployment's maxUnavailable that lets one more old pod leave."""
         subject = self._subject
         source = self._subject.source
         running = sum(bool(pod.spec.nodeName) for pod in (*subject.placed, *subject.outdated))
@@ -255,21 +271,23 @@ class AdviceSearch:
             )
 
     def _try_new_nodes(self, others: Sequence[ProposedChange], like: str) -> Advice | None:
-        """Finds the fewest new nodes that help. They have the labels of `like`, and room for the pod."""
+        """Finds the fewest new nodes that help. They are like the node `like`, but fit the pod."""
         if self._subject.order is ReplacementOrder.BY_NODE:
+            # New nodes do not help the pod of a DaemonSet.
             return None
         template_node = self._model.nodes[like]
-        has = amounts_of(template_node.status.allocatable)
-        more = {
-            name: amount for name, amount in pod_amounts(self._pod.spec).items() if amount > has.get(name, 0)
+        allocatable = amounts_of(template_node.status.allocatable)
+        enlarged = {
+            name: amount
+            for name, amount in pod_amounts(self._pod.spec).items()
+            if amount > allocatable.get(name, 0)
         }
-        larger = abbreviated_list(
-            [f"{amount_text(name, amount)} of {name}" for name, amount in sorted(more.items())]
-        )
-
-        unlike = [f"with at least {larger}"] * bool(more) + ["without its taints"] * bool(
-            template_node.spec.taints
-        )
+        differences = []
+        if enlarged:
+            amounts = [f"{amount_text(name, amount)} of {name}" for name, amount in sorted(enlarged.items())]
+            differences.append(f"with at least {abbreviated_list(amounts)}")
+        if template_node.spec.taints:
+            differences.append("without its taints")
 
         def add(count: int, model: SimulatedCluster) -> None:
             for number in range(1, count + 1):
@@ -280,26 +298,35 @@ class AdviceSearch:
                 node.spec.podCIDRs.extend(template_node.spec.podCIDRs)
                 node.status.CopyFrom(template_node.status)
                 node.status.conditions.add(type="Ready", status="True")
-                for resource, amount in more.items():
+                for resource, amount in enlarged.items():
                     node.status.allocatable[resource].string = amount_text(resource, amount)
                 model.set_node(node)
 
-        most = self._subject.replicas - self._placed
+        # One node for each pod without a node is the most that can help.
+        count_max = self._subject.replicas - self._placed
 
         def attempt(fewer: int) -> Advice | None:
-            count = most - fewer
+            count = count_max - fewer
             nodes = "a node" if count == 1 else f"{count} nodes"
-            text = f"add {nodes} like {like}" + f", but {' and '.join(unlike)}" * bool(unlike)
+            text = f"add {nodes} like {like}"
+            if differences:
+                text += f", but {' and '.join(differences)}"
             return self._try_changes(
                 [*others, ProposedChange(text, ChangeImpact.ADD_NODES, edit_cluster=partial(add, count))]
             )
 
         best = attempt(0)
-        return best and _last_as_good(best, most, attempt)[1]
+        if best is None:
+            return None
+        _, best = _last_as_good(best, count_max, attempt)
+        return best
 
 
 def _last_as_good(first: Advice, count: int, attempt: Callable[[int], Advice | None]) -> tuple[int, Advice]:
-    """Bisects for the last of `count` attempts that does as well as the first one, whose advice is given."""
+    """Bisects for the highest index below `count` whose attempt places as many pods as `first`.
+
+    `first` is the result of `attempt(0)`. Returns the index and its advice.
+    """
     low = 0
     high = count - 1
     best = first

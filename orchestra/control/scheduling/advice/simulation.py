@@ -1,4 +1,10 @@
-"""Places the pods of a subject on the model one after the other, as the scheduler would."""
+"""Simulates scheduling the pods of a workload one after the other, including preemption and rollouts.
+
+`explanation.py` and `search.py` use it for `orchestra why`. The "subject" is the pod or workload that the
+user asks about. The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to it
+are undone. A "shape" has the fields of a pod that affect scheduling. A "draft" is a pod that does not exist
+yet.
+"""
 
 from collections.abc import Container, Sequence
 from dataclasses import field
@@ -33,27 +39,32 @@ class Placement:
 
 @dataclass(slots=True)
 class SimulationResult:
-    """The result of a rehearsal."""
+    """The result of simulating a subject."""
 
-    # How many of the subject's pods have a node in the end.
+    # The number of the subject's pods that have a node in the end, including those that had one before.
     placed: int
+    # The pods that the simulation has placed.
     placements: list[Placement] = field(default_factory=list)
-    # The first pod that gets no node.
+    # The first pod that gets no node, or None.
     stuck: core.Pod | None = None
 
 
 def blocking_reasons(
     model: SimulatedCluster, subject: SchedulingSubject, pod: core.Pod, obstacle: str
 ) -> list[RejectionReason]:
-    """Returns what keeps a pod off every node. `obstacle` is that of its claims."""
+    """Returns the reasons that keep a pod off every node. `obstacle` is one from its volumes, or ""."""
     found = []
     spec = pod.spec
-    if why := (subject.refusal if is_draft(pod) else "") or model.admission_refusal(pod):
-        found.append(RejectionReason("admission", f"admission refuses the pod: {why}"))
+    refusal = subject.refusal if is_draft(pod) else ""
+    if not refusal:
+        refusal = model.admission_refusal(pod)
+    if refusal:
+        found.append(RejectionReason("admission", f"admission refuses the pod: {refusal}"))
     if pod.metadata.HasField("deletionTimestamp") or pod.status.phase in FINISHED:
         found.append(RejectionReason("ended", "the pod has ended or is being deleted"))
     if gates := [gate.name for gate in spec.schedulingGates]:
-        text = f"the pod waits for the scheduling gate{'s' * (len(gates) > 1)} {abbreviated_list(gates)}"
+        noun = "gates" if len(gates) > 1 else "gate"
+        text = f"the pod waits for the scheduling {noun} {abbreviated_list(gates)}"
         found.append(RejectionReason("gates", text))
     if spec.schedulerName not in ("", SCHEDULER_NAME):
         found.append(RejectionReason("scheduler", f'the pod waits for the scheduler "{spec.schedulerName}"'))
@@ -71,19 +82,16 @@ def preempt(
     """
 
     def occupants(node: str) -> list[preemption.Occupant]:
-        return [
-            preemption.make_occupant(
-                each,
-                placed,
-                [it for it in model.budgets[each.metadata.namespace] if selected(it, [each])],
-                is_bound=bool(each.spec.nodeName),
-            )
-            for each in model.pods_on(node)
-            if each.spec.priority < priority
-            and not mirrored_hash(each)
-            and each.metadata.uid not in spared
-            and (placed := model.view.placed_shape(each.metadata.uid))
-        ]
+        found = []
+        for each in model.pods_on(node):
+            if each.spec.priority >= priority or mirrored_hash(each) or each.metadata.uid in spared:
+                continue
+            if placed := model.view.placed_shape(each.metadata.uid):
+                budgets = [it for it in model.budgets[each.metadata.namespace] if selected(it, [each])]
+                found.append(
+                    preemption.make_occupant(each, placed, budgets, is_bound=bool(each.spec.nodeName))
+                )
+        return found
 
     if priority <= model.lowest_priority:
         return None
@@ -93,9 +101,9 @@ def preempt(
 def simulate(
     model: SimulatedCluster, subject: SchedulingSubject, until: core.Pod | None = None
 ) -> SimulationResult:
-    """Places the subject's waiting pods. It changes the model, and so belongs into a trial.
+    """Places the subject's waiting pods. This changes the model, so call it within a trial to undo it.
 
-    With `until`, it leaves the model as that pod finds it.
+    With `until`, it stops just before it would schedule that pod.
     """
     outcome = SimulationResult(len(subject.placed))
     for step in subject.steps():
@@ -103,6 +111,7 @@ def simulate(
         for leaving in step.before:
             model.set_pod(leaving, None)
         if model.view.node_of(uid):
+            # The pod is reserved on its nominated node. This takes it off again.
             model.set_pod(uid, model.pods[uid])
         if step.pod is until:
             break
@@ -111,6 +120,8 @@ def simulate(
             outcome.placements.append(placement)
             continue
         outcome.stuck = outcome.stuck or step.pod
+        # The pods of a DaemonSet are independent. For other workloads, the first stuck pod ends the
+        # simulation.
         if subject.order is not ReplacementOrder.BY_NODE:
             break
     return outcome
@@ -133,8 +144,8 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
         for uid in [victim.pod.metadata.uid for victim in found.victims]:
             victims.append(model.display_name(pod.metadata.namespace, uid))
             model.set_pod(uid, None)
-    if model.facts.storage is not None and claim_names(pod):
-        model.during_trial(model.facts.storage.used_by(model.view, pod, node))
+    if model.snapshot.storage is not None and claim_names(pod):
+        model.during_trial(model.snapshot.storage.used_by(model.view, pod, node))
     model.set_pod(pod.metadata.uid, pod, node)
     for leaving in step.after:
         model.set_pod(leaving, None)

@@ -1,4 +1,9 @@
-"""The pods that a question is about, and the order in which their controller would have them placed."""
+"""The "subject" of `orchestra why`: the pod or workload that the user asks about, with its pods.
+
+`orchestra.control.why` builds a subject from the cluster or from a manifest, and `simulation.py` schedules
+its pods in the order of `steps`, which imitates the workload's controller. A "draft" is a pod or a
+PersistentVolumeClaim that does not exist yet, and was built from a template for the simulation.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -17,8 +22,10 @@ from orchestra.pb import core
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ObjectWithSpec
 
+# A function that changes a pod's spec in place.
 SpecEdit: TypeAlias = Callable[[core.PodSpec], None]
 
+# The simulated value of the revision hash label, for the pods of an edited template.
 _NEXT_REVISION: Final = "next"
 _DRAFT: Final = "draft/"
 
@@ -26,11 +33,11 @@ _DRAFT: Final = "draft/"
 class ReplacementOrder(Enum):
     """How a controller replaces its pods."""
 
-    # As a Deployment: any old pod leaves as soon as enough others are available.
+    # Like a Deployment: any old pod leaves as soon as enough pods are available.
     COUNTED = auto()
-    # As a StatefulSet: the old pod of the same name leaves first.
+    # Like a StatefulSet: a new pod replaces the old pod of the same name.
     BY_NAME = auto()
-    # As a DaemonSet: the old pod on the same node leaves first, and no pod waits for another one.
+    # Like a DaemonSet: a new pod replaces the old pod on the same node, and no pod waits for another one.
     BY_NODE = auto()
 
 
@@ -56,9 +63,10 @@ class SchedulingSubject:
     # The pods of older templates, in the order in which they leave.
     outdated: Sequence[core.Pod] = ()
     order: ReplacementOrder = ReplacementOrder.COUNTED
-    # How many pods may be unavailable during a rollout.
+    # The rollout's maxUnavailable. For BY_NAME and BY_NODE, 0 means that an old pod leaves only after its
+    # replacement is placed, and any other value that it leaves before.
     unavailable: int = 0
-    # Whether a change of the source's template replaces the pods that exist.
+    # Whether a change of the source's template starts a rolling update, which replaces the existing pods.
     rolls: bool = False
     # The file that the source comes from, or "" if it comes from the cluster.
     file: str = ""
@@ -66,31 +74,32 @@ class SchedulingSubject:
     refusal: str = ""
     # Whether an autoscaler sets the replicas, and so would undo a change of them.
     is_autoscaled: bool = False
-    # The flags with which the user has chosen the cluster. Each advised command repeats them.
+    # The command-line flags with which the user has chosen the cluster. Each suggested command repeats them.
     flags: Sequence[str] = ()
 
     @property
     def replicas(self) -> int:
-        """How many pods there are to be."""
+        """The desired number of pods."""
         return len(self.placed) + len(self.waiting)
 
     def steps(self) -> Iterator[PlacementStep]:
-        """Yields the waiting pods in their order, each with the old pods that make way for it."""
+        """Yields the waiting pods in order, each with the old pods that it replaces."""
         if self.order is ReplacementOrder.COUNTED:
             # Old pods without a node are not available, and so they leave first.
             old = [pod.metadata.uid for pod in sorted(self.outdated, key=lambda pod: bool(pod.spec.nodeName))]
             running = sum(bool(pod.spec.nodeName) for pod in self.outdated)
             gone = 0
             for index, pod in enumerate(self.waiting):
+                # Each pod that is still to be placed needs an old pod to stand in, apart from maxUnavailable.
                 staying = min(running, max(0, len(self.waiting) - index - self.unavailable))
                 yield PlacementStep(pod, old[gone : len(old) - staying])
                 gone = len(old) - staying
             return
-        slot = _node_of if self.order is ReplacementOrder.BY_NODE else _name_of
-        uids = {slot(pod): [pod.metadata.uid] for pod in self.outdated}
+        identity_of = _node_of if self.order is ReplacementOrder.BY_NODE else _name_of
+        uids = {identity_of(pod): [pod.metadata.uid] for pod in self.outdated}
         for pod in self.waiting:
-            old = uids.get(slot(pod), [])
-            yield PlacementStep(pod, old) if self.unavailable else PlacementStep(pod, (), old)
+            old = uids.get(identity_of(pod), [])
+            yield PlacementStep(pod, before=old) if self.unavailable else PlacementStep(pod, after=old)
 
     def edited(self, edits: Sequence[SpecEdit]) -> "SchedulingSubject":
         """Returns the subject after a change of its pods' spec, which may start a rollout."""
@@ -102,12 +111,12 @@ class SchedulingSubject:
 
 
 def draft_uid(name: str) -> str:
-    """Returns the uid of a pod or a claim that does not exist, by a name that is unique to it."""
+    """Returns the uid for a draft, from a name that is unique to the draft."""
     return f"{_DRAFT}{name}"
 
 
 def is_draft(obj: ApiObject) -> bool:
-    """Whether a pod or a claim exists only in a rehearsal."""
+    """Whether a pod or a claim exists only in the simulation."""
     return bool(obj.metadata.uid.startswith(_DRAFT))
 
 
@@ -129,6 +138,7 @@ def without_node(pod: core.Pod) -> core.Pod:
 
 
 def _edited_pod(pod: core.Pod, edits: Sequence[SpecEdit], *, rolls: bool) -> core.Pod:
+    """Returns a copy of a pod with the edits. If the workload rolls, it is a draft of the next revision."""
     fresh = without_node(pod) if rolls else copy_of(pod)
     for edit in edits:
         edit(fresh.spec)
