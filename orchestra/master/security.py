@@ -30,7 +30,7 @@ from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.admission.plugins import caller_plugins, calling_author
 from orchestra.security.access.admission.validating_policies import authorize
 from orchestra.security.access.authn.credential_cache import CredentialCache
-from orchestra.security.access.authz.authorizer import Authorizer
+from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.audit import AuditLog
 from orchestra.security.access.filters.gate import Gate
@@ -133,7 +133,7 @@ async def start_access(
         author=partial(calling_author, gate, encrypted_store),
     )
     records = CredentialCache(backend.store, keys, clock, backend.names)
-    policy = Authorizer(objects)
+    policy = CachingAuthorizer(objects)
     await records.load()
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
         raise OrchestraError(

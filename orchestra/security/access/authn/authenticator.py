@@ -24,7 +24,7 @@ from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.local_callers import LocalCallers
-from orchestra.security.access.authz.authorizer import Authorizer
+from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.keyring.master_keys import MasterKeys, authority_id
 from orchestra.security.auth import model, node_authorizer
 from orchestra.security.auth.model import AUTHENTICATED, SUPERUSERS, UNSECURED, User
@@ -80,14 +80,14 @@ class Authenticator:
         self._keys = keys
         self._verify = lru_cache(_TOKENS_CACHED)(lambda token: verify(token, keys.keyring.token_keys))
         self._local = LocalCallers() if trusts_local else None
-        self._attached: tuple[CredentialCache, Authorizer] | None = None
+        self._attached: tuple[CredentialCache, CachingAuthorizer] | None = None
 
-    def attach(self, credential_cache: CredentialCache, authorizer: Authorizer) -> None:
+    def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
         """Connects the caches of credentials and roles, once the store is open."""
         self._attached = credential_cache, authorizer
 
     @property
-    def caches(self) -> tuple[CredentialCache, Authorizer]:
+    def caches(self) -> tuple[CredentialCache, CachingAuthorizer]:
         """The caches of credentials and of roles. Raises: Unavailable before `attach`."""
         if self._attached is None:
             raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)

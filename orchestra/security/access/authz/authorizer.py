@@ -35,7 +35,7 @@ _RULES_MAX: Final = 2000
 _ROLES_BYTES_MAX: Final = 512 << 10
 
 
-class Authorizer:
+class CachingAuthorizer:
     """The authorizer of a master.
 
     Each cache starts when a decision first needs it, so a cluster that only superusers call has none. A new

@@ -131,6 +131,7 @@ def _node_refusal(node: str, request: Request[core.Node]) -> str:
             return f'node "{node}" is not allowed to set the following labels: {labels}'
         return f"is not allowed to modify labels: {labels}"
     if request.subresource:
+        # The store ignores the spec and the masters' annotations in a write of the status.
         return ""
     # Kubernetes has neither of these two rules. In Orchestra every node routes by these ranges, and the
     # masters act on these annotations.

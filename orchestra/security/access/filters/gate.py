@@ -28,7 +28,7 @@ from orchestra.security.access.authn.authenticator import (
 )
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.impersonation import parse_impersonation
-from orchestra.security.access.authz.authorizer import Authorizer
+from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.filters.audit import AuditLog, AuditSettings
 from orchestra.security.access.filters.flow_control import FlowControl
 from orchestra.security.access.keyring.master_keys import MasterKeys
@@ -133,7 +133,7 @@ class Gate:
         self.limits = self.usage.limits = limits
         self.audit.reconfigure(audit)
 
-    def attach(self, credential_cache: CredentialCache, authorizer: Authorizer) -> None:
+    def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
         """Connects the caches of credentials and roles, once the store is open."""
         self._authenticator.attach(credential_cache, authorizer)
         self.flows.attach(authorizer.informers.of)
@@ -146,7 +146,7 @@ class Gate:
         return self._authenticator.caches[0]
 
     @property
-    def authorizer(self) -> Authorizer:
+    def authorizer(self) -> CachingAuthorizer:
         """The authorizer, which caches roles and bindings. Raises: Unavailable before `attach`."""
         return self._authenticator.caches[1]
 

@@ -153,7 +153,7 @@ class Flow(LoopUsage):
         return self._usage < _LIGHT_USAGE_MAX or self.recent_usage(now) < _LIGHT_USAGE_MAX
 
 
-class Wakeup(Protocol):
+class WakeupFuture(Protocol):
     """The part of `asyncio.Future` that a waiting request uses. This package must not import asyncio."""
 
     def done(self) -> bool:
@@ -171,7 +171,7 @@ class Ticket:
     __slots__ = ("flow", "idle_since", "wakeup")
 
     # The future that `FlowControl` completes to resume the request. It is set before each wait.
-    wakeup: Wakeup
+    wakeup: WakeupFuture
 
     def __init__(self, flow: Flow) -> None:
         self.flow = flow
