@@ -8,7 +8,8 @@ The "subject" is what the user asks about: a URL, an object, or a manifest. Its 
   process computes it by simulating the scheduler (`control/why`), so that it also covers manifests that are
   not applied.
 
-A `Reading` caches the cluster's objects for the simulation, and collects notes on what the user may not read.
+A `ClusterReader` caches the cluster's objects for the simulation, and collects notes on what the user may not
+read.
 """
 
 import re
@@ -39,9 +40,9 @@ from orchestra.cli.session import Session
 from orchestra.cli.why.diagnosis import Diagnosis, data_of_steps, diagnosis_lines, ref_of, with_logs
 from orchestra.cli.why.hints import implicit_namespace, nearest_node_message
 from orchestra.cli.why.printing import answer_data, answer_text, summary_sentence
-from orchestra.control.why.admission import checked_here, is_denied
-from orchestra.control.why.cluster_reader import Reading
-from orchestra.control.why.query import Result, ask
+from orchestra.control.why.admission import is_denied, validate_locally
+from orchestra.control.why.cluster_reader import ClusterReader
+from orchestra.control.why.query import SchedulingResult, explain_scheduling
 from orchestra.objects.kinds import NODE, POD, ApiObject, kind_named, kind_of
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb.insight_v1_pb2 import BAD
@@ -101,7 +102,7 @@ def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
     return by_file
 
 
-async def _as_applied(session: Session, cluster: Reading, obj: ApiObject) -> ApiObject:
+async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) -> ApiObject:
     """Returns a manifest's object as `apply` would store it, with its defaults.
 
     A pod that differs from the stored pod is returned as it is written, and so is simulated as a new pod.
@@ -118,7 +119,7 @@ async def _as_applied(session: Session, cluster: Reading, obj: ApiObject) -> Api
         # differ), the defaults are filled in locally.
         if not (is_pod or is_denied(error) or isinstance(error, NotFound)):
             raise
-        applied = checked_here(obj)
+        applied = validate_locally(obj)
         outcome = "created"
         for stored in await cluster.stored(kind_of(obj), metadata.namespace):
             if stored.metadata.name == metadata.name:
@@ -126,10 +127,10 @@ async def _as_applied(session: Session, cluster: Reading, obj: ApiObject) -> Api
     return obj if is_pod and outcome != "unchanged" else applied
 
 
-async def _simulate_manifests(session: Session) -> tuple[list[Result], Reading]:
+async def _simulate_manifests(session: Session) -> tuple[list[SchedulingResult], ClusterReader]:
     """Returns the placement of each pod and workload in the files of -f."""
     by_file = _load_manifests(session)
-    cluster = Reading(session, [obj for each in by_file.values() for obj in each])
+    cluster = ClusterReader(session, [obj for each in by_file.values() for obj in each])
     objects: list[ApiObject] = []
     # The file of each object, by the object's id().
     files: dict[int, str] = {}
@@ -149,10 +150,10 @@ def _makes_pods(obj: ApiObject) -> bool:
 
 
 async def _simulate_scheduling(
-    session: Session, cluster: Reading, objects: Sequence[ApiObject], files: dict[int, str]
-) -> list[Result]:
+    session: Session, cluster: ClusterReader, objects: Sequence[ApiObject], files: dict[int, str]
+) -> list[SchedulingResult]:
     """Returns the placement of each pod or workload. `files` has each manifest's file name, by its id()."""
-    results = await ask(cluster, objects, files, may_write=True)
+    results = await explain_scheduling(cluster, objects, files, may_write=True)
     for index, result in enumerate(results):
         if result.hidden and result.fits is False:
             # The user may not list all that the simulation needs, so the real scheduler's event is added.
@@ -171,7 +172,7 @@ class _SubjectAnswer(NamedTuple):
     subject: tuple[str, str, str]
     diagnosis: Diagnosis
     # None unless the subject is a pod or a workload.
-    placement: Result | None = None
+    placement: SchedulingResult | None = None
 
     @property
     def is_good(self) -> bool | None:
@@ -209,7 +210,7 @@ def _subject_of(obj: ApiObject) -> tuple[str, str, str]:
     return kind_of(obj).kind, obj.metadata.namespace, obj.metadata.name
 
 
-async def _diagnose(session: Session, obj: ApiObject, cluster: Reading) -> Diagnosis:
+async def _diagnose(session: Session, obj: ApiObject, cluster: ClusterReader) -> Diagnosis:
     try:
         explanation = await session.client.explain(ref_of(obj))
     except ApiError as error:
@@ -226,12 +227,12 @@ async def _diagnose(session: Session, obj: ApiObject, cluster: Reading) -> Diagn
     return await with_logs(session, explanation)
 
 
-async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], Reading]:
+async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterReader]:
     if filenames(session):
         results, cluster = await _simulate_manifests(session)
         return [_SubjectAnswer(_subject_of(each.asked), Diagnosis(), each) for each in results], cluster
     named = await _resolve_arguments(session)
-    cluster = Reading(session)
+    cluster = ClusterReader(session)
     if isinstance(named, str):
         try:
             explanation = await session.client.explain_url(named)

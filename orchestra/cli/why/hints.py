@@ -79,12 +79,14 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         if not (pods := await unschedulable_pods(session, obj)):
             return []
         from orchestra.cli.why.printing import short_lines
-        from orchestra.control.why.cluster_reader import Reading, TooLarge
-        from orchestra.control.why.query import ask
+        from orchestra.control.why.cluster_reader import ClusterReader, TooManyObjects
+        from orchestra.control.why.query import explain_scheduling
 
         try:
-            (result,) = await ask(Reading(session, limit=_LISTED_MAX), [obj], {}, may_write=False)
-        except TooLarge:
+            (result,) = await explain_scheduling(
+                ClusterReader(session, limit=_LISTED_MAX), [obj], {}, may_write=False
+            )
+        except TooManyObjects:
             result = None
     except ApiError as error:
         log.debug("cannot explain why a pod has no node", error=error)

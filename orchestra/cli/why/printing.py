@@ -31,8 +31,8 @@ from orchestra.control.scheduling.advice.formatting import (
     count_text,
 )
 from orchestra.control.scheduling.advice.subject import is_draft
-from orchestra.control.why.query import Result
-from orchestra.control.why.sentences import advice_of, nearest_of, obstacle_of
+from orchestra.control.why.query import SchedulingResult
+from orchestra.control.why.sentences import describe_advice, describe_nearest_node, describe_obstacle
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import unscheduled_message
@@ -41,7 +41,7 @@ from orchestra.objects.pods.placement import unscheduled_message
 ROWS_MAX: Final = 12
 
 
-def answer_text(result: Result, namespace: str, node_names: Collection[str]) -> str:
+def answer_text(result: SchedulingResult, namespace: str, node_names: Collection[str]) -> str:
     """Returns the whole answer. With `node_names`, the tables have just these nodes."""
     answer = result.answer
     nodes = [node for node in answer.nodes if not node_names or node.name in node_names]
@@ -64,14 +64,14 @@ def answer_text(result: Result, namespace: str, node_names: Collection[str]) -> 
     return "\n\n".join("\n".join(lines) for lines in parts if lines) + "\n"
 
 
-def short_lines(result: Result, namespace: str) -> list[str]:
+def short_lines(result: SchedulingResult, namespace: str) -> list[str]:
     """Returns the nearest node and the best advice for a pod that gets no node, or nothing."""
     answer = result.answer
     if not answer.is_stuck or result.hidden:
         return []
-    lines = [f"{_pod_name(answer)} gets no node: {obstacle_of(answer)}."]
+    lines = [f"{_pod_name(answer)} gets no node: {describe_obstacle(answer)}."]
     for advice in answer.advice[:1]:
-        sentence, commands = advice_of(answer, advice, namespace)
+        sentence, commands = describe_advice(answer, advice, namespace)
         lines += [f"  {sentence}", *(f"    {command}" for command in commands)]
     metadata = result.asked.metadata
     namespace_flags = ["-n", metadata.namespace] if metadata.namespace != namespace else []
@@ -79,13 +79,13 @@ def short_lines(result: Result, namespace: str) -> list[str]:
     return [*lines, f"  See: {shlex.join(['orchestra', 'why', target_of(result.asked), *where])}"]
 
 
-def answer_data(result: Result, namespace: str) -> dict[str, Any]:
+def answer_data(result: SchedulingResult, namespace: str) -> dict[str, Any]:
     """Returns the answer for `-o json` and `-o yaml`."""
     answer = result.answer
     metadata = result.asked.metadata
     advice = []
     for each in answer.advice:
-        sentence, commands = advice_of(answer, each, namespace)
+        sentence, commands = describe_advice(answer, each, namespace)
         changes = [change.text for change in each.changes]
         advice.append(
             {"text": sentence, "changes": changes, "commands": commands, "placed": each.outcome.placed}
@@ -137,7 +137,7 @@ def _pod_name(answer: SchedulingExplanation) -> str:
     return f"the new pod {pod.metadata.name}" if is_draft(pod) else f"pod/{pod.metadata.name}"
 
 
-def summary_sentence(result: Result) -> str:
+def summary_sentence(result: SchedulingResult) -> str:
     """Returns the sentence that says where the pods are or would go."""
     answer = result.answer
     name = target_of(result.asked)
@@ -183,7 +183,7 @@ def _preemption_lines(answer: SchedulingExplanation) -> list[str]:
     return [f"That takes the preemption of {abbreviated_list(victims)}."] if victims else []
 
 
-def _permission_lines(result: Result) -> list[str]:
+def _permission_lines(result: SchedulingResult) -> list[str]:
     """Returns the lines for a user who may not list everything: the scheduler's own report, and a note."""
     if not result.hidden:
         return []
@@ -200,7 +200,7 @@ def _permission_lines(result: Result) -> list[str]:
     return lines
 
 
-def _introduction(result: Result) -> str:
+def _introduction(result: SchedulingResult) -> str:
     answer = result.answer
     pod = result.answer.pod
     requests = abbreviated_list(
@@ -273,7 +273,7 @@ def _rejection_table(nodes: Sequence[NodeExplanation], limit: int) -> list[str]:
     return [align("\n".join(rows), padding=3), *rest]
 
 
-def _other_nodes_table(result: Result, node_names: Collection[str], limit: int) -> list[str]:
+def _other_nodes_table(result: SchedulingResult, node_names: Collection[str], limit: int) -> list[str]:
     others = [node for node in result.answer.others if not node_names or node.name in node_names]
     if not others or result.is_about_pod:
         return []
@@ -285,7 +285,7 @@ def _other_nodes_table(result: Result, node_names: Collection[str], limit: int) 
 
 def _shortage(answer: SchedulingExplanation) -> str:
     """Returns the sentence that compares the nearest node's shortage with the measured usage, if any."""
-    return f"{nearest_of(answer)}." if answer.uses else ""
+    return f"{describe_nearest_node(answer)}." if answer.uses else ""
 
 
 def _advice_lines(answer: SchedulingExplanation, namespace: str) -> Iterator[str]:
@@ -298,7 +298,7 @@ def _advice_lines(answer: SchedulingExplanation, namespace: str) -> Iterator[str
             yield "The smallest change that helps:"
         elif number == 1:
             yield "Instead of that:"
-        sentence, commands = advice_of(answer, advice, namespace)
+        sentence, commands = describe_advice(answer, advice, namespace)
         yield f"  {sentence}"
         yield from (f"    {command}" for command in commands)
     if answer.is_cut_short:

@@ -1,9 +1,14 @@
-"""Gives a pod that does not exist yet what admission would give it, by a dry run where that is possible."""
+"""Applies admission to a pod that does not exist yet, so that `orchestra why` can simulate its scheduling.
+
+Admission changes where a pod fits: it adds default requests, tolerations and a priority. Where possible, this
+module asks the API for a dry run. Otherwise it applies the built-in admission plugins locally. A *draft* is
+such a pod, built from a template or a manifest. The *manifests* are the objects of `why -f`, not applied yet.
+"""
 
 from typing import Final
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound, invalid
-from orchestra.control.why.cluster_reader import Reading
+from orchestra.control.why.cluster_reader import ClusterReader
 from orchestra.objects import kinds
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
@@ -20,86 +25,101 @@ _NO_DRY_RUN: Final = (
 
 
 def is_denied(error: ApiError) -> bool:
-    """Whether the user lacks the right for a request, as opposed to admission refusing its object."""
+    """Whether an error means that the user lacks a permission, and not that admission rejects the object."""
+    # The authorizer's message has the form: User "NAME" cannot VERB resource ...
     return isinstance(error, Forbidden) and '" cannot ' in error.message
 
 
-def checked_here(obj: ObjectT) -> ObjectT:
-    """Returns a new object with its defaults, without asking a master. Raises: Invalid."""
-    made = prepare_create(with_defaults(obj), now_ns=0, uid=f"new/{kinds.name_of(obj)}", name_suffix="xxxxx")
-    if violations := validate_create(made):
+def validate_locally(obj: ObjectT) -> ObjectT:
+    """Defaults and validates a new object as the API would, without calling a master. Raises: Invalid."""
+    prepared = prepare_create(
+        with_defaults(obj), now_ns=0, uid=f"new/{kinds.name_of(obj)}", name_suffix="xxxxx"
+    )
+    if violations := validate_create(prepared):
         raise invalid(kind_of(obj).kind, obj.metadata.name, violations)
-    return made
+    return prepared
 
 
-async def admitted(reading: Reading, draft: core.Pod, *, may_write: bool) -> tuple[core.Pod, str]:
-    """Returns a new pod as it would be stored, and why admission refuses it or "". Raises: Invalid."""
-    its = draft.metadata
+async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool) -> tuple[core.Pod, str]:
+    """Returns a draft as the API would store it, and the reason if admission rejects it, or "".
+
+    `may_write` allows a dry-run create. Raises: Invalid.
+    """
+    metadata = draft.metadata
     refusal = ""
     pod = core.Pod(
-        spec=draft.spec, metadata=meta.ObjectMeta(namespace=its.namespace, generateName=f"{its.name}-")
+        spec=draft.spec,
+        metadata=meta.ObjectMeta(namespace=metadata.namespace, generateName=f"{metadata.name}-"),
     )
-    pod.metadata.labels.update(its.labels)
-    pod.metadata.annotations.update(its.annotations)
-    if why := await _needs_manifest(reading, pod):
-        reading.note(_NO_DRY_RUN.format(why))
+    pod.metadata.labels.update(metadata.labels)
+    pod.metadata.annotations.update(metadata.annotations)
+    if why := await _unapplied_dependency(reader, pod):
+        reader.note(_NO_DRY_RUN.format(why))
     elif may_write:
         try:
-            return await reading.session.client.create(pod, dry_run=True), ""
+            return await reader.access.client.create(pod, dry_run=True), ""
         except (Forbidden, NotFound, BadRequest, Invalid) as error:
             if is_denied(error):
-                reading.note(_NO_DRY_RUN.format("you may not create pods"))
+                reader.note(_NO_DRY_RUN.format("you may not create pods"))
             elif isinstance(error, NotFound):
-                reading.note(_NO_DRY_RUN.format(error.message))
+                reader.note(_NO_DRY_RUN.format(error.message))
             elif "exceeded quota" not in error.message:
-                # The rehearsal charges quotas itself, because old pods may leave first.
+                # A full quota is ignored here. The simulation checks quotas, after old pods have been
+                # removed.
                 refusal = error.message.split(" is forbidden: ", 1)[-1]
     try:
-        await _admit_here(reading, pod)
+        await _admit_locally(reader, pod)
     except Forbidden as error:
         refusal = refusal or error.message.split(" is forbidden: ", 1)[-1]
-    ranges = await reading.written(kinds.LIMIT_RANGE, its.namespace)
+    ranges = await reader.with_manifests(kinds.LIMIT_RANGE, metadata.namespace)
     pod = limit_ranges.with_defaults(with_defaults(pod), [with_defaults(each) for each in ranges])
     return prepare_create(pod, now_ns=0, uid="", name_suffix=""), refusal
 
 
-async def _needs_manifest(reading: Reading, pod: core.Pod) -> str:
-    """Says which object of the manifests admission would need, although it is not applied yet, or ""."""
+async def _unapplied_dependency(reader: ClusterReader, pod: core.Pod) -> str:
+    """Returns a message if admission needs one of the manifests' objects, which a dry run would not see.
+
+    Otherwise it returns "".
+    """
     spec = pod.spec
     namespace = pod.metadata.namespace
-    named = {
+    referenced_names = {
         kinds.NAMESPACE: namespace,
         kinds.PRIORITY_CLASS: spec.priorityClassName,
         kinds.RUNTIME_CLASS: spec.runtimeClassName,
         kinds.SERVICE_ACCOUNT: spec.serviceAccountName,
     }
-    for obj in reading.manifests:
+    for obj in reader.manifests:
         kind = kind_of(obj)
-        its = obj.metadata
-        applies = kind is kinds.LIMIT_RANGE or (
+        metadata = obj.metadata
+        applies_to_all_pods = kind is kinds.LIMIT_RANGE or (
             isinstance(obj, kinds.PRIORITY_CLASS.message) and obj.globalDefault
         )
-        if (applies or named.get(kind) == its.name) and its.namespace in ("", namespace):
-            stored = {each.metadata.name for each in await reading.stored(kind, its.namespace)}
-            if its.name not in stored and reading.may_list(kind):
-                return f"{kind.singular}/{its.name} is not applied yet"
+        if (applies_to_all_pods or referenced_names.get(kind) == metadata.name) and metadata.namespace in (
+            "",
+            namespace,
+        ):
+            stored = {each.metadata.name for each in await reader.stored(kind, metadata.namespace)}
+            if metadata.name not in stored and reader.may_list(kind):
+                return f"{kind.singular}/{metadata.name} is not applied yet"
     return ""
 
 
-async def _admit_here(reading: Reading, pod: core.Pod) -> None:
+async def _admit_locally(reader: ClusterReader, pod: core.Pod) -> None:
+    """Applies default tolerations, the priority class and the runtime class in place. Raises: Forbidden."""
     default_tolerations.add_defaults(pod, None)
-    classes = {each.metadata.name: each for each in await reading.written(kinds.PRIORITY_CLASS)}
+    classes = {each.metadata.name: each for each in await reader.with_manifests(kinds.PRIORITY_CLASS)}
     name = pod.spec.priorityClassName
-    found = (
+    priority_class = (
         (classes | priorities.SYSTEM_CLASSES).get(name) if name else priorities.default_of(classes.values())
     )
-    if found is not None or reading.may_list(kinds.PRIORITY_CLASS):
-        priorities.admit(pod, found)
+    if priority_class is not None or reader.may_list(kinds.PRIORITY_CLASS):
+        priorities.admit(pod, priority_class)
     elif name:
-        reading.note("You may not list priorityclasses, so the pod's priority counts as 0.")
+        reader.note("You may not list priorityclasses, so the pod's priority counts as 0.")
     if name := pod.spec.runtimeClassName:
-        runtimes = {each.metadata.name: each for each in await reading.written(kinds.RUNTIME_CLASS)}
-        if name in runtimes or reading.may_list(kinds.RUNTIME_CLASS):
+        runtimes = {each.metadata.name: each for each in await reader.with_manifests(kinds.RUNTIME_CLASS)}
+        if name in runtimes or reader.may_list(kinds.RUNTIME_CLASS):
             runtime_classes.admit(pod, runtimes.get(name))
         else:
-            reading.note("You may not list runtimeclasses, so the pod's runtime class has no effect here.")
+            reader.note("You may not list runtimeclasses, so the pod's runtime class has no effect here.")

@@ -1,4 +1,9 @@
-"""Reads the objects that decide where pods go, and remembers what the user may not read."""
+"""Reads the objects that the scheduling simulation of `orchestra why` needs, with the user's own permissions.
+
+A user may lack the permission to list some kinds. That is not an error: the reader treats such a kind as
+empty, and records it, so that the answer can state what it could not see. The *manifests* are the objects of
+`orchestra why -f`, which are not applied yet. `query.py` and `subjects.py` use the reader.
+"""
 
 from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
@@ -15,9 +20,9 @@ from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.pb import core, meta
 from orchestra.pb import metrics_v1_pb2 as metrics
 
-# A master gives up on a silent agent after four seconds, and then answers with the others' measurements.
+# The timeout for usage queries. After four seconds a master stops waiting for an agent, and returns the rest.
 _MEASURING_SECONDS: Final = 6.0
-# Without these, the user sees less than the scheduler's filters do.
+# If the user may not list one of these kinds, the simulation lacks data that the scheduler's filters use.
 _ESSENTIAL: Final = (
     kinds.NODE,
     kinds.POD,
@@ -27,12 +32,12 @@ _ESSENTIAL: Final = (
 )
 
 
-class TooLarge(OrchestraError):
-    """The cluster has more objects of a kind than the reading may list."""
+class TooManyObjects(OrchestraError):
+    """The cluster has more objects of a kind than the reader's limit allows."""
 
 
-class Reader(Lister, Protocol):
-    """The calls of `Client` that a question needs. Each raises ApiError."""
+class ClusterClient(Lister, Protocol):
+    """The methods of `Client` that the reader needs. Each can raise ApiError."""
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str, /) -> ObjectT: ...
 
@@ -45,15 +50,15 @@ class Reader(Lister, Protocol):
     ) -> metrics.PodsResponse: ...
 
 
-class Source(Protocol):
-    """Where a reading gets its objects: a command's session, or a master's own store."""
+class ClusterAccess(Protocol):
+    """The access to a cluster: the CLI's connection, or a master's own store."""
 
     @property
-    def client(self) -> Reader: ...
+    def client(self) -> ClusterClient: ...
 
     @property
     def cluster_flags(self) -> list[str]:
-        """The flags with which an advised command reaches the same cluster."""
+        """The CLI flags, such as --context, that a suggested command needs to reach the same cluster."""
         ...
 
     async def gather(self, requests: Iterable[Coroutine[Any, Any, None]]) -> object:
@@ -61,24 +66,27 @@ class Source(Protocol):
         ...
 
 
-class Reading:
-    """What one question has read of the cluster.
+class ClusterReader:
+    """Lists and caches the objects for one query.
 
-    The objects of `manifests` count as if they were applied. With a `limit`, a longer list raises TooLarge.
+    The objects in `manifests` count as if they were applied. If `limit` is not 0, a list with more objects
+    than that raises TooManyObjects.
     """
 
-    def __init__(self, session: Source, manifests: Sequence[ApiObject] = (), limit: int = 0) -> None:
-        self.session = session
+    def __init__(self, access: ClusterAccess, manifests: Sequence[ApiObject] = (), limit: int = 0) -> None:
+        self.access = access
         self.manifests = manifests
-        # Sentences that qualify the answer, each once.
+        # The caveats to print with the answer, as an ordered set of sentences.
         self.notes: dict[str, None] = {}
+        # None until read_storage() is called.
         self.storage: ListedStorage | None = None
         self._limit = limit
+        # By kind and namespace, where "" means all namespaces.
         self._lists: dict[tuple[Kind, str], list[Any]] = {}
         self._forbidden: set[Kind] = set()
 
     def note(self, sentence: str) -> None:
-        """Adds a sentence to the answer."""
+        """Adds a caveat to the answer."""
         self.notes[sentence] = None
 
     def may_list(self, kind: Kind) -> bool:
@@ -86,38 +94,38 @@ class Reading:
         return kind not in self._forbidden
 
     async def stored(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
-        """Lists objects once. What the user may not list is empty."""
+        """Lists the cluster's objects, and caches the result. It is empty if the user may not list them."""
         if (kind, namespace) not in self._lists:
             items: list[ObjectT] = []
             try:
-                page = await self.session.client.list(kind, namespace, limit=self._limit)
+                page = await self.access.client.list(kind, namespace, limit=self._limit)
             except (Forbidden, BadRequest):
                 # Masters of 0.4.0 answer BadRequest for a kind that they do not know.
                 self._forbidden.add(kind)
             else:
                 if page.continue_:
-                    raise TooLarge(f"there are more than {self._limit} {kind.plural}")
+                    raise TooManyObjects(f"there are more than {self._limit} {kind.plural}")
                 items = page.items
             self._lists[kind, namespace] = items
         return self._lists[kind, namespace]
 
-    async def written(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
-        """Lists objects, and adds those of the manifests that the cluster does not have yet."""
+    async def with_manifests(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
+        """Lists the cluster's objects, and adds those of the manifests that the cluster does not have yet."""
         stored = await self.stored(kind, namespace)
-        known = set(map(name_of, stored))
+        stored_names = set(map(name_of, stored))
         of_kind = (cast("ObjectT", each) for each in self.manifests if kind_of(each) is kind)
-        new = (each for each in of_kind if name_of(each) not in known)
+        new = (each for each in of_kind if name_of(each) not in stored_names)
         return [*stored, *(each for each in new if namespace in ("", each.metadata.namespace))]
 
     async def pods(self, namespace: str) -> list[core.Pod]:
-        """Returns the pods of a namespace, out of all pods if the user may list those."""
+        """Returns the pods of a namespace. It reuses the list of all pods, if the user may list those."""
         everywhere = await self.stored(kinds.POD)
         if not self.may_list(kinds.POD):
             return await self.stored(kinds.POD, namespace)
         return [pod for pod in everywhere if pod.metadata.namespace == namespace]
 
     async def read_storage(self, namespace: str) -> ListedStorage:
-        """Reads claims, volumes and classes. Only a question about a pod with claims needs them."""
+        """Reads claims, volumes, classes and free disk space, once. Only pods with claims need them."""
         if self.storage is None:
             listed = (
                 kinds.PERSISTENT_VOLUME,
@@ -125,13 +133,12 @@ class Reading:
                 kinds.CSI_DRIVER,
                 kinds.CSI_STORAGE_CAPACITY,
             )
-            objects = [each for kind in listed for each in await self.written(kind)]
+            objects = [each for kind in listed for each in await self.with_manifests(kind)]
             objects += await self.stored(kinds.PERSISTENT_VOLUME_CLAIM)
-            self.storage = ListedStorage(
-                [*objects, *(await self.stored(kinds.POD) or await self.pods(namespace))]
-            )
+            pods = await self.stored(kinds.POD) or await self.pods(namespace)
+            self.storage = ListedStorage([*objects, *pods])
             try:
-                for node in await self.session.client.node_usage(timeout=_MEASURING_SECONDS):
+                for node in await self.access.client.node_usage(timeout=_MEASURING_SECONDS):
                     if node.HasField("disk_free_bytes"):
                         self.storage.space.record_free_bytes(node.name, node.disk_free_bytes)
             except ApiError:
@@ -141,21 +148,22 @@ class Reading:
                     self.storage.add_claim(each)
         return self.storage
 
-    async def facts(self, namespaces: Sequence[str]) -> ClusterSnapshot:
-        """Returns the facts for questions about pods of some namespaces."""
+    async def snapshot(self, namespaces: Sequence[str]) -> ClusterSnapshot:
+        """Returns the objects that the simulation needs for pods in the given namespaces."""
 
         async def each_namespace(kind: "Kind[ObjectT]") -> "list[ObjectT]":
-            return [each for namespace in namespaces for each in await self.written(kind, namespace)]
+            return [each for namespace in namespaces for each in await self.with_manifests(kind, namespace)]
 
         pods = await self.stored(kinds.POD)
         if not self.may_list(kinds.POD):
             pods = [pod for namespace in namespaces for pod in await self.pods(namespace)]
-        # Every namespace has its name as a label, also one that the user may not read or that is new.
+        # Namespace selectors can match the label with a namespace's name. So each namespace gets that label,
+        # even if the user may not read it, or it does not exist yet.
         labelled = {name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in namespaces}
-        labelled |= {each.metadata.name: each for each in await self.written(kinds.NAMESPACE)}
+        labelled |= {each.metadata.name: each for each in await self.with_manifests(kinds.NAMESPACE)}
         for name, namespace in labelled.items():
             namespace.metadata.labels[NAME_LABEL] = name
-        facts = ClusterSnapshot(
+        snapshot = ClusterSnapshot(
             nodes=await self.stored(kinds.NODE),
             pods=pods,
             namespaces=list(labelled.values()),
@@ -164,26 +172,29 @@ class Reading:
             quotas=await each_namespace(kinds.RESOURCE_QUOTA),
             limit_ranges=await each_namespace(kinds.LIMIT_RANGE),
         )
-        facts.hidden = [kind.plural for kind in _ESSENTIAL if not self.may_list(kind)]
-        facts.storage = None if set(facts.hidden) - {"nodes", "pods"} else self.storage
-        return facts
+        snapshot.hidden = [kind.plural for kind in _ESSENTIAL if not self.may_list(kind)]
+        is_storage_hidden = bool(set(snapshot.hidden) - {"nodes", "pods"})
+        snapshot.storage = None if is_storage_hidden else self.storage
+        return snapshot
 
     async def usages(self, namespace: str, labels: str, nodes: Sequence[str]) -> Usages:
-        """Measures the pods with some labels and those on some nodes, as far as agents answer."""
-        found = {}
+        """Returns the CPU and memory usage of pods, by uid, as far as their agents answer.
+
+        It covers the pods in `namespace` that match the selector `labels` (if not empty), and all pods on
+        `nodes`.
+        """
+        usage_by_uid = {}
 
         async def measure(namespace: str, **selectors: str) -> None:
-            # The advice says what it knows, and so stays true without a measurement.
+            # Errors are ignored, because the advice is still correct without measurements, only less
+            # specific.
             with suppress(ApiError):
-                answer = await self.session.client.pod_usage(
+                answer = await self.access.client.pod_usage(
                     namespace, timeout=_MEASURING_SECONDS, **selectors
                 )
-                found.update({pod.uid: pod.usage for pod in answer.pods})
+                usage_by_uid.update({pod.uid: pod.usage for pod in answer.pods})
 
-        await self.session.gather(
-            [
-                *(measure(namespace, labels=labels) for _ in range(bool(labels))),
-                *(measure("", fields=f"spec.nodeName={node}") for node in nodes),
-            ]
-        )
-        return found
+        requests = [measure(namespace, labels=labels)] if labels else []
+        requests += [measure("", fields=f"spec.nodeName={node}") for node in nodes]
+        await self.access.gather(requests)
+        return usage_by_uid

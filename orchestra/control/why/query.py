@@ -1,4 +1,10 @@
-"""Answers the question for some pods and workloads: reads the cluster, rehearses, measures and advises."""
+"""The entry point of `orchestra why`: explains where pods are scheduled, or why they get no node.
+
+For each pod or workload, it reads the cluster, and simulates the scheduler with `control/scheduling/advice`.
+If a pod is *stuck* (gets no node), it measures resource usage, and searches for changes that would help. The
+CLI and the masters' diagnosis (`control/insight/why`) call it. A *subject* is a pod, or a workload with its
+pods.
+"""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
@@ -7,27 +13,30 @@ from typing import Any, Final
 from orchestra.base.records import dataclass
 from orchestra.control.scheduling.advice.explanation import SchedulingExplanation, advise, examine
 from orchestra.control.scheduling.advice.model import SimulatedCluster
+from orchestra.control.scheduling.advice.request_sizing import Usages
 from orchestra.control.scheduling.advice.simulation import simulate
 from orchestra.control.scheduling.advice.subject import SchedulingSubject
-from orchestra.control.why.cluster_reader import Reading
-from orchestra.control.why.subjects import Subjects
+from orchestra.control.why.cluster_reader import ClusterReader
+from orchestra.control.why.subjects import SubjectBuilder
 from orchestra.objects.kinds import POD, ApiObject, kind_of
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.strategies.strategy import strategy_of
 
-# Only a workload with at most this many running pods is measured, because each of their nodes is asked.
+# A workload's usage is measured only if it has at most this many running pods, since each node must be
+# queried.
 _MEASURED_MAX: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
+class SchedulingResult:
     """The answer for one object that the user has named."""
 
+    # The pod or workload in question.
     asked: ApiObject
     answer: SchedulingExplanation
-    # What the user may not list, so that the rehearsal has seen less than the scheduler does.
+    # The plural names of the kinds that the user may not list. With any, the simulation is incomplete.
     hidden: Sequence[str]
-    # For such a user, the scheduler's event about the nearest node.
+    # In that case, the CLI adds the real scheduler's Event about the node that comes closest to fitting.
     event: str = ""
 
     @property
@@ -37,54 +46,65 @@ class Result:
 
     @property
     def fits(self) -> bool | None:
-        """Whether each pod in question has a node or would get one. None means that this cannot be told."""
+        """Whether each pod in question has a node or would get one. None means that this is unknown."""
         answer = self.answer
-        waiting = (
-            [answer.pod] * (not answer.pod.spec.nodeName) if self.is_about_pod else answer.subject.waiting
-        )
+        waiting = answer.subject.waiting
+        if self.is_about_pod:
+            waiting = [] if answer.pod.spec.nodeName else [answer.pod]
         if not waiting:
             return True
+        # `holds` are the reasons that keep the pod off all nodes. This one is that it names another
+        # scheduler.
         if any(each.kind == "scheduler" for each in answer.holds):
             return None
         if not self.hidden:
             return not (answer.is_stuck if self.is_about_pod else answer.outcome.stuck)
+        # The simulation is incomplete, so only these reasons and the real scheduler's verdict can be trusted.
         return False if answer.holds or any(map(unscheduled_message, waiting)) else None
 
 
-async def _at_once(work: Callable[[], Any]) -> Any:
+async def _compute_inline(work: Callable[[], Any]) -> Any:
     return work()
 
 
-async def ask(
-    reading: Reading,
+async def explain_scheduling(
+    reader: ClusterReader,
     objects: Sequence[ApiObject],
     files: Mapping[int, str],
     *,
     may_write: bool,
-    compute: Callable[[Callable[[], Any]], Awaitable[Any]] = _at_once,
-) -> list[Result]:
-    """Answers for each object. `files` has the file of each manifest, by the object's id().
+    compute: Callable[[Callable[[], Any]], Awaitable[Any]] = _compute_inline,
+) -> list[SchedulingResult]:
+    """Returns a result for each pod or workload.
 
-    The pods of a manifest keep their nodes while the later manifests are rehearsed. `compute` runs each
-    long step, which a master does in a thread.
+    Args:
+        files: the file name of each object that comes from a manifest, by the object's id(). Such an object's
+            pods keep their simulated nodes while the later objects are simulated.
+        may_write: allows dry-run creates, which show what admission does to new pods.
+        compute: runs each CPU-intensive step. A master passes a function that uses a thread.
     """
-    subjects = Subjects(reading, may_write=may_write)
-    made = [await subjects.of(obj, files.get(id(obj), "")) for obj in objects]
-    facts = await reading.facts(sorted({obj.metadata.namespace for obj in objects}))
-    model: SimulatedCluster = await compute(partial(SimulatedCluster, facts))
+    builder = SubjectBuilder(reader, may_write=may_write)
+    subjects = [await builder.build(obj, files.get(id(obj), "")) for obj in objects]
+    snapshot = await reader.snapshot(sorted({obj.metadata.namespace for obj in objects}))
+    model: SimulatedCluster = await compute(partial(SimulatedCluster, snapshot))
     results = []
-    for obj, subject in zip(objects, made, strict=True):
+    for obj, subject in zip(objects, subjects, strict=True):
         uid = obj.metadata.uid if kind_of(obj) is POD else ""
         answer: SchedulingExplanation = await compute(partial(examine, model, subject, uid))
         if answer.is_stuck and not model.snapshot.hidden:
-            short = [
-                node for node, reasons in answer.nearest.items() if any(r.kind == "resource" for r in reasons)
+            # Of the nodes that come closest to fitting, these lack a resource.
+            full_nodes = [
+                node
+                for node, reasons in answer.nearest.items()
+                if any(reason.kind == "resource" for reason in reasons)
             ]
-            usages = await reading.usages(obj.metadata.namespace, _selector(subject), short) if short else {}
+            usages: Usages = {}
+            if full_nodes:
+                usages = await reader.usages(obj.metadata.namespace, _selector(subject), full_nodes)
             await compute(partial(advise, model, answer, usages))
         if subject.file:
             simulate(model, subject)
-        results.append(Result(obj, answer, model.snapshot.hidden))
+        results.append(SchedulingResult(obj, answer, model.snapshot.hidden))
     return results
 
 

@@ -1,4 +1,10 @@
-"""Puts what is in a pod's way, and the advice for it, into sentences."""
+"""Words the results of `orchestra why` as sentences, for the CLI and for the masters' diagnosis.
+
+An `answer` explains the scheduling of one pod. Its `nodes` are sorted so that, if the pod fits nowhere, the
+first is the *nearest*: the node that comes closest to fitting. Its `holds` are the reasons that keep the pod
+off all nodes, such as a scheduling gate. An `Advice` is a set of changes that would help, with its simulated
+outcome.
+"""
 
 from orchestra.control.scheduling.advice.changes import commands_of
 from orchestra.control.scheduling.advice.explanation import SchedulingExplanation
@@ -7,35 +13,44 @@ from orchestra.control.scheduling.advice.reasons import nearest_text
 from orchestra.control.scheduling.advice.search import Advice
 
 
-def nearest_of(answer: SchedulingExplanation) -> str:
-    """Says what the nearest node lacks, or returns "" if nothing is in the way."""
+def describe_nearest_node(answer: SchedulingExplanation) -> str:
+    """Describes why the nearest node rejects the pod. Returns "" if a node fits, or there are no nodes."""
     if not answer.nodes or not answer.nodes[0].reasons:
         return ""
     node = answer.nodes[0]
-    uses = [answer.uses[each.key].text for each in node.reasons if each.asked and each.key in answer.uses]
-    return ", and ".join([nearest_text(node.name, node.reasons), *uses])
+    # For each resource that the pod requests and the node lacks: what the workload's running pods really use.
+    usages = [answer.uses[each.key].text for each in node.reasons if each.asked and each.key in answer.uses]
+    return ", and ".join([nearest_text(node.name, node.reasons), *usages])
 
 
-def advice_of(answer: SchedulingExplanation, advice: Advice, namespace: str) -> tuple[str, list[str]]:
-    """Returns the sentences of an advice, and its commands."""
-    commands, by_hand = commands_of(answer.subject, advice.changes, namespace)
+def describe_advice(answer: SchedulingExplanation, advice: Advice, namespace: str) -> tuple[str, list[str]]:
+    """Returns the description of the advised changes and of their effect, and the commands that make them."""
+    commands, manual_steps = commands_of(answer.subject, advice.changes, namespace)
     outcome = advice.outcome
     replicas = answer.subject.replicas
     if replicas == 1:
-        then = f"the pod fits on {outcome.placements[0].node}"
+        effect = f"the pod fits on {outcome.placements[0].node}"
     elif outcome.stuck is None:
-        then = "every pod has a node"
+        effect = "every pod has a node"
     else:
-        then = f"{outcome.placed} of {replicas} pods have a node"
+        effect = f"{outcome.placed} of {replicas} pods have a node"
     subject = answer.subject
+    # An edit of the pod template starts a rollout, during which old pods still take up room.
     if subject.rolls and (subject.placed or subject.outdated) and any(each.edit for each in advice.changes):
-        then += ", also during the rollout"
+        effect += ", also during the rollout"
     victims = [name for each in outcome.placements for name in each.victims]
-    then += f", by preempting {abbreviated_list(victims)}" * bool(victims)
-    changes = ", and ".join(change.text for change in advice.changes)
-    return f"{as_sentence(changes)}{f' ({by_hand})' * bool(by_hand)}. Then {then}.", commands
+    if victims:
+        effect += f", by preempting {abbreviated_list(victims)}"
+    changes = as_sentence(", and ".join(change.text for change in advice.changes))
+    if manual_steps:
+        changes += f" ({manual_steps})"
+    return f"{changes}. Then {effect}.", commands
 
 
-def obstacle_of(answer: SchedulingExplanation) -> str:
-    """Says why a pod that is stuck gets no node."""
-    return "; ".join(each.text for each in answer.holds) or nearest_of(answer) or "the cluster has no nodes"
+def describe_obstacle(answer: SchedulingExplanation) -> str:
+    """Describes why a pod gets no node."""
+    return (
+        "; ".join(each.text for each in answer.holds)
+        or describe_nearest_node(answer)
+        or "the cluster has no nodes"
+    )

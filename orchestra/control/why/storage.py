@@ -1,4 +1,9 @@
-"""Answers the scheduler's questions about claims from listed objects, and from claims that are to be made."""
+"""Simulates PersistentVolumeClaims and their volumes for the scheduling simulation of `orchestra why`.
+
+The real scheduler reads claims, volumes and StorageClasses from informers. `ListedStorage` offers the same
+interface for objects that were listed once, so the scheduler's own volume checks (`PodClaims`) can run on
+them. It also holds *drafts*: claims that do not exist yet, but would be created for the pods in question.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,17 +29,19 @@ if TYPE_CHECKING:
 
 
 class ListedStorage(VolumeCaches):
-    """The Storage of a Model. It also has the claims that are only drafted."""
+    """Implements `advice.model.SimulatedStorage`. A context manager's change ends with its block."""
 
     def __init__(self, objects: Sequence[ApiObject]) -> None:
+        # The free disk space of the nodes.
         self.space = CapacityTracker(objects)
         self._listed: defaultdict[Kind, ObjectCache] = defaultdict(ObjectCache)
+        # VolumeCaches only calls `of` on its argument, so this object can stand in for the informers.
         super().__init__(cast("Informers", self))
         for obj in objects:
             self.of(kind_of(obj)).put(_key(obj), obj)
 
     def of(self, kind: Kind) -> ObjectCache:
-        """Returns the objects of a kind."""
+        """Returns the cache with the objects of a kind, like `Informers.of`."""
         return self._listed[kind]
 
     def add_claim(self, claim: storage.PersistentVolumeClaim) -> None:
@@ -43,15 +50,20 @@ class ListedStorage(VolumeCaches):
             self.of(PERSISTENT_VOLUME_CLAIM).put(_key(claim), self._admitted(claim))
 
     def _admitted(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolumeClaim:
+        """Returns a draft of a claim as the API would store it, with defaults and the default class."""
         claim = storage.PersistentVolumeClaim(metadata=claim.metadata, spec=claim.spec)
         set_defaults(claim)
         claim.metadata.uid = draft_uid("/".join(_key(claim)))
-        if matching.lacks_class(claim) and (name := matching.default_class(self.classes.list())):
-            claim.spec.storageClassName = name
+        default_class = matching.default_class(self.classes.list()) if matching.lacks_class(claim) else None
+        if default_class:
+            claim.spec.storageClassName = default_class
         return claim
 
     def class_of(self, claim: storage.PersistentVolumeClaim) -> storage.StorageClass | None:
-        """Returns a claim's class. A new claim waits for its pod, since the binder has not seen it yet."""
+        """Returns a claim's StorageClass. For a draft, its binding mode is always WaitForFirstConsumer.
+
+        No controller binds a draft, so with the mode Immediate its pod would wait forever in the simulation.
+        """
         found = super().class_of(claim)
         if not is_draft(claim) or matching.waits_for_pod(found):
             return found
@@ -61,11 +73,16 @@ class ListedStorage(VolumeCaches):
         return waiting
 
     def needs(self, view: ClusterView, pod: core.Pod) -> tuple[str, Sequence[tuple[frozenset[str], str]]]:
-        """Returns why a pod's claims allow no node at all or "", and the nodes that each need allows."""
-        with self._own_claims(pod):
+        """Returns the constraints that a pod's claims put on its node.
+
+        The first result is the reason if they rule out all nodes, or "". The second has, for each constraint,
+        the nodes that satisfy it and the message for all other nodes.
+        """
+        with self._ephemeral_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
         if NO_SPACE in unscheduled_message(pod) and not needs.refused:
-            # Only the leader has the measurements of the folders that classes name.
+            # The real scheduler has found too little space, and this simulation has not. Only the leader has
+            # the measurements of the folders that StorageClasses name, so the scheduler is believed.
             return (
                 needs.obstacle or "the scheduler has measured too little free space for its claims",
                 needs.nodes,
@@ -73,55 +90,68 @@ class ListedStorage(VolumeCaches):
         return needs.obstacle, needs.nodes
 
     def shortages(self, view: ClusterView, pod: core.Pod) -> Mapping[str, tuple[int, int]]:
-        """Returns the wanted and the free bytes of each node that lacks space for a pod's claims."""
-        with self._own_claims(pod):
+        """Returns (requested bytes, free bytes) for each node that lacks space for a pod's claims."""
+        with self._ephemeral_claims(pod):
             refused = PodClaims(self, view, self.space).needs(pod).refused
         return {each.node: (each.requested_bytes, self.space.available_bytes(each)) for each in refused}
 
     @contextmanager
     def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> Iterator[None]:
-        """Records a pod's node in its unbound claims, as the scheduler does."""
-        with self._own_claims(pod), ExitStack() as changes:
+        """Selects a node for a pod's unbound claims, as the scheduler does, so that they use space there."""
+
+        def select_node(claim: storage.PersistentVolumeClaim) -> None:
+            claim.metadata.annotations[volumes.SELECTED_NODE] = node
+
+        with self._ephemeral_claims(pod), ExitStack() as changes:
             for claim in PodClaims(self, view, self.space).needs(pod).unbound:
-                select = lambda each: each.metadata.annotations.update({volumes.SELECTED_NODE: node})  # noqa: E731
-                changes.enter_context(self._changed(claim, select))
-            changes.enter_context(self._changed(pod))
+                changes.enter_context(self._temporarily_stored(claim, select_node))
+            changes.enter_context(self._temporarily_stored(pod))
             yield
 
     def claim_nodes(self, pod: core.Pod) -> Mapping[str, str]:
-        """Returns the node of each claim of a pod whose data can be moved."""
+        """Returns the node that has the data of each of a pod's claims, by the claim's name.
+
+        It covers only the volumes that Orchestra has provisioned, since only these can be moved.
+        """
         claims = (self.claims.get(pod.metadata.namespace, name) for name in volumes.claim_names(pod))
         bound = {claim.metadata.name: self.volume_of(claim) for claim in claims if claim is not None}
-        return {name: volumes.node_of(v) for name, v in bound.items() if v and volumes.is_provisioned(v)}
+        return {
+            name: volumes.node_of(volume)
+            for name, volume in bound.items()
+            if volume and volumes.is_provisioned(volume)
+        }
 
     @contextmanager
     def moved(self, namespace: str, claim: str, node: str) -> Iterator[None]:
-        """Moves the data of a claim to a node."""
+        """Simulates that a claim's data has been moved to a node."""
         found = self.claims.get(namespace, claim)
         volume = None if found is None else self.volume_of(found)
         assert volume is not None
-        with self._changed(volume, lambda each: volumes.set_node(each, node)):
+        with self._temporarily_stored(volume, lambda each: volumes.set_node(each, node)):
             yield
 
     @contextmanager
-    def _own_claims(self, pod: core.Pod) -> Iterator[None]:
-        """Adds the claims that a controller would make for the pod's ephemeral volumes."""
+    def _ephemeral_claims(self, pod: core.Pod) -> Iterator[None]:
+        """Adds the claims that the ephemeral volume controller would create for a pod."""
         with ExitStack() as changes:
             for volume in pod.spec.volumes:
                 if volume.volumeSource.HasField("ephemeral"):
                     name = volumes.claim_name(pod, volume)
-                    made = storage.PersistentVolumeClaim(
+                    draft = storage.PersistentVolumeClaim(
                         spec=volume.volumeSource.ephemeral.volumeClaimTemplate.spec
                     )
-                    made.metadata.namespace = pod.metadata.namespace
-                    made.metadata.name = name
-                    made.metadata.ownerReferences.add(uid=pod.metadata.uid, controller=True)
-                    if self.claims.get(*_key(made)) is None or is_draft(pod):
-                        changes.enter_context(self._changed(self._admitted(made)))
+                    draft.metadata.namespace = pod.metadata.namespace
+                    draft.metadata.name = name
+                    draft.metadata.ownerReferences.add(uid=pod.metadata.uid, controller=True)
+                    if self.claims.get(*_key(draft)) is None or is_draft(pod):
+                        changes.enter_context(self._temporarily_stored(self._admitted(draft)))
             yield
 
     @contextmanager
-    def _changed(self, obj: ObjectT, edit: Callable[[ObjectT], None] = lambda obj: None) -> Iterator[None]:
+    def _temporarily_stored(
+        self, obj: ObjectT, edit: Callable[[ObjectT], None] = lambda obj: None
+    ) -> Iterator[None]:
+        """Stores an edited copy of an object, and restores the previous state when the block ends."""
         listed = self.of(kind_of(obj))
         changed = copy_of(obj)
         before = listed.get(*_key(obj))

@@ -1,4 +1,10 @@
-"""Makes the Subject of a pod or a workload: finds its pods, and drafts those that are missing."""
+"""Collects the pods that `orchestra why` has to simulate for a pod or a workload. `query.py` calls it.
+
+The result is a *subject* (`SchedulingSubject`): the object in question (`source`) with its pods, sorted into
+`placed` (on a node), `waiting` (for a node), and `outdated` (of an older template, to be replaced by a
+rollout). The pods that the workload's controller has yet to create are built here as *drafts*, and count as
+waiting.
+"""
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -18,8 +24,8 @@ from orchestra.control.controllers.workloads.plans import (
 from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, node_of
 from orchestra.control.scheduling.advice.commands import spec_of, target_of
 from orchestra.control.scheduling.advice.subject import ReplacementOrder, SchedulingSubject, draft_uid
-from orchestra.control.why.admission import admitted
-from orchestra.control.why.cluster_reader import Reading
+from orchestra.control.why.admission import admit_draft
+from orchestra.control.why.cluster_reader import ClusterReader
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -40,53 +46,58 @@ if TYPE_CHECKING:
 
 # At most this many pods are drafted for a workload.
 DRAFTS_MAX: Final = 5000
-# Fewer are drafted if they have claims, because each of those costs a pass over all nodes.
+# The limit for pods with PersistentVolumeClaims, each of which costs an extra pass over all nodes.
 DRAFTS_WITH_CLAIMS_MAX: Final = 100
 _BY_KIND: Final = {kind.kind: kind for kind in WORKLOADS if kind is not kinds.CRON_JOB}
 
 
-class Subjects:
-    """Makes subjects from one reading. Only with `may_write` does it send dry runs."""
+class SubjectBuilder:
+    """Builds subjects. `may_write` allows dry-run creates, which show what admission does to drafts."""
 
-    def __init__(self, reading: Reading, *, may_write: bool) -> None:
-        self._reading = reading
+    def __init__(self, reader: ClusterReader, *, may_write: bool) -> None:
+        self._reader = reader
         self._may_write = may_write
 
-    async def of(self, obj: Any, file: str = "") -> SchedulingSubject:
-        """Returns the subject of a workload, or of a pod. That of a workload's pod is its workload."""
+    async def build(self, obj: Any, file: str = "") -> SchedulingSubject:
+        """Returns the subject for a workload or a pod. The subject of a workload's pod is that workload.
+
+        `file` names the manifest that the object comes from, or is "" for an object from the cluster.
+        """
         if kind_of(obj) is not kinds.POD:
             subject = await self._of_workload(obj)
         elif obj.metadata.resourceVersion:
             subject = await self._of_pod(obj, alone=bool(file))
         else:
-            pods = await self._reading.pods(obj.metadata.namespace)
+            # The pod comes from a manifest, and would replace an existing pod of the same name.
+            pods = await self._reader.pods(obj.metadata.namespace)
             old = [pod for pod in pods if pod.metadata.name == obj.metadata.name and is_active(pod)]
-            subject = await self._completed(
+            subject = await self._add_drafts(
                 SchedulingSubject(obj, outdated=old, order=ReplacementOrder.BY_NAME, unavailable=1), [obj]
             )
+        # All pods of a subject have the same volumes, so it is enough to check the first.
         if any(map(claim_names, (*subject.waiting[:1], *subject.placed[:1]))):
-            storage = await self._reading.read_storage(obj.metadata.namespace)
-            source = subject.source
-            for template in source.spec.volumeClaimTemplates if kind_of(source) is kinds.STATEFUL_SET else ():
-                for pod in subject.waiting:
-                    storage.add_claim(
-                        stateful_set_claims.new_claim(
-                            cast("apps.StatefulSet", source), template, pod.metadata.name
+            storage = await self._reader.read_storage(obj.metadata.namespace)
+            if kind_of(subject.source) is kinds.STATEFUL_SET:
+                stateful_set = cast("apps.StatefulSet", subject.source)
+                for template in stateful_set.spec.volumeClaimTemplates:
+                    for pod in subject.waiting:
+                        storage.add_claim(
+                            stateful_set_claims.new_claim(stateful_set, template, pod.metadata.name)
                         )
-                    )
-        flags = self._reading.session.cluster_flags
+        flags = self._reader.access.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
     async def _is_autoscaled(self, subject: SchedulingSubject) -> bool:
         kind = kind_of(subject.source)
-        its = subject.source.metadata
+        metadata = subject.source.metadata
         if not kind.scalable or not subject.waiting:
             return False
-        autoscalers = await self._reading.written(kinds.HORIZONTAL_POD_AUTOSCALER, its.namespace)
+        autoscalers = await self._reader.with_manifests(kinds.HORIZONTAL_POD_AUTOSCALER, metadata.namespace)
         targets = (each.spec.scaleTargetRef for each in autoscalers)
-        return any((each.kind, each.name) == (kind.kind, its.name) for each in targets)
+        return any((each.kind, each.name) == (kind.kind, metadata.name) for each in targets)
 
     async def _of_pod(self, pod: core.Pod, *, alone: bool) -> SchedulingSubject:
+        """Returns the subject of an existing pod's workload, or of only the pod if `alone` or it has none."""
         top: ApiObject = pod
         uid = pod.metadata.uid
         with suppress(NotFound, Forbidden):
@@ -94,7 +105,7 @@ class Subjects:
             for _ in range(0 if alone else 2):
                 owner = owner_of(top)
                 if owner and owner.kind in _BY_KIND:
-                    top = await self._reading.session.client.get(
+                    top = await self._reader.access.client.get(
                         _BY_KIND[owner.kind], owner.namespace, owner.name
                     )
         if top is not pod:
@@ -113,50 +124,52 @@ class Subjects:
             return await self._of_daemon_set(obj)
         owner = jobs.job_from(obj, obj.metadata.name) if kind is kinds.CRON_JOB else obj
         wanted = _parallel_pods(owner) if isinstance(owner, batch.Job) else owner.spec.replicas
-        return await self._replicated(SchedulingSubject(obj), owner, wanted)
+        return await self._add_replicas(SchedulingSubject(obj), owner, wanted)
 
-    async def _owned(self, owners: Sequence[ApiObject], namespace: str) -> list[core.Pod]:
-        """Returns the active pods of some controllers, the youngest first, as they would be deleted."""
+    async def _owned_pods(self, owners: Sequence[ApiObject], namespace: str) -> list[core.Pod]:
+        """Returns the active pods of the given controllers, newest first: the order of their deletion."""
         uids = {each.metadata.uid for each in owners}
-        pods = await self._reading.pods(namespace)
-        found = [pod for pod in pods if (owner := owner_of(pod)) and owner.uid in uids and is_active(pod)]
-        return sorted(found, key=lambda pod: -ns_of(pod.metadata.creationTimestamp))
+        owned = []
+        for pod in await self._reader.pods(namespace):
+            owner = owner_of(pod)
+            if owner and owner.uid in uids and is_active(pod):
+                owned.append(pod)
+        return sorted(owned, key=lambda pod: -ns_of(pod.metadata.creationTimestamp))
 
-    async def _replicated(
+    async def _add_replicas(
         self, subject: SchedulingSubject, owner: "WorkloadObject", wanted: int
     ) -> SchedulingSubject:
-        pods = await self._owned([owner], owner.metadata.namespace)
+        """Adds the pods of a controller with interchangeable replicas, and drafts up to `wanted` replicas."""
+        pods = await self._owned_pods([owner], owner.metadata.namespace)
         if not wanted and not pods:
-            self._reading.note(
-                f"{target_of(subject.source)} wants no pod now. The answer is for one new pod."
-            )
+            self._reader.note(f"{target_of(subject.source)} wants no pod now. The answer is for one new pod.")
         # A controller with too many pods deletes those without a node first.
         pods = sorted(pods, key=lambda pod: not pod.spec.nodeName)[: wanted or None]
         drafts = []
-        for number in self._limited(range(len(pods) + 1, max(1, wanted) + 1), subject.source):
+        for number in self._limit_drafts(range(len(pods) + 1, max(1, wanted) + 1), subject.source):
             drafts.append(pod_from_template(owner))
             drafts[-1].metadata.name = f"{subject.source.metadata.name}-new-{number}"
-        return await self._completed(_with_pods(subject, pods), drafts)
+        return await self._add_drafts(_with_pods(subject, pods), drafts)
 
-    def _limited(self, numbers: Iterable[int], source: "ObjectWithSpec") -> list[int]:
-        """Returns the numbers of as many missing pods as are drafted."""
+    def _limit_drafts(self, numbers: Iterable[int], source: "ObjectWithSpec") -> list[int]:
+        """Truncates the numbers of the missing pods to the limit of drafts, with a caveat if it drops any."""
         has_templates = kind_of(source) is kinds.STATEFUL_SET and source.spec.volumeClaimTemplates
         has_claims = has_templates or claim_names(core.Pod(spec=spec_of(source)))
-        most = DRAFTS_WITH_CLAIMS_MAX if has_claims else DRAFTS_MAX
-        found = list(islice(numbers, most + 1))
-        if len(found) > most:
-            self._reading.note(
-                f"{target_of(source)} wants more pods. The answer covers only {most} new ones."
+        limit = DRAFTS_WITH_CLAIMS_MAX if has_claims else DRAFTS_MAX
+        first_numbers = list(islice(numbers, limit + 1))
+        if len(first_numbers) > limit:
+            self._reader.note(
+                f"{target_of(source)} wants more pods. The answer covers only {limit} new ones."
             )
-        return found[:most]
+        return first_numbers[:limit]
 
     async def _of_deployment(self, obj: apps.Deployment) -> SchedulingSubject:
-        sets = owned_replica_sets(obj, await self._reading.stored(kinds.REPLICA_SET, obj.metadata.namespace))
+        sets = owned_replica_sets(obj, await self._reader.stored(kinds.REPLICA_SET, obj.metadata.namespace))
         new = deployment_revisions.find_new(obj, sets)
         if new is None:
             new = deployment_revisions.new_set(obj, 0)
             new.metadata.uid = f"new/{kinds.name_of(new)}"
-        old = await self._owned([each for each in sets if each is not new], obj.metadata.namespace)
+        old = await self._owned_pods([each for each in sets if each is not new], obj.metadata.namespace)
         unavailable = (
             deployment_scaling.max_unavailable(obj)
             if deployment_scaling.is_rolling(obj)
@@ -164,24 +177,30 @@ class Subjects:
         )
         subject = SchedulingSubject(obj, outdated=old, unavailable=unavailable, rolls=True)
         if obj.spec.paused:
-            self._reading.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")
-        return await self._replicated(subject, new, obj.spec.replicas)
+            self._reader.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")
+        return await self._add_replicas(subject, new, obj.spec.replicas)
 
-    async def _by_revision(
+    async def _add_pods_by_revision(
         self, obj: apps.StatefulSet | apps.DaemonSet, subject: SchedulingSubject
     ) -> tuple[SchedulingSubject, str]:
-        """Adds the pods of a StatefulSet or a DaemonSet. Also returns the revision of its template."""
-        pods = await self._owned([obj], obj.metadata.namespace)
+        """Adds the pods of a StatefulSet or a DaemonSet to its subject, as current or outdated.
+
+        Also returns the revision label of the current template, which is "new" if no revision has that
+        template.
+        """
+        pods = await self._owned_pods([obj], obj.metadata.namespace)
         revision = "new"
         if not pods or not subject.rolls:
             return _with_pods(subject, pods), revision
         try:
-            history = await revisions_of(self._reading.session.client, obj)
+            history = await revisions_of(self._reader.access.client, obj)
         except Forbidden:
-            self._reading.note("You may not list controllerrevisions, so all pods count as up to date.")
+            self._reader.note("You may not list controllerrevisions, so all pods count as up to date.")
             return _with_pods(subject, pods), revision
         for each in history:
             if same_template(each.template, obj.spec.template):
+                # A DaemonSet labels its pods with the ControllerRevision's hash, and a StatefulSet with its
+                # name.
                 revision = (
                     hash_of(cast("apps.ControllerRevision", each.holder))
                     if subject.order is ReplacementOrder.BY_NODE
@@ -194,7 +213,7 @@ class Subjects:
     async def _of_stateful_set(self, obj: apps.StatefulSet) -> SchedulingSubject:
         strategy = obj.spec.updateStrategy
         rolls = strategy.type == "RollingUpdate" and not strategy.rollingUpdate.partition
-        subject, revision = await self._by_revision(
+        subject, revision = await self._add_pods_by_revision(
             obj, SchedulingSubject(obj, order=ReplacementOrder.BY_NAME, unavailable=1, rolls=rolls)
         )
         observed = stateful_sets.StatefulSetObserved(
@@ -203,72 +222,72 @@ class Subjects:
         names = {pod.metadata.name for pod in (*subject.placed, *subject.waiting)}
         ordinals = ordinals_of(obj)
         if not ordinals and not names:
-            self._reading.note(f"{target_of(obj)} wants no pod now. The answer is for one new pod.")
+            self._reader.note(f"{target_of(obj)} wants no pod now. The answer is for one new pod.")
             ordinals = range(ordinals.start, ordinals.start + 1)
-        missing = self._limited((n for n in ordinals if f"{obj.metadata.name}-{n}" not in names), obj)
-        return await self._completed(subject, [stateful_sets.new_pod(observed, n) for n in missing])
+        missing = self._limit_drafts((n for n in ordinals if f"{obj.metadata.name}-{n}" not in names), obj)
+        return await self._add_drafts(subject, [stateful_sets.new_pod(observed, n) for n in missing])
 
     async def _of_daemon_set(self, obj: apps.DaemonSet) -> SchedulingSubject:
         daemon = DaemonSetGeneration(obj, "")
         subject = SchedulingSubject(
             obj,
             order=ReplacementOrder.BY_NODE,
-            unavailable=int(not daemon.uses_surge),
+            unavailable=0 if daemon.uses_surge else 1,
             rolls=daemon.is_rolling_update,
         )
-        subject, revision = await self._by_revision(obj, subject)
+        subject, revision = await self._add_pods_by_revision(obj, subject)
         daemon = DaemonSetGeneration(obj, revision)
-        served = {node_of(pod) for pod in (*subject.placed, *subject.waiting)}
+        nodes_with_pod = {node_of(pod) for pod in (*subject.placed, *subject.waiting)}
         nodes = [
-            node.metadata.name for node in await self._reading.stored(kinds.NODE) if daemon.may_start_on(node)
+            node.metadata.name for node in await self._reader.stored(kinds.NODE) if daemon.may_start_on(node)
         ]
         drafts = []
         for node in nodes:
-            if node not in served:
+            if node not in nodes_with_pod:
                 drafts.append(daemon.pod_for(node))
                 drafts[-1].metadata.name = f"{obj.metadata.name}-new-{node}"
-        if not nodes and not served:
-            self._reading.note(f"{target_of(obj)} wants a pod on no node. The answer is for one new pod.")
+        if not nodes and not nodes_with_pod:
+            self._reader.note(f"{target_of(obj)} wants a pod on no node. The answer is for one new pod.")
             drafts.append(daemon.pod_for(""))
             drafts[0].metadata.name = f"{obj.metadata.name}-new"
             drafts[0].spec.affinity.CopyFrom(spec_of(obj).affinity)
-        return await self._completed(subject, drafts)
+        return await self._add_drafts(subject, drafts)
 
-    async def _completed(self, subject: SchedulingSubject, drafts: Sequence[core.Pod]) -> SchedulingSubject:
-        """Adds pods that do not exist yet. All get what admission gives the first one."""
+    async def _add_drafts(self, subject: SchedulingSubject, drafts: Sequence[core.Pod]) -> SchedulingSubject:
+        """Adds drafts to the waiting pods. Admission runs only for the first, and is copied to the others."""
         if not drafts:
             return subject
-        first, refusal = await admitted(self._reading, drafts[0], may_write=self._may_write)
+        first, refusal = await admit_draft(self._reader, drafts[0], may_write=self._may_write)
         pods = []
         for draft in drafts:
             pod = copy_of(first)
-            its = pod.metadata
-            its.name, its.uid = (
-                draft.metadata.name,
-                draft_uid(f"{target_of(subject.source)}/{kinds.name_of(draft)}"),
-            )
-            its.ownerReferences.extend(draft.metadata.ownerReferences)
-            its.labels.update(draft.metadata.labels)
+            metadata = pod.metadata
+            metadata.name = draft.metadata.name
+            metadata.uid = draft_uid(f"{target_of(subject.source)}/{kinds.name_of(draft)}")
+            metadata.ownerReferences.extend(draft.metadata.ownerReferences)
+            metadata.labels.update(draft.metadata.labels)
             del pod.spec.volumes[:]
             pod.spec.volumes.extend(draft.spec.volumes)
             if subject.order is ReplacementOrder.BY_NODE:
                 pod.spec.affinity.nodeAffinity.CopyFrom(draft.spec.affinity.nodeAffinity)
             if pod.spec.nodeName:
-                self._reading.note(
+                self._reader.note(
                     "The pod names its node, so no scheduler sees it. That node's agent decides."
                 )
-                _as_agent_checks(pod.spec)
+                _reduce_to_agent_checks(pod.spec)
             pods.append(pod)
         return replace(subject, waiting=[*subject.waiting, *pods], refusal=refusal)
 
 
 def _with_pods(subject: SchedulingSubject, pods: Sequence[core.Pod]) -> SchedulingSubject:
+    """Sets the placed and the waiting pods. Shorter names sort first, so that web-9 precedes web-10."""
     pods = sorted(pods, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
     placed = [pod for pod in pods if pod.spec.nodeName]
     return replace(subject, placed=placed, waiting=[pod for pod in pods if not pod.spec.nodeName])
 
 
 def _parallel_pods(job: batch.Job) -> int:
+    """Returns how many pods a Job should have running now."""
     spec = job.spec
     wanted = spec.parallelism if spec.HasField("parallelism") else 1
     if spec.HasField("completions"):
@@ -276,12 +295,13 @@ def _parallel_pods(job: batch.Job) -> int:
     return 0 if spec.suspend or jobs.finished_condition(job) else max(0, wanted)
 
 
-def _as_agent_checks(spec: core.PodSpec) -> None:
-    """Turns a pod with a nodeName into one that the filters judge as that node's agent would."""
+def _reduce_to_agent_checks(spec: core.PodSpec) -> None:
+    """Rewrites a spec with a nodeName, so that the scheduler's filters check only what its agent would."""
     pin_to_node(spec, spec.nodeName)
     spec.affinity.podAffinity.Clear()
     spec.affinity.podAntiAffinity.Clear()
     del spec.topologySpreadConstraints[:]
-    spec.nodeName = spec.schedulerName = ""
+    spec.nodeName = ""
+    spec.schedulerName = ""
     spec.tolerations.add(operator="Exists", effect="NoSchedule")
     spec.preemptionPolicy = "Never"

@@ -9,9 +9,9 @@ from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.errors import Forbidden, NotSupported
 from orchestra.control.insight.permissions import Rights, listing
 from orchestra.control.scheduling.advice.formatting import as_sentence
-from orchestra.control.why.cluster_reader import Reading, TooLarge
-from orchestra.control.why.query import ask
-from orchestra.control.why.sentences import advice_of, obstacle_of
+from orchestra.control.why.cluster_reader import ClusterReader, TooManyObjects
+from orchestra.control.why.query import explain_scheduling
+from orchestra.control.why.sentences import describe_advice, describe_obstacle
 from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.pb import core
@@ -72,17 +72,17 @@ async def advise(objects: ObjectStore, usage: Any, rights: Rights, pod: core.Pod
 
     `usage` has the methods of the service Metrics.
     """
-    reading = Reading(_OwnStore(objects, usage, rights), limit=LISTED_MAX)
+    reading = ClusterReader(_OwnStore(objects, usage, rights), limit=LISTED_MAX)
     try:
-        (result,) = await ask(
+        (result,) = await explain_scheduling(
             reading, [pod], {}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
         )
-    except TooLarge:
+    except TooManyObjects:
         return None
     if result.hidden or not result.answer.is_stuck:
         return None
-    step = pb.Step(text=f"No node takes it: {obstacle_of(result.answer)}.")
+    step = pb.Step(text=f"No node takes it: {describe_obstacle(result.answer)}.")
     for advice in result.answer.advice:
-        text, commands = advice_of(result.answer, advice, "")
+        text, commands = describe_advice(result.answer, advice, "")
         step.advice.add(text=as_sentence(text), commands=commands)
     return step

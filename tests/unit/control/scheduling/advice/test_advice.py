@@ -14,7 +14,7 @@ from orchestra.control.scheduling.advice.explanation import advise, examine
 from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.control.scheduling.advice.simulation import simulate
 from orchestra.control.scheduling.advice.subject import SchedulingSubject
-from orchestra.control.why.query import Result
+from orchestra.control.why.query import SchedulingResult
 from orchestra.objects.kinds import EVENT
 from orchestra.pb import apps, core
 from orchestra.pb.metrics_v1_pb2 import Usage
@@ -42,7 +42,7 @@ def answered(subject, nodes, others=(), usages=None):
     answer = examine(model, subject)
     if answer.is_stuck:
         advise(model, answer, usages or {})
-    return Result(subject.source, answer, ())
+    return SchedulingResult(subject.source, answer, ())
 
 
 def advice_of(result):
