@@ -20,7 +20,7 @@ from orchestra.security.auth.tokens import JoinString
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 if TYPE_CHECKING:
-    from orchestra.control.node_autoscaler.shapes import Shape
+    from orchestra.control.node_autoscaler.shapes import NodeShape
     from orchestra.objects.nodes.maintenance_windows import Window
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
@@ -40,7 +40,7 @@ class NodeAutoscalerSettings:
     # The provider program and its arguments.
     command: tuple[str, ...]
     # The types of machine that the program can create.
-    shapes: "tuple[Shape, ...]"
+    shapes: "tuple[NodeShape, ...]"
     # How long a node has to be unneeded before it is drained.
     idle_seconds: float
     # The timeout for each of these: a run of the program, the join of a new node, and a drain.

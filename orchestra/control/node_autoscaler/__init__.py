@@ -1,8 +1,10 @@
-"""Adds nodes for pending pods and removes unneeded ones. See docs/nodes-by-demand.md.
+"""The node autoscaler: adds nodes for pending pods, and removes unneeded nodes. See docs/nodes-by-demand.md.
 
-`plan` decides without I/O, using `scale_up`, `scale_down` and the scheduler's own filters. `controller`
-carries out the plan, and calls the user's `provider` program to create and delete machines. `state` is what
-it keeps in the store for the next leader.
+It does the job of Kubernetes' cluster-autoscaler, but instead of a cloud's API it calls the *provider*, a
+program of the cluster's administrator that starts and stops machines. A *shape* is a kind of node that the
+provider offers, like a node group.
 
-A master runs the autoscaler only if it has the flag --node-provider.
+Start with `controller`, which carries out the plans and runs the `provider`. `plan` decides without I/O,
+using `scale_up`, `scale_down` and the scheduler's own filters. `state` is what the controller keeps in the
+store for the next leader. A master runs the autoscaler only if it has the flag --node-provider.
 """

@@ -1,11 +1,20 @@
-"""Carries out the plan for nodes: writes orders and cordons, evicts pods, and calls the owner's program."""
+"""The node autoscaler's control loop, which runs on the leading master. See docs/nodes-by-demand.md.
+
+Each *round* makes a plan with `plan.fill_plan`, and carries it out: it cordons nodes, evicts pods, deletes
+Nodes, and runs the *provider*, the administrator's program that starts and stops machines.
+
+A *shape* is a kind of node that the provider offers, like a node group of Kubernetes' cluster-autoscaler. An
+*order* is a request to the provider for more nodes. Each shape has a *record* of its open orders and recent
+failures, which is stored in a ConfigMap. A node that is being removed passes through the *stages* DRAINING,
+REMOVING and REMOVED, which are stored in an annotation (see `state.py`).
+"""
 
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import iterate_time_sliced
@@ -16,10 +25,17 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import ControllerContext, key_of
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.control.node_autoscaler import state
-from orchestra.control.node_autoscaler.model import Cluster, Plan
+from orchestra.control.node_autoscaler.model import ScalingInput, ScalingPlan
 from orchestra.control.node_autoscaler.plan import fill_plan
-from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, Shape, shape_name
-from orchestra.control.node_autoscaler.state import DRAINING, REMOVED, REMOVING, Record, set_stage, stage_of
+from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, NodeShape, shape_name
+from orchestra.control.node_autoscaler.state import (
+    DRAINING,
+    REMOVED,
+    REMOVING,
+    ShapeRecord,
+    set_stage,
+    stage_of,
+)
 from orchestra.control.scheduling.volume_constraints import PodClaims
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
@@ -37,46 +53,56 @@ if TYPE_CHECKING:
 
 log = get_logger("demand")
 
-_CAUSE: Final = replace(BY_API, message="the node is not needed")
-_OWNERS: "Final[tuple[kinds.Kind[ScalableObject], ...]]" = (
+_EVICTION_CAUSE: Final = replace(BY_API, message="the node is not needed")
+_OWNER_KINDS: "Final[tuple[kinds.Kind[ScalableObject], ...]]" = (
     kinds.REPLICA_SET,
     kinds.REPLICATION_CONTROLLER,
     kinds.STATEFUL_SET,
 )
-_FOLLOWED: Final = (NODE, POD, kinds.DAEMON_SET, kinds.POD_DISRUPTION_BUDGET, kinds.PERSISTENT_VOLUME)
-# Changes gather for this long, so that pods which are created together make one order.
+_WATCHED_KINDS: Final = (NODE, POD, kinds.DAEMON_SET, kinds.POD_DISRUPTION_BUDGET, kinds.PERSISTENT_VOLUME)
+# The pause before each round, so that pods which are created together result in one order.
 _GATHER_SECONDS: Final = 1.0
-# While a time runs, a plan is made this often.
+# The wait for a change between rounds while something is timed: an order, a back-off, an idle or leaving
+# node.
 _POLL_SECONDS: Final = 2.0
-# Planning leaves the event loop to others after this time, and pauses for so many times its duration.
+# Planning yields to the event loop whenever it has run for this long.
 _SLICE_NS: Final = 2_000_000
+# After planning, the loop sleeps for this many times the time that planning took, to bound its CPU use.
 _PAUSE_FACTOR: Final = 10
-# One round tells at most this many pods or nodes of one thing.
+# One round records an Event of one kind for at most this many pods.
 _EVENTS_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
 class Provider:
-    """The owner's program with its shapes and times. `run` takes a request, and returns what went wrong."""
+    """The administrator's program that adds and removes machines, with its settings."""
 
-    run: Callable[[Mapping[str, Any]], Awaitable[str]]
-    shapes: Sequence[Shape]
+    # Runs the program with a request. Returns "" on success, and otherwise a description of the failure.
+    run: Callable[[Mapping[str, object]], Awaitable[str]]
+    shapes: Sequence[NodeShape]
+    # How long a node must be unneeded before it is drained.
     idle_seconds: float
+    # How long the program may run, an ordered node may take to join, and a drain may last.
     timeout_seconds: float
 
 
 @dataclass(frozen=True, slots=True)
-class _Run:
-    """One run of the program, until its outcome is in the store."""
+class _ProviderRun:
+    """One run of the provider. It is kept until its outcome has been written to the store."""
 
-    shape: Shape
+    shape: NodeShape
+    # How many nodes to add, and the names of the nodes to remove. A run does only one of the two.
     add: int
     remove: Sequence[str]
+    # Its result is that of `Provider.run`.
     task: "asyncio.Future[str]"
 
 
-class NodeKeeper:
-    """The leader's actor for nodes by demand. It plans after changes, and otherwise mostly sleeps."""
+class NodeAutoscaler:
+    """Runs a round after each relevant change in the cluster, and periodically while something is timed.
+
+    `space` has the nodes' free disk space for volumes. `is_master` returns whether a master runs on a node.
+    """
 
     def __init__(
         self,
@@ -87,32 +113,40 @@ class NodeKeeper:
     ) -> None:
         self._objects = context.objects
         self._clock = context.clock
-        self._of = context.informers.of
+        self._informer_of = context.informers.of
         self._recorder = context.recorder("node-demand")
         self._provider = provider
         self._is_master = is_master
-        self._claims = partial(PodClaims, VolumeCaches(context.informers), space=space)
+        self._new_pod_claims = partial(PodClaims, VolumeCaches(context.informers), space=space)
         self._informers = context.informers
         self._changed = asyncio.Event()
-        self._run: _Run | None = None
-        self._book: core.ConfigMap | None = None
+        # The provider's current run. Only one runs at a time.
+        self._run: _ProviderRun | None = None
+        # The ConfigMap with the shapes' records, as last read or written. None if it does not exist.
+        self._config_map: core.ConfigMap | None = None
+        # By node name: the monotonic time since which every plan has found the node unneeded.
         self._unneeded_since_ns: dict[str, int] = {}
-        # The last reason that each pod and node was told, by uid, so that it is not written again.
-        self._told: dict[str, str] = {}
-        # The uids of the nodes that have had the event about their shape's restricted labels.
+        # By uid of a pod or node: the message of its last explanatory Event, so that it is not repeated.
+        self._last_messages: dict[str, str] = {}
+        # The uids of the nodes that have had the Event about their shape's restricted labels.
         self._unlabeled: set[str] = set()
-        self._turn = self._rounds_left = 0
-        # When the last plan was made, and the nodes as it saw them.
+        # How many plans have been made.
+        self._plan_count = 0
+        # One plan examines only some nodes of a large cluster. This many more rounds examine the rest.
+        self._rounds_left = 0
+        # When the last plan was made, in seconds since the epoch.
         self._planned_at = 0
-        self._planned: dict[str, core.Node] = {}
+        # The nodes as the last plan saw them, by name. Writes based on these fail if a node has changed
+        # since.
+        self._planned_nodes: dict[str, core.Node] = {}
 
     async def run(self) -> None:
-        """Works until it is cancelled, and then ends a program that runs."""
+        """Runs rounds until it is cancelled, and then terminates the provider if that is running."""
         await self._informers.wait_synced()
         self._changed.set()
         subscriptions = [
-            self._of(kind).subscribe(lambda old, new: self._changed.set(), replays=False)
-            for kind in _FOLLOWED
+            self._informer_of(kind).subscribe(lambda old, new: self._changed.set(), replays=False)
+            for kind in _WATCHED_KINDS
         ]
         backoff = Backoff(200, 10_000, rng=self._objects.rng)
         try:
@@ -124,8 +158,8 @@ class NodeKeeper:
                     with writing_as(controller_author("node-demand")):
                         is_busy = await self._round(has_changed=has_changed)
                 except ApiError as error:
-                    write = log.debug if isinstance(error, Conflict | NotFound) else log.warning
-                    write("a step for nodes by demand has failed, retrying", why=error)
+                    write_log = log.debug if isinstance(error, Conflict | NotFound) else log.warning
+                    write_log("a step of the node autoscaler has failed, retrying", why=error)
                     await asyncio.sleep(backoff.next_ms() / 1000)
                     continue
                 backoff.reset()
@@ -141,64 +175,71 @@ class NodeKeeper:
                 await asyncio.wait([run.task])
 
     async def _round(self, *, has_changed: bool) -> bool:
-        """Takes the next steps. Returns whether another round is due even if nothing changes."""
+        """Runs one round. Returns whether another round is due even if nothing changes."""
         await self._catch_up()
-        await self._end_run()
-        await self._dress_nodes()
+        await self._finish_provider_run()
+        await self._apply_shapes()
         await self._catch_up()
         for shape in self._provider.shapes:
-            await self._settle(shape)
+            await self._update_open_order(shape)
         plan, busy_ns = await self._plan()
         now_ns = self._clock.monotonic_ns()
         self._unneeded_since_ns = {name: self._unneeded_since_ns.get(name, now_ns) for name in plan.unneeded}
-        self._turn += 1
+        self._plan_count += 1
         self._rounds_left = plan.rounds - 1 if has_changed else max(0, self._rounds_left - 1)
         await self._carry_out(plan)
         self._explain(plan)
         await asyncio.sleep(_PAUSE_FACTOR * busy_ns / NS_PER_SECOND)
-        found = map(self._record, self._provider.shapes)
-        # A back-off that has ended since the plan began needs one more round.
-        waits = any(each.coming or each.is_resting(self._planned_at) for each in found)
-        leaves = any(stage_of(node)[0] for node in self._of(NODE).list())
-        return bool(waits or leaves or plan.unneeded or self._rounds_left)
+        records = map(self._record_of, self._provider.shapes)
+        # The back-off is checked at the plan's time, because one that has ended since needs one more round.
+        is_waiting = any(each.coming or each.is_backing_off(self._planned_at) for each in records)
+        has_leaving_nodes = any(stage_of(node).name for node in self._informer_of(NODE).list())
+        return bool(is_waiting or has_leaving_nodes or plan.unneeded or self._rounds_left)
 
     async def _catch_up(self) -> None:
-        """Waits until the caches show every write, also one whose outcome is unknown."""
+        """Confirms that this master leads, and waits until the informers have every earlier write.
+
+        That includes a write that has reported an error, but was applied.
+        """
         await self._objects.check_guards()
-        for kind in (CONFIG_MAP, *_FOLLOWED):
-            await self._of(kind).wait_revision(self._objects.store.revision)
-        self._book = self._of(CONFIG_MAP).get(state.NAMESPACE, state.NAME)
+        for kind in (CONFIG_MAP, *_WATCHED_KINDS):
+            await self._informer_of(kind).wait_revision(self._objects.store.revision)
+        self._config_map = self._informer_of(CONFIG_MAP).get(state.NAMESPACE, state.NAME)
 
     def _now(self) -> int:
         return self._clock.wall_ns() // NS_PER_SECOND
 
-    def _nodes_of(self, shape: Shape) -> list[core.Node]:
-        return [node for node in self._of(NODE).list() if shape_name(node) == shape.name]
+    def _nodes_of(self, shape: NodeShape) -> list[core.Node]:
+        return [node for node in self._informer_of(NODE).list() if shape_name(node) == shape.name]
 
-    def _record(self, shape: Shape) -> Record:
-        return state.record_from(self._book.data.get(shape.name, "") if self._book is not None else "")
+    def _record_of(self, shape: NodeShape) -> ShapeRecord:
+        return state.record_from(
+            self._config_map.data.get(shape.name, "") if self._config_map is not None else ""
+        )
 
-    async def _write(self, shape: Shape, record: Record) -> None:
-        if self._book is None:
-            its = meta.ObjectMeta(namespace=state.NAMESPACE, name=state.NAME)
-            self._book = await self._objects.create(
-                core.ConfigMap(metadata=its, data={shape.name: record.text()})
+    async def _write_record(self, shape: NodeShape, record: ShapeRecord) -> None:
+        if self._config_map is None:
+            metadata = meta.ObjectMeta(namespace=state.NAMESPACE, name=state.NAME)
+            self._config_map = await self._objects.create(
+                core.ConfigMap(metadata=metadata, data={shape.name: record.to_json()})
             )
-        elif self._book.data.get(shape.name) != record.text():
-            changed = copy_of(self._book)
-            changed.data[shape.name] = record.text()
-            self._book = await self._objects.update(changed)
+        elif self._config_map.data.get(shape.name) != record.to_json():
+            changed = copy_of(self._config_map)
+            changed.data[shape.name] = record.to_json()
+            self._config_map = await self._objects.update(changed)
 
-    async def _fail(self, shape: Shape, lost: int, problem: str) -> None:
-        record = self._record(shape).failed(lost, problem, self._now())
-        await self._write(shape, record)
-        assert self._book is not None
-        self._recorder.record(self._book, "Warning", "ProviderFailed", f"Shape {shape.name}: {problem}")
+    async def _record_failure(self, shape: NodeShape, lost_nodes: int, problem: str) -> None:
+        """Records a failure of the provider, and stops expecting `lost_nodes` of the ordered nodes."""
+        record = self._record_of(shape).with_failure(lost_nodes, problem, self._now())
+        await self._write_record(shape, record)
+        assert self._config_map is not None
+        self._recorder.record(self._config_map, "Warning", "ProviderFailed", f"Shape {shape.name}: {problem}")
 
-    async def _dress_nodes(self) -> None:
+    async def _apply_shapes(self) -> None:
+        """Adds to each node the labels and taints of its shape that it lacks."""
         shapes = {shape.name: shape for shape in self._provider.shapes if shape.labels or shape.taints}
         unlabeled = set()
-        async for node in iterate_time_sliced(self._of(NODE).list() if shapes else ()):
+        async for node in iterate_time_sliced(self._informer_of(NODE).list() if shapes else ()):
             shape = shapes.get(shape_name(node))
             if shape is None:
                 continue
@@ -206,14 +247,14 @@ class NodeKeeper:
                 unlabeled.add(node.metadata.uid)
                 self._report_unlabeled(node, missing)
             changed = copy_of(node)
-            if shape.dress(changed):
+            if shape.apply_to(changed):
                 try:
                     await self._objects.update(changed)
                 except ApiError as error:
                     if not error.is_from_review:
                         raise
-                    # A webhook that refuses one node must not hold up the orders for all others.
-                    log.warning("a node does not get the labels and taints of its shape", why=error)
+                    # An admission webhook that rejects one node must not block the rest of the round.
+                    log.warning("cannot add the labels and taints of its shape to a node", why=error)
         self._unlabeled = unlabeled
 
     def _report_unlabeled(self, node: core.Node, labels: Mapping[str, str]) -> None:
@@ -225,80 +266,87 @@ class NodeKeeper:
         message = f"A shape gives a node no restricted labels: have the provider run `{command}`"
         self._recorder.record(node, "Warning", "LabelsIgnored", message)
 
-    async def _settle(self, shape: Shape) -> None:
-        """Takes the nodes that have arrived off a shape's order, and gives up those that are late."""
-        before = self._record(shape)
+    async def _update_open_order(self, shape: NodeShape) -> None:
+        """Subtracts the nodes that have joined from a shape's order, and gives it up at its deadline."""
+        before = self._record_of(shape)
         if not before.coming:
             return
         record = before.with_arrivals(self._nodes_of(shape))
-        await self._write(shape, record)
+        await self._write_record(shape, record)
         seconds = self._provider.timeout_seconds
-        # A deadline that is further away than any order's comes from a clock that was wrong.
+        # A deadline further in the future than any order could have was computed with a wrong clock.
         is_late = not 0 <= record.deadline - self._now() <= 2 * seconds + 1
         if record.coming and is_late and (self._run is None or self._run.shape is not shape):
-            await self._fail(
-                shape, record.coming, f"{_nodes(record.coming)} did not join within {seconds:g}s"
+            await self._record_failure(
+                shape, record.coming, f"{_count_nodes_text(record.coming)} did not join within {seconds:g}s"
             )
 
-    async def _end_run(self) -> None:
+    async def _finish_provider_run(self) -> None:
+        """Writes the outcome of the provider's run to the store, if the run has finished."""
         run = self._run
         if run is None or not run.task.done():
             return
         problem = run.task.result()
         for name in run.remove:
-            node = self._of(NODE).get("", name)
-            if node is not None and stage_of(node)[0] == REMOVING:
+            node = self._informer_of(NODE).get("", name)
+            if node is not None and stage_of(node).name == REMOVING:
                 await self._set_stage(node, DRAINING if problem else REMOVED)
                 if problem:
                     self._recorder.record(node, "Warning", "ScaleDownFailed", f"The node stays: {problem}")
-        # A second try after a write with an unknown outcome could take the run's nodes off the order twice.
+        # Cleared before the write below: if that reports an error but is applied, a retry would subtract the
+        # run's nodes from the order twice.
         self._run = None
         if problem:
-            await self._fail(run.shape, run.add, problem)
+            await self._record_failure(run.shape, run.add, problem)
         elif run.remove:
-            await self._write(run.shape, replace(self._record(run.shape), failures=0, problem="", retry=0))
+            await self._write_record(
+                run.shape, replace(self._record_of(run.shape), failures=0, problem="", retry=0)
+            )
 
-    async def _plan(self) -> tuple[Plan, int]:
-        """Returns a plan, and the nanoseconds that it took."""
-        of = self._of
+    async def _plan(self) -> tuple[ScalingPlan, int]:
+        """Returns a plan, and roughly how many nanoseconds of computation it took."""
+        informer_of = self._informer_of
         provider = self._provider
-        plan = Plan()
-        self._planned_at, nodes = self._now(), of(NODE).list()
+        plan = ScalingPlan()
+        self._planned_at = self._now()
+        nodes = informer_of(NODE).list()
         removable = {shape.name for shape in provider.shapes if shape.removable}
+        # There is nothing to plan without an unscheduled pod, a shape below its minimum, or a removable node.
         if not (
-            of(POD).count_by_index(BY_NODE, "")
-            or any(shape.least > len(self._nodes_of(shape)) for shape in provider.shapes)
-            or any(shape_name(node) in removable or stage_of(node)[0] for node in nodes)
+            informer_of(POD).count_by_index(BY_NODE, "")
+            or any(shape.min_nodes > len(self._nodes_of(shape)) for shape in provider.shapes)
+            or any(shape_name(node) in removable or stage_of(node).name for node in nodes)
         ):
             return plan, 0
-        began_ns = paused_ns = self._clock.monotonic_ns()
+        began_ns = self._clock.monotonic_ns()
         due_ns = began_ns - provider.idle_seconds * NS_PER_SECOND
-        cluster = Cluster(
-            self._planned_at,
-            provider.shapes,
-            nodes,
-            of(POD).iterate_sync(),
-            provider.timeout_seconds,
-            {shape.name: self._record(shape) for shape in provider.shapes},
-            self._unneeded_since_ns.keys(),
-            {name for name, since_ns in self._unneeded_since_ns.items() if since_ns <= due_ns},
-            self._turn,
-            self._is_master,
-            of(kinds.DAEMON_SET).list(),
-            {each.metadata.uid: each for kind in _OWNERS for each in of(kind).list()},
-            of(kinds.POD_DISRUPTION_BUDGET).list(),
-            of(kinds.PERSISTENT_VOLUME).list(),
-            of(kinds.NAMESPACE).list(),
-            of(kinds.NETWORK_POLICY).list(),
-            self._claims,
+        cluster = ScalingInput(
+            now=self._planned_at,
+            shapes=provider.shapes,
+            nodes=nodes,
+            pods=informer_of(POD).iterate_sync(),
+            timeout_seconds=provider.timeout_seconds,
+            records={shape.name: self._record_of(shape) for shape in provider.shapes},
+            unneeded=self._unneeded_since_ns.keys(),
+            overdue={name for name, since_ns in self._unneeded_since_ns.items() if since_ns <= due_ns},
+            plan_number=self._plan_count,
+            is_master=self._is_master,
+            daemon_sets=informer_of(kinds.DAEMON_SET).list(),
+            owners={each.metadata.uid: each for kind in _OWNER_KINDS for each in informer_of(kind).list()},
+            budgets=informer_of(kinds.POD_DISRUPTION_BUDGET).list(),
+            volumes=informer_of(kinds.PERSISTENT_VOLUME).list(),
+            namespaces=informer_of(kinds.NAMESPACE).list(),
+            policies=informer_of(kinds.NETWORK_POLICY).list(),
+            claims=self._new_pod_claims,
         )
         busy_ns = 0
+        slice_began_ns = began_ns
         for _ in fill_plan(cluster, plan):
-            if (slice_ns := self._clock.monotonic_ns() - paused_ns) > _SLICE_NS:
+            if (slice_ns := self._clock.monotonic_ns() - slice_began_ns) > _SLICE_NS:
                 await asyncio.sleep(0)
-                busy_ns = busy_ns + slice_ns
-                paused_ns = self._clock.monotonic_ns()
-        self._planned = {name_of(node): node for node in nodes}
+                busy_ns += slice_ns
+                slice_began_ns = self._clock.monotonic_ns()
+        self._planned_nodes = {name_of(node): node for node in nodes}
         return plan, busy_ns
 
     async def _set_stage(self, node: core.Node, stage: str) -> None:
@@ -307,94 +355,108 @@ class NodeKeeper:
         set_stage(changed, stage, self._now())
         await self._objects.update(changed)
 
-    async def _carry_out(self, plan: Plan) -> None:
+    async def _carry_out(self, plan: ScalingPlan) -> None:
         for name, (stage, why) in plan.stages.items():
-            await self._set_stage(node := self._planned[name], stage)
+            node = self._planned_nodes[name]
+            await self._set_stage(node, stage)
             if not stage:
                 self._recorder.record(node, "Normal", "ScaleDownCancelled", f"The node stays: {why}")
             else:
-                kind: EventType = "Warning" if stage_of(node)[0] else "Normal"
-                self._recorder.record(node, kind, "ScaleDown", f"The node is drained for removal: {why}")
-        for name in plan.gone:
-            options = delete_options(self._planned[name], unchanged=True)
+                # A node that had a stage already is drained again because its removal has failed.
+                event_type: EventType = "Warning" if stage_of(node).name else "Normal"
+                self._recorder.record(
+                    node, event_type, "ScaleDown", f"The node is drained for removal: {why}"
+                )
+        for name in plan.delete:
+            options = delete_options(self._planned_nodes[name], unchanged=True)
             await unless_gone(self._objects.delete(NODE, "", name, options))
         for pod in plan.evict:
             try:
-                await unless_gone(self._objects.evict(*key_of(pod), delete_options(pod), _CAUSE))
+                await unless_gone(self._objects.evict(*key_of(pod), delete_options(pod), _EVICTION_CAUSE))
             except ApiError as error:
-                # Mostly a budget refuses. The drain is given up when its time is over.
-                write = log.debug if isinstance(error, TooManyRequests) else log.info
-                write("an eviction was refused", pod=name_of(pod), why=error)
+                # Usually a PodDisruptionBudget forbids it. A later plan cancels a drain that takes too long.
+                write_log = log.debug if isinstance(error, TooManyRequests) else log.info
+                write_log("an eviction was refused", pod=name_of(pod), why=error)
         for shape in self._provider.shapes:
             if self._run is None and plan.add.get(shape.name):
-                await self._start(shape, plan.add[shape.name], [], plan.helped.get(shape.name, []))
+                await self._start_provider(
+                    shape, plan.add[shape.name], [], plan.triggering_pods.get(shape.name, [])
+                )
         for shape in self._provider.shapes:
             if self._run is None and plan.drained.get(shape.name):
-                await self._start(shape, 0, plan.drained[shape.name], [])
+                await self._start_provider(shape, 0, plan.drained[shape.name], [])
 
-    async def _start(self, shape: Shape, add: int, remove: Sequence[str], pods: Sequence[core.Pod]) -> None:
-        """Starts the program, once the store says so: the next leader must not ask for the same again."""
+    async def _start_provider(
+        self, shape: NodeShape, add: int, remove: Sequence[str], pods: Sequence[core.Pod]
+    ) -> None:
+        """Starts the provider, to add `add` nodes for `pods`, or to remove the nodes named in `remove`.
+
+        The request is written to the store first, so that a new leader does not repeat it.
+        """
         nodes = self._nodes_of(shape)
-        record = self._record(shape)
+        record = self._record_of(shape)
         if add:
-            record = record.ordered(add, nodes, self._now() + int(self._provider.timeout_seconds))
-        await self._write(shape, record)
+            record = record.with_order(add, nodes, self._now() + int(self._provider.timeout_seconds))
+        await self._write_record(shape, record)
         remove = [name for name in remove if await self._begin_removal(name)]
         if not add and not remove:
             return
-        unseen = max(0, record.coming - len(record.newcomers(nodes)))
-        leaving = {name_of(node) for node in nodes if stage_of(node)[0] in (REMOVING, REMOVED)}.union(remove)
+        unregistered = max(0, record.coming - len(record.newcomers(nodes)))
+        leaving = {name_of(node) for node in nodes if stage_of(node).name in (REMOVING, REMOVED)}.union(
+            remove
+        )
         request = {
             "version": 1,
             "shape": shape.name,
             "add": add,
             "remove": list(remove),
-            "wanted": len(nodes) + unseen - len(leaving),
+            "wanted": len(nodes) + unregistered - len(leaving),
             "nodes": sorted(map(name_of, nodes)),
             "resources": dict(shape.resources),
             "labels": {**shape.labels, SHAPE_LABEL: shape.name},
             "taints": [{"key": key, "value": value, "effect": effect} for key, value, effect in shape.taints],
         }
-        self._run = _Run(shape, add, remove, asyncio.ensure_future(self._provider.run(request)))
+        self._run = _ProviderRun(shape, add, remove, asyncio.ensure_future(self._provider.run(request)))
         self._run.task.add_done_callback(lambda _: self._changed.set())
-        said = (
-            f"Asked for {_nodes(add)} of shape {shape.name}"
+        request_message = (
+            f"Asked for {_count_nodes_text(add)} of shape {shape.name}"
             if add
             else f"Asked to remove {', '.join(remove)}"
         )
-        assert self._book is not None
-        self._recorder.record(self._book, "Normal", "ScaleUp" if add else "ScaleDown", said)
+        assert self._config_map is not None
+        self._recorder.record(self._config_map, "Normal", "ScaleUp" if add else "ScaleDown", request_message)
         for pod in pods[:_EVENTS_MAX]:
-            self._recorder.record(pod, "Normal", "TriggeredScaleUp", said)
+            self._recorder.record(pod, "Normal", "TriggeredScaleUp", request_message)
 
     async def _begin_removal(self, name: str) -> bool:
-        """Marks a drained node, and returns False if it has changed since the plan, as by an uncordon."""
+        """Marks a drained node as REMOVING. Returns False if the Node has changed since the plan."""
         try:
-            await self._set_stage(self._planned[name], REMOVING)
+            await self._set_stage(self._planned_nodes[name], REMOVING)
         except (Conflict, NotFound):
             return False
         return True
 
-    def _explain(self, plan: Plan) -> None:
-        """Tells pods why they get no node, and nodes why they stay, whenever the reason is a new one."""
-        reasons: list[tuple[ApiObject, str, str]] = [
-            (pod, "NotTriggerScaleUp", f"No node is ordered for the pod: {why}") for pod, why in plan.unhelped
+    def _explain(self, plan: ScalingPlan) -> None:
+        """Records Events on why a pod gets no node, and why a node is kept, whenever the reason changes."""
+        # Each entry is the object, the Event's reason, and its message.
+        pod_events: list[tuple[ApiObject, str, str]] = [
+            (pod, "NotTriggerScaleUp", f"No node is ordered for the pod: {why}")
+            for pod, why in plan.unplaceable
         ]
-        kept: list[tuple[ApiObject, str, str]] = [
-            (self._planned[name], "ScaleDownBlocked", f"The node stays: {why}")
+        node_events: list[tuple[ApiObject, str, str]] = [
+            (self._planned_nodes[name], "ScaleDownBlocked", f"The node stays: {why}")
             for name, why in plan.kept.items()
         ]
-        told, self._told = self._told, {}
+        previous, self._last_messages = self._last_messages, {}
         if plan.rounds > 1:
-            # This plan has not looked at every node.
-            self._told = {
-                uid: told[uid] for node in self._planned.values() if (uid := node.metadata.uid) in told
-            }
-        for obj, reason, message in (*reasons[:_EVENTS_MAX], *kept):
-            self._told[obj.metadata.uid] = message
-            if told.get(obj.metadata.uid) != message:
+            # This plan has not examined every node, so the nodes' earlier messages are remembered.
+            uids = (node.metadata.uid for node in self._planned_nodes.values())
+            self._last_messages = {uid: previous[uid] for uid in uids if uid in previous}
+        for obj, reason, message in (*pod_events[:_EVENTS_MAX], *node_events):
+            self._last_messages[obj.metadata.uid] = message
+            if previous.get(obj.metadata.uid) != message:
                 self._recorder.record(obj, "Normal", reason, message)
 
 
-def _nodes(count: int) -> str:
-    return f"{count} node{'s' * (count != 1)}"
+def _count_nodes_text(count: int) -> str:
+    return "1 node" if count == 1 else f"{count} nodes"

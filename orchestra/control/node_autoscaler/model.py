@@ -1,4 +1,11 @@
-"""What the plan for nodes reads, what it answers, and the copy of the cluster on which it tries pods."""
+"""The input and the output of the node autoscaler's planning, and the simulated cluster on which it works.
+
+`controller.py` builds a `ScalingInput`, and `plan.fill_plan` fills a `ScalingPlan` from it. The *provider* is
+the administrator's program that starts and stops machines. A `NodeShape` is a kind of node that it offers,
+and to *order* nodes is to request them from the provider. `PodShape` is unrelated: it is the scheduler's
+summary of a pod's requests and constraints. A pod is *movable* unless it is a DaemonSet's pod or a static
+pod.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -7,8 +14,8 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
-from orchestra.control.node_autoscaler.shapes import Shape, shape_name
-from orchestra.control.node_autoscaler.state import Record
+from orchestra.control.node_autoscaler.shapes import NodeShape, shape_name
+from orchestra.control.node_autoscaler.state import ShapeRecord
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
@@ -27,24 +34,26 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
-    """The state of the cluster that the plan reads."""
+class ScalingInput:
+    """The state of the cluster from which one plan is made."""
 
     # The time, in seconds since the epoch.
     now: int
-    # The shapes, in the order in which the owner prefers them.
-    shapes: Sequence[Shape]
+    # The shapes, in the administrator's order of preference.
+    shapes: Sequence[NodeShape]
     nodes: Sequence[core.Node]
-    # They are read once.
+    # All pods. It may be an iterator, since it is read only once.
     pods: Iterable[core.Pod]
     # How long a drain or a removal may take.
     timeout_seconds: float = 600
-    records: Mapping[str, Record] = field(default_factory=dict)
-    # The nodes that the last plan found unneeded, and those of them that have been so for long enough.
+    # By shape name: the open orders and the provider's recent failures.
+    records: Mapping[str, ShapeRecord] = field(default_factory=dict)
+    # The names of the nodes that the last plan found unneeded.
     unneeded: Collection[str] = ()
+    # The subset that has been unneeded for long enough to be drained.
     overdue: Collection[str] = ()
-    # Counts the plans, so that each tries other nodes of a large cluster.
-    turn: int = 0
+    # Counts the plans, so that successive plans examine different nodes of a large cluster.
+    plan_number: int = 0
     is_master: Callable[[core.Node], bool] = lambda node: False
     daemon_sets: Sequence[apps.DaemonSet] = ()
     # ReplicaSets, ReplicationControllers and StatefulSets, by uid.
@@ -53,35 +62,37 @@ class Cluster:
     volumes: Sequence[storage.PersistentVolume] = ()
     namespaces: Sequence[core.Namespace] = ()
     policies: Sequence[networking.NetworkPolicy] = ()
-    # Makes what knows the needs of claims on the nodes of a view. None if no pod has claims.
+    # Creates the helper that works out which nodes can serve a pod's PersistentVolumeClaims. None ignores
+    # claims.
     claims: Callable[[ClusterView], PodClaims] | None = None
 
-    def record(self, shape: Shape) -> Record:
+    def record(self, shape: NodeShape) -> ShapeRecord:
         """Returns the record of a shape, which is empty before its first order."""
-        return self.records.get(shape.name, Record())
+        return self.records.get(shape.name, ShapeRecord())
 
 
 @dataclass(slots=True)
-class Plan:
-    """What to do about nodes. Shapes and nodes are given by name."""
+class ScalingPlan:
+    """The node autoscaler's decisions. Shapes and nodes are given by name."""
 
-    # How many nodes of each shape to order, and for which pods.
+    # By shape: how many nodes to order.
     add: dict[str, int] = field(default_factory=dict)
-    helped: dict[str, list[core.Pod]] = field(default_factory=dict)
-    # The waiting pods that get no node, each with the reason.
-    unhelped: list[tuple[core.Pod, str]] = field(default_factory=list)
+    # By shape: the pending pods for which these nodes are ordered.
+    triggering_pods: dict[str, list[core.Pod]] = field(default_factory=dict)
+    # The pending pods for which no node can be ordered, each with the reason.
+    unplaceable: list[tuple[core.Pod, str]] = field(default_factory=list)
     # The nodes whose pods fit elsewhere.
     unneeded: set[str] = field(default_factory=set)
-    # The nodes that stay for another reason than their load, with that reason.
+    # The nodes that must be kept for another reason than their load, with that reason.
     kept: dict[str, str] = field(default_factory=dict)
-    # The new stage of nodes, with the reason. The stage "" takes a node back into service.
+    # By node: its new stage of removal (see `state.py`), and the reason. The stage "" cancels the removal.
     stages: dict[str, tuple[str, str]] = field(default_factory=dict)
     evict: list[core.Pod] = field(default_factory=list)
-    # The empty nodes of each shape that the program may remove.
+    # By shape: the drained nodes that the provider may now remove.
     drained: dict[str, list[str]] = field(default_factory=dict)
-    # The Nodes whose machines the program has removed.
-    gone: list[str] = field(default_factory=list)
-    # How many plans it takes until every node has been tried.
+    # The Node objects to delete, because the provider has removed their machines.
+    delete: list[str] = field(default_factory=list)
+    # How many successive plans it takes to examine every node for removal.
     rounds: int = 1
 
 
@@ -89,35 +100,39 @@ def _is_movable(pod: core.Pod) -> bool:
     return not is_daemon(pod) and not mirrored_hash(pod)
 
 
-class Model:
-    """A view of the cluster in which pods are placed and nodes come and go, as the scheduler would see it."""
+class ClusterModel:
+    """A simulated cluster, in which pods are placed with the scheduler's own filters and scores."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: ScalingInput) -> None:
         self.view = ClusterView()
         self.cycle = SchedulingCycle(self.view)
         self.nodes = {name_of(node): node for node in cluster.nodes}
-        self.of_shape: dict[str, list[core.Node]] = {shape.name: [] for shape in cluster.shapes}
+        # The nodes of each shape, sorted by name.
+        self.nodes_by_shape: dict[str, list[core.Node]] = {shape.name: [] for shape in cluster.shapes}
         # The unfinished pods of each node, and the pods of each controller by its uid. They are kept encoded,
         # which takes a fifth of the memory.
         self._on_node: dict[str, list[bytes]] = {}
         self._of_owner: dict[str, list[bytes]] = {}
-        # How many pods `movable` returns for each node.
+        # The number of movable pods on each node.
         self.movable_count: Counter[str] = Counter()
         # The nodes on which the plan has placed a pod.
         self.needed: set[str] = set()
         self._cluster = cluster
+        # Finds the NetworkPolicies that select a pod, which then needs a node that enforces policies.
         self._selections = PolicySelections(cluster.policies)
         self._claims = cluster.claims(self.view) if cluster.claims else None
 
     def fill(self) -> Iterator[None]:
-        """Enters the nodes and their pods. It yields between short pieces of work."""
+        """Loads the nodes and their pods. It is a generator that yields between short pieces of work."""
         for namespace in self._cluster.namespaces:
             self.view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
         for node in self._cluster.nodes:
             self.view.set_node(node)
             yield
         for name in sorted(self.nodes):
-            self.of_shape.get(shape_name(self.nodes[name]), []).append(self.nodes[name])
+            nodes_of_shape = self.nodes_by_shape.get(shape_name(self.nodes[name]))
+            if nodes_of_shape is not None:
+                nodes_of_shape.append(self.nodes[name])
             yield
         for pod in self._cluster.pods:
             encoded = pod.SerializeToString()
@@ -125,7 +140,8 @@ class Model:
                 self._of_owner.setdefault(owner.uid, []).append(encoded)
             if pod.status.phase not in FINISHED:
                 self._on_node.setdefault(pod.spec.nodeName, []).append(encoded)
-                self.movable_count[pod.spec.nodeName] += _is_movable(pod)
+                if _is_movable(pod):
+                    self.movable_count[pod.spec.nodeName] += 1
                 if node_name := pod.spec.nodeName or pod.status.nominatedNodeName:
                     self.view.place(pod.metadata.uid, node_name, shape_of(pod))
                     if not pod.spec.nodeName:
@@ -133,39 +149,41 @@ class Model:
             yield
 
     def pods_on(self, node: str) -> Iterator[core.Pod]:
-        """Yields the unfinished pods of a node, and for "" those that have none."""
+        """Yields the unfinished pods of a node. For the name "", it yields the unscheduled pods."""
         return map(core.Pod.FromString, self._on_node.get(node, ()))
 
     def pods_of(self, owner: str) -> list[core.Pod]:
         """Returns the pods of the controller with this uid."""
         return list(map(core.Pod.FromString, self._of_owner.get(owner, ())))
 
-    def movable(self, node: str) -> list[core.Pod]:
-        """Returns a node's pods without those of DaemonSets and the static ones."""
+    def movable_pods(self, node: str) -> list[core.Pod]:
+        """Returns a node's unfinished pods, without DaemonSets' pods and static pods."""
         return list(filter(_is_movable, self.pods_on(node)))
 
-    def wants(self, pod: core.Pod) -> tuple[PodShape, str]:
-        """Returns what a pod asks of the present nodes, and why its claims rule out all nodes, or ""."""
+    def requirements_of(self, pod: core.Pod) -> tuple[PodShape, str]:
+        """Returns what a pod requires of a node, and the reason if its claims rule out all nodes, or ""."""
         shape = shape_of(pod, self._selections.first_of(pod))
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
-        return (replace(shape, volume_nodes=tuple(needs.nodes)) if needs.nodes else shape), needs.obstacle
+        if needs.nodes:
+            shape = replace(shape, volume_nodes=tuple(needs.nodes))
+        return shape, needs.obstacle
 
     def choose(self, pod: core.Pod) -> str | None:
         """Returns the node that the scheduler would choose for a pod, or None."""
-        shape, obstacle = self.wants(pod)
+        shape, obstacle = self.requirements_of(pod)
         return None if obstacle else self.cycle.choose(shape).node
 
-    def refusal(self, pod: core.Pod, node: str) -> str:
-        """Returns why a pod does not fit a node, or ""."""
-        shape, obstacle = self.wants(pod)
+    def rejection_reason(self, pod: core.Pod, node: str) -> str:
+        """Returns the reason why a pod does not fit a node, or "" if it fits."""
+        shape, obstacle = self.requirements_of(pod)
         return obstacle or self.cycle.rejection_reason(shape, self.view.nodes[node]) or ""
 
     def place(self, pod: core.Pod, node: str) -> None:
-        """Counts a pod on a node."""
+        """Places a pod on a node of the model."""
         self.view.place(pod.metadata.uid, node, shape_of(pod))
 
     def set_cordon(self, name: str, *, is_cordoned: bool) -> None:
-        """Closes a node of the cluster to new pods, or opens it."""
+        """Cordons or uncordons a real node, in the model only."""
         node = copy_of(self.nodes[name])
         node.spec.unschedulable = is_cordoned
         for taint in [each for each in node.spec.taints if each.key == UNSCHEDULABLE_TAINT]:

@@ -1,16 +1,19 @@
-"""Plans which nodes to order, to drain and to remove, as a pure function of the cluster."""
+"""The entry point of the node autoscaler's planning: which nodes to request, to drain and to remove.
+
+It does no I/O. `controller.py` calls it in each round, and carries out the plan.
+"""
 
 from collections.abc import Iterator
 
-from orchestra.control.node_autoscaler.model import Cluster, Model, Plan
-from orchestra.control.node_autoscaler.scale_down import Shrinkage
-from orchestra.control.node_autoscaler.scale_up import Growth
+from orchestra.control.node_autoscaler.model import ClusterModel, ScalingInput, ScalingPlan
+from orchestra.control.node_autoscaler.scale_down import ScaleDownPlanner
+from orchestra.control.node_autoscaler.scale_up import ScaleUpPlanner
 
 
-def fill_plan(cluster: Cluster, plan: Plan) -> Iterator[None]:
-    """Fills an empty plan. It yields between short pieces of work, so that the caller can pause."""
-    model = Model(cluster)
+def fill_plan(cluster: ScalingInput, plan: ScalingPlan) -> Iterator[None]:
+    """Fills an empty plan. It is a generator that yields often, so that the caller can run other tasks."""
+    model = ClusterModel(cluster)
     yield from model.fill()
-    # Waiting pods take their room first, so that no node leaves which one of them is about to get.
-    yield from Growth(cluster, model, plan).run()
-    yield from Shrinkage(cluster, model, plan).run()
+    # Pending pods are placed first, so that no node is removed which such a pod is about to use.
+    yield from ScaleUpPlanner(cluster, model, plan).run()
+    yield from ScaleDownPlanner(cluster, model, plan).run()

@@ -1,4 +1,8 @@
-"""Runs the owner's program that adds and removes nodes."""
+"""Runs the node autoscaler's provider: the administrator's program (--node-provider) that manages machines.
+
+The program reads one line of JSON, which asks it to add or remove nodes, and reports success by its exit
+code. `docs/nodes-by-demand.md` describes the request.
+"""
 
 import asyncio
 import contextlib
@@ -7,62 +11,73 @@ import os
 import signal
 import tempfile
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
 from orchestra.base.log import get_logger
 
 log = get_logger("demand")
 
-# So much of the end of the program's output goes to the log, and so much of its last line into an event.
+# How much of the end of the program's output is logged.
 _LOGGED_BYTES: Final = 4096
+# How much of its last line is included in the description of a failure, which users see in an Event.
 _SHOWN_CHARACTERS: Final = 300
-# A program that was told to end is killed after this time.
+# The time between SIGTERM and SIGKILL.
 _GRACE_SECONDS: Final = 2.0
-# The master's own settings, which may be secret, and its line to systemd.
-_HIDDEN: Final = ("ORCHESTRA_MASTER_", "ORCHESTRA_JOIN", "NOTIFY_SOCKET", "WATCHDOG_")
+# Prefixes of the environment variables that the program does not inherit: the master's own settings, which
+# may be secret, and those through which the master notifies systemd.
+_HIDDEN_PREFIXES: Final = ("ORCHESTRA_MASTER_", "ORCHESTRA_JOIN", "NOTIFY_SOCKET", "WATCHDOG_")
 
 
-async def run_program(command: Sequence[str], request: Mapping[str, Any], timeout_seconds: float) -> str:
-    """Runs the program with a request on its standard input. Returns what went wrong, or "".
+async def run_program(command: Sequence[str], request: Mapping[str, object], timeout_seconds: float) -> str:
+    """Runs the program with a request on its standard input. Returns "", or a description of the failure.
 
-    When the time is over or the call is cancelled, the program ends with its process group.
+    On a timeout or a cancellation, the program's whole process group is terminated.
     """
-    # With pipes, a daemon that the program has started would hold up the end of the run.
+    # Files are used instead of pipes, which a daemon started by the program would keep open after it has
+    # exited.
     try:
-        with tempfile.TemporaryFile() as given, tempfile.TemporaryFile() as output:
-            given.write(json.dumps(request).encode() + b"\n")
-            given.seek(0)
+        with tempfile.TemporaryFile() as input_file, tempfile.TemporaryFile() as output:
+            input_file.write(json.dumps(request).encode() + b"\n")
+            input_file.seek(0)
             starting = asyncio.create_subprocess_exec(
                 *command,
-                stdin=given,
+                stdin=input_file,
                 stdout=output,
                 stderr=output,
-                env={name: value for name, value in os.environ.items() if not name.startswith(_HIDDEN)},
+                env={
+                    name: value for name, value in os.environ.items() if not name.startswith(_HIDDEN_PREFIXES)
+                },
                 start_new_session=True,
             )
-            problem = await _wait(await _started(asyncio.create_task(starting)), timeout_seconds)
+            problem = await _wait(await _wait_until_started(asyncio.create_task(starting)), timeout_seconds)
             output.seek(max(0, output.seek(0, os.SEEK_END) - _LOGGED_BYTES))
-            said = output.read(_LOGGED_BYTES).decode(errors="replace").strip()
+            output_tail = output.read(_LOGGED_BYTES).decode(errors="replace").strip()
     except OSError as error:
         return f"the program could not be run: {error}"
     if problem:
-        log.warning("the node provider has failed", why=problem, output=said)
+        log.warning("the node provider has failed", why=problem, output=output_tail)
     else:
-        log.info("the node provider has succeeded", output=said)
-    last = said.rpartition("\n")[2].strip()[:_SHOWN_CHARACTERS]
-    return f"{problem}: {last}" if problem and last else problem
+        log.info("the node provider has succeeded", output=output_tail)
+    last_line = output_tail.rpartition("\n")[2].strip()[:_SHOWN_CHARACTERS]
+    return f"{problem}: {last_line}" if problem and last_line else problem
 
 
-async def _started(starting: asyncio.Task[asyncio.subprocess.Process]) -> asyncio.subprocess.Process:
-    """Waits for a start. A cancelled start would kill the program without its children."""
+async def _wait_until_started(
+    starting: asyncio.Task[asyncio.subprocess.Process],
+) -> asyncio.subprocess.Process:
+    """Waits until the process has started. If it is cancelled meanwhile, it terminates the process group.
+
+    The start is shielded, because on cancellation asyncio would kill only the program, and not its children.
+    """
     try:
         return await asyncio.shield(starting)
     except asyncio.CancelledError:
-        await _end(await starting)
+        await _terminate_group(await starting)
         raise
 
 
 async def _wait(process: asyncio.subprocess.Process, timeout_seconds: float) -> str:
+    """Waits for the program to exit. Returns "" on success, and otherwise a description of the failure."""
     try:
         async with asyncio.timeout(timeout_seconds):
             code = await process.wait()
@@ -70,13 +85,13 @@ async def _wait(process: asyncio.subprocess.Process, timeout_seconds: float) -> 
         return f"the program did not end within {timeout_seconds:g}s"
     finally:
         if process.returncode is None:
-            await _end(process)
+            await _terminate_group(process)
     if code < 0:
         return f"the program was ended by signal {-code}"
     return f"the program exited with {code}" if code else ""
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _terminate_group(process: asyncio.subprocess.Process) -> None:
     try:
         with contextlib.suppress(ProcessLookupError, TimeoutError):
             os.killpg(process.pid, signal.SIGTERM)

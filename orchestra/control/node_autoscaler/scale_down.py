@@ -1,8 +1,14 @@
-"""Works out which nodes are not needed, and the next step of each node that leaves.
+"""The node autoscaler's planning for scaling down: finds unneeded nodes, and advances their removal. No I/O.
 
-Source of the annotations, and of the pods that keep a node: the cluster-autoscaler's FAQ.
+A node is *unneeded* if its *movable* pods (all but DaemonSets' pods and static pods) fit on other nodes of
+the *model*, a simulated cluster. Once it has been so for long enough, it is *overdue*, and passes through the
+*stages* of `state.py`: it is drained, and then the *provider*, the administrator's program, removes its
+machine. A *shape* is a kind of node that the provider offers. `plan.fill_plan` runs this after `scale_up.py`.
+
+Source of the annotations, and of the pods that prevent a node's removal: the cluster-autoscaler's FAQ.
 """
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import cached_property
@@ -11,8 +17,8 @@ from typing import Final
 from orchestra.base.steps import Steps
 from orchestra.control.controllers.node.plans.reboots import evictions
 from orchestra.control.controllers.plans.pods import is_deleting
-from orchestra.control.node_autoscaler.model import Cluster, Model, Plan
-from orchestra.control.node_autoscaler.shapes import Shape, shape_name
+from orchestra.control.node_autoscaler.model import ClusterModel, ScalingInput, ScalingPlan
+from orchestra.control.node_autoscaler.shapes import NodeShape, shape_name
 from orchestra.control.node_autoscaler.state import DRAINING, REMOVED, stage_of
 from orchestra.control.scheduling.model.pod_shape import is_for_this_scheduler
 from orchestra.objects import volumes
@@ -28,116 +34,138 @@ SAFE_TO_EVICT: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 # This annotation of a pod lists the volumes whose files may be lost, separated by commas.
 SAFE_VOLUMES: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
 SCALE_DOWN_DISABLED: Final = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
-# One plan tries to move the pods of this many nodes that were needed so far.
-TRIED_MAX: Final = 50
-# A binding that the scheduler began before a cordon may arrive after it.
+# One plan examines at most this many nodes that have movable pods and were not unneeded in the last plan.
+CANDIDATES_MAX: Final = 50
+# How long an empty node stays cordoned before its removal, since a binding in flight may still put a pod on
+# it.
 SETTLE_SECONDS: Final = 2
 
 
-class Shrinkage:
+class ScaleDownPlanner:
     """Moves the pods of removable nodes to other nodes of the model, as far as they fit there together."""
 
-    def __init__(self, cluster: Cluster, model: Model, plan: Plan) -> None:
+    def __init__(self, cluster: ScalingInput, model: ClusterModel, plan: ScalingPlan) -> None:
         self._cluster = cluster
         self._model = model
         self._plan = plan
         self._shapes = {shape.name: shape for shape in cluster.shapes if shape.removable}
-        # How many working nodes each shape would still have.
-        self._staying: Counter[str] = Counter()
+        # By shape: how many ready, uncordoned nodes remain if the plan so far is carried out.
+        self._remaining_nodes: Counter[str] = Counter()
+        # Whether the plan already drains a node that has pods.
         self._is_evicting = False
 
     def run(self) -> Iterator[None]:
-        """Fills the plan. It yields between short pieces of work."""
+        """Fills the plan. It is a generator that yields between short pieces of work."""
         for node in self._cluster.nodes:
-            self._staying[shape_name(node)] += is_ready(node) and not node.spec.unschedulable
+            if is_ready(node) and not node.spec.unschedulable:
+                self._remaining_nodes[shape_name(node)] += 1
             yield
         for name, node in sorted(self._model.nodes.items()):
-            if stage_of(node)[0] and name not in self._plan.stages:
+            if stage_of(node).name and name not in self._plan.stages:
                 self._advance(node)
             yield
-        for node in (yield from self._candidates()):
+        candidates = yield from self._candidates()
+        for node in candidates:
             self._consider(node)
             yield
 
     def _candidates(self) -> Steps[list[core.Node]]:
-        """Returns the nodes to try: the empty ones, those that were unneeded, and some of the others."""
+        """Returns the nodes to examine: all that are empty or were unneeded, and one batch of the rest."""
         names = []
         count = self._model.movable_count
         unneeded = self._cluster.unneeded
         for shape in self._shapes.values():
+            # A shape that is growing loses no nodes.
             if not self._plan.add.get(shape.name) and not self._cluster.record(shape).coming:
-                for node in self._model.of_shape[shape.name]:
-                    if is_ready(node) and not node.spec.unschedulable and not stage_of(node)[0]:
+                for node in self._model.nodes_by_shape[shape.name]:
+                    if is_ready(node) and not node.spec.unschedulable and not stage_of(node).name:
                         names.append(name_of(node))
                     yield
         first: list[str] = []
         others: list[str] = []
         for name in sorted(names, key=count.__getitem__):
-            (first if name in unneeded or not count[name] else others).append(name)
-        self._plan.rounds = max(1, -(-len(others) // TRIED_MAX))
-        start = self._cluster.turn % self._plan.rounds * TRIED_MAX
-        # Among equals, nodes whose time is running go first, so that the plan does not change its mind.
+            if name in unneeded or not count[name]:
+                first.append(name)
+            else:
+                others.append(name)
+        self._plan.rounds = max(1, math.ceil(len(others) / CANDIDATES_MAX))
+        start = self._cluster.plan_number % self._plan.rounds * CANDIDATES_MAX
+        # Empty nodes come first. Then previously unneeded nodes are preferred, so that successive plans
+        # agree.
         first.sort(key=lambda name: (bool(count[name]), name not in unneeded))
-        return [self._model.nodes[name] for name in first + others[start : start + TRIED_MAX]]
+        return [self._model.nodes[name] for name in first + others[start : start + CANDIDATES_MAX]]
 
     def _consider(self, node: core.Node) -> None:
+        """Checks whether a working node is unneeded, and starts its drain if it is overdue."""
         name = name_of(node)
         shape = self._shapes[shape_name(node)]
-        if name in self._model.needed or name in self._plan.kept or self._staying[shape.name] <= shape.least:
+        if (
+            name in self._model.needed
+            or name in self._plan.kept
+            or self._remaining_nodes[shape.name] <= shape.min_nodes
+        ):
             return
-        if why := self._why_kept(node) or self._spent_budget(node):
+        if why := self._why_kept(node) or self._why_budget_blocks(node):
             self._plan.kept[name] = why
         elif self._move_pods(node) is None:
-            self._staying[shape.name] -= 1
+            self._remaining_nodes[shape.name] -= 1
             self._plan.unneeded.add(name)
             has_pods = bool(self._movable(node))
-            # Pods are moved off one node at a time. The scheduler may not put them where the model did.
-            may_begin = not self._cluster.record(shape).is_resting(self._cluster.now)
+            # Only one node with pods is drained at a time: the scheduler may not place them as the model did.
+            may_begin = not self._cluster.record(shape).is_backing_off(self._cluster.now)
             if name in self._cluster.overdue and may_begin and not (has_pods and self._is_evicting):
                 self._is_evicting |= has_pods
-                self._plan.stages[name] = DRAINING, "its pods fit elsewhere" if has_pods else "it is idle"
+                reason = "its pods fit elsewhere" if has_pods else "it is idle"
+                self._plan.stages[name] = DRAINING, reason
 
     def _advance(self, node: core.Node) -> None:
+        """Plans the next step for a node that is being removed. The new stage "" cancels the removal."""
         name = name_of(node)
-        (stage, since) = stage_of(node)
-        age = abs(self._cluster.now - since)
+        stage, since = stage_of(node)
+        # The absolute value keeps a clock that was set back from postponing the timeouts.
+        age_seconds = abs(self._cluster.now - since)
         shape = self._shapes.get(shape_name(node))
         if not node.spec.unschedulable:
-            self._plan.stages[name] = "", "somebody has uncordoned it"
+            self._plan.stages[name] = "", "a user has uncordoned it"
         elif shape is None:
             self._plan.stages[name] = "", "it has no removable shape"
         elif stage == DRAINING:
-            if why := self._drain(node, shape, age):
+            if why := self._drain(node, shape, age_seconds):
                 self._plan.stages[name] = "", why
         elif stage == REMOVED and not is_ready(node) and not self._why_kept(node):
-            self._plan.gone.append(name)
-        elif age > self._cluster.timeout_seconds:
+            self._plan.delete.append(name)
+        elif age_seconds > self._cluster.timeout_seconds:
             self._plan.stages[name] = DRAINING, "the program was told to remove it, and it is still there"
 
-    def _drain(self, node: core.Node, shape: Shape, age: int) -> str:
-        """Plans the next step of a drain. Returns the reason if the node has to stay after all."""
+    def _drain(self, node: core.Node, shape: NodeShape, age_seconds: int) -> str:
+        """Plans the next step of a drain. Returns "", or the reason to cancel the drain."""
         if why := self._why_kept(node):
             return why
-        if self._staying[shape.name] < shape.least and is_ready(node):
-            self._staying[shape.name] += 1
-            return f"its shape has a min of {shape.least}"
+        if self._remaining_nodes[shape.name] < shape.min_nodes and is_ready(node):
+            self._remaining_nodes[shape.name] += 1
+            return f"its shape has a min of {shape.min_nodes}"
         pods = self._movable(node)
-        if pods and age > self._cluster.timeout_seconds:
+        if pods and age_seconds > self._cluster.timeout_seconds:
             return f"pod {name_of(pods[0])} has not left in time"
         if (stuck := self._move_pods(node)) is not None:
             return f"pod {name_of(stuck)} no longer fits elsewhere"
         if pods:
             self._is_evicting = True
             self._plan.evict += evictions(self._workload, pods)[0]
-        elif age >= SETTLE_SECONDS and not self._cluster.record(shape).is_resting(self._cluster.now):
+        elif age_seconds >= SETTLE_SECONDS and not self._cluster.record(shape).is_backing_off(
+            self._cluster.now
+        ):
             self._plan.drained.setdefault(shape.name, []).append(name_of(node))
         return ""
 
     def _movable(self, node: core.Node) -> list[core.Pod]:
-        return self._model.movable(name_of(node))
+        return self._model.movable_pods(name_of(node))
 
     def _move_pods(self, node: core.Node) -> core.Pod | None:
-        """Cordons a node of the model and moves its pods, or else returns a pod that does not fit."""
+        """Cordons a node in the model, and moves its pods to other nodes.
+
+        Returns None on success. Otherwise it undoes the changes, and returns a pod that cannot be moved.
+        """
         model = self._model
         name = name_of(node)
         pods = [pod for pod in self._movable(node) if not is_deleting(pod)]
@@ -146,9 +174,10 @@ class Shrinkage:
             model.view.release(pod.metadata.uid)
         targets = set()
         for pod in pods:
-            # A pod that tolerates a cordon could come back.
             target = model.choose(pod)
-            if target is None or not model.refusal(pod, name):
+            # A pod that still fits the cordoned node tolerates the cordon, and could be scheduled there
+            # again.
+            if target is None or not model.rejection_reason(pod, name):
                 for each in pods:
                     model.place(each, name)
                 model.view.set_node(node)
@@ -159,38 +188,44 @@ class Shrinkage:
         return None
 
     def _why_kept(self, node: core.Node) -> str:
-        """Returns why a node must not be removed however idle it is, or ""."""
+        """Returns the reason why a node must be kept even if it is idle, or ""."""
         if self._cluster.is_master(node):
             return "a master runs on it"
         if node.metadata.annotations.get(SCALE_DOWN_DISABLED) == "true":
             return f"it has the annotation {SCALE_DOWN_DISABLED}"
-        held, limited = self._volumes
-        near = (name_of(each) for each in limited if self._depends_on(each, node))
-        if volume := held.get(name_of(node)) or next(near, ""):
+        volume_by_node, with_affinity = self._volumes
+        dependent = (name_of(each) for each in with_affinity if self._depends_on(each, node))
+        if volume := volume_by_node.get(name_of(node)) or next(dependent, ""):
             return f"it has the data of persistentvolume {volume}"
         for pod in self._model.pods_on(name_of(node)):
-            if not is_deleting(pod) and (why := self._why_stays(pod)):
+            if is_deleting(pod):
+                continue
+            if why := self._why_not_evictable(pod):
                 return f"pod {name_of(pod)} {why}"
         return ""
 
     def _depends_on(self, volume: storage.PersistentVolume, node: core.Node) -> bool:
-        """Whether a volume may be on a node's disk. A CSI driver's is taken to be if no other reaches it."""
+        """Whether a volume's data may be on a node's disk.
+
+        For a volume that is not local, such as a CSI volume, that is assumed if no other node can mount it.
+        """
         if not is_reachable(volume, node.metadata):
             return False
         others = (each.metadata for each in self._cluster.nodes if name_of(each) != name_of(node))
         return _is_local(volume) or not any(is_reachable(volume, each) for each in others)
 
-    def _why_stays(self, pod: core.Pod) -> str:
-        consent = pod.metadata.annotations.get(SAFE_TO_EVICT)
+    def _why_not_evictable(self, pod: core.Pod) -> str:
+        """Returns why a pod must not be evicted, as the rest of a sentence about the pod, or ""."""
+        safe_to_evict = pod.metadata.annotations.get(SAFE_TO_EVICT)
         owner = owner_of(pod)
         if is_daemon(pod) or mirrored_hash(pod):
             return ""
-        if consent == "false":
+        if safe_to_evict == "false":
             return f'has the annotation {SAFE_TO_EVICT}: "false"'
         workload = self._cluster.owners.get(owner.uid) if owner else None
         if workload is not None and workload.spec.template.spec.nodeName:
             return "names its node"
-        if consent == "true":
+        if safe_to_evict == "true":
             return ""
         if owner is None:
             return "has no controller"
@@ -206,7 +241,8 @@ class Shrinkage:
                 return f'has files on the node, in its volume "{volume.name}"'
         return ""
 
-    def _spent_budget(self, node: core.Node) -> str:
+    def _why_budget_blocks(self, node: core.Node) -> str:
+        """Returns a message if a PodDisruptionBudget forbids evicting one of the node's pods, or ""."""
         for pod in filter(is_protected, self._movable(node)):
             for budget in self._budgets_of(pod):
                 if budget.status.disruptionsAllowed < 1:
@@ -229,15 +265,19 @@ class Shrinkage:
 
     @cached_property
     def _volumes(self) -> tuple[dict[str, str], Sequence[storage.PersistentVolume]]:
-        """A provisioned volume of each node that holds any, and one of the others for each node affinity."""
-        held = {}
-        limited = {}
+        """The volumes that may prevent a node's removal, in two parts.
+
+        The first has, by node, the name of one volume that Orchestra has provisioned or copied there. The
+        second has the other volumes with a node affinity; of those with the same affinity, one is enough.
+        """
+        volume_by_node = {}
+        by_affinity = {}
         for volume in self._cluster.volumes:
             if holders := volumes.holders(volume):
-                held.update(dict.fromkeys(holders, name_of(volume)))
+                volume_by_node.update(dict.fromkeys(holders, name_of(volume)))
             elif volume.spec.HasField("nodeAffinity"):
-                limited[volume.spec.nodeAffinity.SerializeToString(), _is_local(volume)] = volume
-        return held, list(limited.values())
+                by_affinity[volume.spec.nodeAffinity.SerializeToString(), _is_local(volume)] = volume
+        return volume_by_node, list(by_affinity.values())
 
 
 def _is_local(volume: storage.PersistentVolume) -> bool:

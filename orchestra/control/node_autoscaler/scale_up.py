@@ -1,4 +1,11 @@
-"""Works out how many new nodes of which shape let the waiting pods run."""
+"""The node autoscaler's planning for scaling up: which new nodes the pending pods need. No I/O.
+
+The pods are placed on a *model*, a simulated cluster, to which *simulated nodes* are added as needed. A
+*shape* is a kind of node that the *provider*, the administrator's program, can start. To *order* nodes is to
+request them from the provider. A shape's *record* has its open orders and recent failures. `PodShape` is
+unrelated: it is the scheduler's summary of a pod's requests and constraints. `plan.fill_plan` runs this
+module.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -6,8 +13,8 @@ from typing import Final
 
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration
-from orchestra.control.node_autoscaler.model import Cluster, Model, Plan
-from orchestra.control.node_autoscaler.shapes import Shape
+from orchestra.control.node_autoscaler.model import ClusterModel, ScalingInput, ScalingPlan
+from orchestra.control.node_autoscaler.shapes import NodeShape
 from orchestra.control.node_autoscaler.state import DRAINING, is_usable, stage_of
 from orchestra.control.scheduling.model.pod_shape import PodShape, is_for_this_scheduler
 from orchestra.objects.kinds import name_of
@@ -15,14 +22,14 @@ from orchestra.objects.pods.resources import pod_amounts
 from orchestra.objects.workloads.replacements import is_daemon
 from orchestra.pb import core
 
-# One plan orders at most this many nodes. The next one orders more.
+# One plan orders at most this many nodes. The next plan can order more.
 ADDED_MAX: Final = 100
 
 
-class Growth:
-    """Places the waiting pods on the model: on present or ordered nodes, draining ones, or else new ones."""
+class ScaleUpPlanner:
+    """Places each pending pod on an existing or ordered node, else on a draining node, else on a new one."""
 
-    def __init__(self, cluster: Cluster, model: Model, plan: Plan) -> None:
+    def __init__(self, cluster: ScalingInput, model: ClusterModel, plan: ScalingPlan) -> None:
         self._cluster = cluster
         self._model = model
         self._plan = plan
@@ -31,75 +38,80 @@ class Growth:
             for each in cluster.daemon_sets
             if not each.metadata.HasField("deletionTimestamp")
         ]
-        self._draining = [name for name, node in model.nodes.items() if stage_of(node)[0] == DRAINING]
-        # The nodes that do not exist yet, and the shape of each that this plan orders.
-        self._imagined: list[str] = []
-        self._new: dict[str, str] = {}
+        self._draining = [name for name, node in model.nodes.items() if stage_of(node).name == DRAINING]
+        # The names of all simulated nodes, in the order in which they were added to the model.
+        self._simulated: list[str] = []
+        # The simulated nodes that this plan orders, each with the name of its shape.
+        self._ordered: dict[str, str] = {}
+        # By shape: the number of its nodes, including ordered nodes.
         self._sizes: Counter[str] = Counter()
+        # By shape: a working node on which simulated nodes are modelled, if there is one.
         self._examples: dict[str, core.Node | None] = {}
-        # The name of each shape's youngest node that is open to pods, or "".
+        # By shape: the name of its newest schedulable node, or "".
         self._newest: dict[str, str] = {}
-        # Why pods that ask for the same got no node. It holds until another pod is placed.
-        self._refused: dict[PodShape, str] = {}
+        # Caches why a pod with these requirements got no node. Placing any pod clears it.
+        self._failure_reasons: dict[PodShape, str] = {}
 
     def run(self) -> Iterator[None]:
-        """Fills the plan in short pieces of work, and leaves the model with real nodes only."""
+        """Fills the plan, yielding between short pieces of work. Afterwards the model has only real nodes."""
         for shape in self._cluster.shapes:
-            yield from self._begin(shape)
+            yield from self._prepare_shape(shape)
+        # The second element breaks ties, so that sorting never compares pods.
         waiting: list[tuple[object, int, core.Pod]] = []
         for pod in self._model.pods_on(""):
-            if _waits(pod):
-                waiting.append((_rank(pod), len(waiting), pod))
+            if _needs_node(pod):
+                waiting.append((_placement_order(pod), len(waiting), pod))
             yield
         for _, _, pod in sorted(waiting):
             self._place(pod)
             yield
-        while self._imagined:
-            self._forget_last()
+        while self._simulated:
+            self._remove_last_simulated_node()
             yield
 
-    def _begin(self, shape: Shape) -> Iterator[None]:
-        """Adds the nodes that are on their way, and orders those that the shape's minimum lacks."""
-        nodes = self._model.of_shape[shape.name]
+    def _prepare_shape(self, shape: NodeShape) -> Iterator[None]:
+        """Simulates a shape's already ordered nodes, and orders more if the shape is below its minimum."""
+        nodes = self._model.nodes_by_shape[shape.name]
         record = self._cluster.record(shape)
         self._examples[shape.name] = next(filter(is_usable, nodes), None)
-        open_ones = [node for node in nodes if is_usable(node) and not node.spec.unschedulable]
-        open_ones.sort(key=lambda node: node.metadata.creationTimestamp.seconds)
-        self._newest[shape.name] = name_of(open_ones[-1]) if open_ones else ""
-        coming = min(record.coming, shape.most)
+        schedulable = [node for node in nodes if is_usable(node) and not node.spec.unschedulable]
+        schedulable.sort(key=lambda node: node.metadata.creationTimestamp.seconds)
+        self._newest[shape.name] = name_of(schedulable[-1]) if schedulable else ""
+        coming = min(record.coming, shape.max_nodes)
         self._sizes[shape.name] = len(nodes) + max(0, coming - len(record.newcomers(nodes)))
         for _ in range(coming):
-            self._imagine(shape)
+            self._add_simulated_node(shape)
             yield
-        while self._sizes[shape.name] < shape.least and not self._why_no_more(shape):
-            self._order(shape, self._imagine(shape))
+        while self._sizes[shape.name] < shape.min_nodes and not self._why_no_more(shape):
+            self._order(shape, self._add_simulated_node(shape))
             yield
 
     def _place(self, pod: core.Pod) -> None:
         node = self._model.choose(pod)
         if node is None and not is_daemon(pod):
-            wanted, obstacle = self._model.wants(pod)
-            why = obstacle or self._refused.get(wanted, "")
-            node = None if why else self._take_back(pod)
-            if node is None and _is_refused(pod):
-                node, why = (None, why) if why else self._new_node_for(pod)
+            requirements, obstacle = self._model.requirements_of(pod)
+            why = obstacle or self._failure_reasons.get(requirements, "")
+            node = None if why else self._cancel_drain_for(pod)
+            if node is None and _is_unschedulable(pod):
+                if not why:
+                    node, why = self._new_node_for(pod)
                 if node is None:
-                    self._plan.unhelped.append((pod, why))
+                    self._plan.unplaceable.append((pod, why))
                     if not obstacle:
-                        self._refused[wanted] = why
+                        self._failure_reasons[requirements] = why
         if node is not None:
-            self._refused.clear()
+            self._failure_reasons.clear()
             self._model.place(pod, node)
             if not is_daemon(pod):
                 self._model.needed.add(node)
-            if node in self._new:
-                self._plan.helped.setdefault(self._new[node], []).append(pod)
+            if node in self._ordered:
+                self._plan.triggering_pods.setdefault(self._ordered[node], []).append(pod)
 
-    def _take_back(self, pod: core.Pod) -> str | None:
-        """Opens a draining node that the pod fits, which is quicker than ordering one."""
+    def _cancel_drain_for(self, pod: core.Pod) -> str | None:
+        """Cancels the drain of a node that the pod fits, which is quicker than ordering. Returns its name."""
         for name in self._draining:
             self._model.set_cordon(name, is_cordoned=False)
-            if not self._model.refusal(pod, name):
+            if not self._model.rejection_reason(pod, name):
                 self._draining.remove(name)
                 self._plan.stages[name] = "", f"pod {name_of(pod)} needs it"
                 return name
@@ -107,93 +119,94 @@ class Growth:
         return None
 
     def _new_node_for(self, pod: core.Pod) -> tuple[str | None, str]:
-        """Orders a node of the first shape that the pod fits. Without a node, it returns the reasons."""
+        """Orders a node of the first shape that the pod fits. Returns (name, "") or (None, reasons)."""
         reasons = []
         for shape in self._cluster.shapes:
             if not (why := self._why_no_more(shape)):
-                name = self._imagine(shape)
-                if not (why := self._model.refusal(pod, name) or self._why_in_vain(shape, pod)):
+                name = self._add_simulated_node(shape)
+                if not (
+                    why := self._model.rejection_reason(pod, name) or self._why_ordering_is_futile(shape, pod)
+                ):
                     self._order(shape, name)
                     return name, ""
-                self._forget_last()
+                self._remove_last_simulated_node()
             reasons.append(f"{shape.name}: {why}")
         return None, "; ".join(reasons)
 
-    def _why_in_vain(self, shape: Shape, pod: core.Pod) -> str:
-        """Says so if the shape's newest node is idle and still refuses a pod that the template would take.
+    def _why_ordering_is_futile(self, shape: NodeShape, pod: core.Pod) -> str:
+        """Returns a reason if the shape's newest node is idle, yet rejects a pod that fits a simulated node.
 
-        Real nodes then differ from the template, and no number of them helps. That node stays as the proof,
-        or else it would be removed and ordered in turns.
+        Real nodes then differ from the simulated nodes, so ordering more would not help. The idle node is
+        kept as evidence, since otherwise it would be removed and ordered again endlessly.
         """
         model = self._model
         name = self._newest[shape.name]
-        if (
-            not name
-            or name in model.needed
-            or model.movable_count[name]
-            or not (why := model.refusal(pod, name))
-        ):
+        if not name or name in model.needed or model.movable_count[name]:
+            return ""
+        why = model.rejection_reason(pod, name)
+        if not why:
             return ""
         self._plan.kept.setdefault(name, f"it does not take pod {name_of(pod)}, which would order another")
         return f"its newest node {name} is idle and does not take the pod: {why}"
 
-    def _why_no_more(self, shape: Shape) -> str:
+    def _why_no_more(self, shape: NodeShape) -> str:
+        """Returns the reason why no further node of a shape can be ordered now, or ""."""
         record = self._cluster.record(shape)
-        if self._sizes[shape.name] >= shape.most:
-            return f"the shape is at its max of {shape.most}"
-        if record.is_resting(self._cluster.now):
+        if self._sizes[shape.name] >= shape.max_nodes:
+            return f"the shape is at its max of {shape.max_nodes}"
+        if record.is_backing_off(self._cluster.now):
             return record.problem
-        return f"{ADDED_MAX} nodes are being ordered first" if len(self._new) >= ADDED_MAX else ""
+        return f"{ADDED_MAX} nodes are being ordered first" if len(self._ordered) >= ADDED_MAX else ""
 
-    def _order(self, shape: Shape, name: str) -> None:
-        self._new[name] = shape.name
+    def _order(self, shape: NodeShape, name: str) -> None:
+        self._ordered[name] = shape.name
         self._sizes[shape.name] += 1
         self._plan.add[shape.name] = self._plan.add.get(shape.name, 0) + 1
 
-    def _imagine(self, shape: Shape) -> str:
-        """Adds a node of a shape to the model, with the pods of its DaemonSets, and returns its name."""
+    def _add_simulated_node(self, shape: NodeShape) -> str:
+        """Adds a simulated node to the model, with the DaemonSets' pods for it. Returns its name."""
         # No real node has a space in its name.
-        name = f"new {shape.name} {len(self._imagined)}"
+        name = f"new {shape.name} {len(self._simulated)}"
         node = shape.template(name, self._examples[shape.name])
         self._model.view.set_node(node)
-        self._imagined.append(name)
+        self._simulated.append(name)
         for daemon in self._daemons:
             if daemon.may_start_on(node):
                 pod = daemon.pod_for(name)
                 pod.metadata.uid = f"{name} {daemon.owner.metadata.uid}"
                 _default_requests(pod)
-                if not self._model.refusal(pod, name):
+                if not self._model.rejection_reason(pod, name):
                     self._model.place(pod, name)
         return name
 
-    def _forget_last(self) -> None:
-        name = self._imagined.pop()
+    def _remove_last_simulated_node(self) -> None:
+        name = self._simulated.pop()
         for uid in list(self._model.view.pods_on(name)):
             self._model.view.release(uid)
         self._model.view.remove_node(name)
 
 
-def _waits(pod: core.Pod) -> bool:
-    """Whether this scheduler looks for a node for the pod. One that preempts has its node already."""
+def _needs_node(pod: core.Pod) -> bool:
+    """Whether the default scheduler still has to find a node for the pod. A preempting pod has one."""
     return is_for_this_scheduler(pod.spec) and not is_deleting(pod) and not pod.status.nominatedNodeName
 
 
-def _is_refused(pod: core.Pod) -> bool:
-    """Whether the scheduler has found no node. Until it has tried, it may still preempt for the pod."""
+def _is_unschedulable(pod: core.Pod) -> bool:
+    """Whether the scheduler has tried the pod, and found no node. Until then it may still preempt others."""
     return any(
         each.type == "PodScheduled" and each.reason == "Unschedulable" for each in pod.status.conditions
     )
 
 
-def _rank(pod: core.Pod) -> tuple[bool, int, int, int, str]:
-    """Sorts daemons and important pods first, and then large ones, which packs the nodes well."""
+def _placement_order(pod: core.Pod) -> tuple[bool, int, int, int, str]:
+    """Returns a sort key: DaemonSets' pods first, then by priority, then by size, to pack tightly."""
     amounts = pod_amounts(pod.spec)
     size = -amounts.get("cpu", 0), -amounts.get("memory", 0)
     return not is_daemon(pod), -pod.spec.priority, *size, name_of(pod)
 
 
 def _default_requests(pod: core.Pod) -> None:
-    """Lets a limit stand for a missing request, as the API does for a pod but not for a template."""
+    """Defaults each missing request to its limit, as the API does for a pod but not for a pod template."""
     for container in (*pod.spec.initContainers, *pod.spec.containers):
         for name, quantity in container.resources.limits.items():
             if name not in container.resources.requests:

@@ -1,4 +1,10 @@
-"""The shapes of nodes that the owner's program can provide, and the file that declares them."""
+"""The node autoscaler's shapes, and the parser of the YAML file that declares them (--node-shapes).
+
+A *shape* is a kind of node, like a node group of Kubernetes' cluster-autoscaler. The *provider*, a program of
+the administrator, starts machines of these shapes. `docs/nodes-by-demand.md` describes the file. A
+*restricted* label is a label that a node may not set on itself, as under Kubernetes' NodeRestriction
+admission plugin.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -12,7 +18,7 @@ from orchestra.objects.pods.resources import is_extended
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core
 
-# The label with which a node says which shape it has.
+# A node's value for this label is the name of its shape.
 SHAPE_LABEL: Final = "orchestra.dev/shape"
 SHAPES_MAX: Final = 100
 NODES_MAX: Final = 5000
@@ -23,26 +29,28 @@ _EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class NodeShape:
     """One kind of node, and the limits on its number."""
 
     name: str
-    # What such a node has for pods, as quantities.
+    # The allocatable resources of such a node, as Kubernetes quantities.
     resources: Mapping[str, str]
     labels: Mapping[str, str]
     # The key, value and effect of each taint.
     taints: tuple[tuple[str, str, str], ...]
-    least: int
-    most: int
+    # The limits on the number of nodes: `min` and `max` in the file.
+    min_nodes: int
+    max_nodes: int
+    # Whether unneeded nodes of this shape are drained and removed.
     removable: bool
 
-    def dress(self, node: core.Node) -> bool:
-        """Gives a node the labels and taints of this shape that it lacks. Returns whether it lacked any.
+    def apply_to(self, node: core.Node) -> bool:
+        """Adds this shape's missing labels and taints to a node, in place. Returns whether any were missing.
 
-        Any node can claim a shape, so this leaves out the labels that a node may not give itself.
+        Restricted labels are left out, because any node can claim to have any shape.
         """
         present = {(each.key, each.effect) for each in node.spec.taints}
-        taints = [each for each in self.taints if (each[0], each[2]) not in present]
+        taints = [(key, value, effect) for key, value, effect in self.taints if (key, effect) not in present]
         labels = {
             key: value
             for key, value in self.labels.items()
@@ -63,10 +71,10 @@ class Shape:
         }
 
     def template(self, name: str, example: core.Node | None) -> core.Node:
-        """Builds the Node that a new machine of this shape is expected to be.
+        """Builds the Node that a new machine of this shape is expected to register, for simulations.
 
-        `example` is a working node of the shape. What it has counts before what was declared, so that a wrong
-        declaration does not order one useless node after another.
+        `example` is a working node of the shape. Its labels and status take precedence over the declaration,
+        so that a wrong declaration does not cause one useless node after another to be requested.
         """
         node = core.Node()
         if example is None:
@@ -83,17 +91,17 @@ class Shape:
         node.metadata.labels.update({SHAPE_LABEL: self.name, _HOSTNAME: name})
         # The provider is expected to set these.
         node.metadata.labels.update(self.missing_restricted_labels(node))
-        self.dress(node)
+        self.apply_to(node)
         return node
 
 
 def shape_name(node: core.Node) -> str:
-    """Returns the shape that a node says it has, or ""."""
+    """Returns the name of the shape in a node's label, or ""."""
     return node.metadata.labels.get(SHAPE_LABEL, "")
 
 
-def parse_shapes(text: str) -> tuple[Shape, ...]:
-    """Reads a file of shapes, and raises ValueError with what is wrong in it."""
+def parse_shapes(text: str) -> tuple[NodeShape, ...]:
+    """Parses the text of a file of shapes. Raises: ValueError, with a message for the user."""
     try:
         # Every scalar stays the text that was written, so that a label such as 1.10 or no is not changed.
         data = yaml.load(text, yaml.BaseLoader)
@@ -105,10 +113,10 @@ def parse_shapes(text: str) -> tuple[Shape, ...]:
     entries = data.get("shapes") if isinstance(data, dict) and len(data) == 1 else None
     if not isinstance(entries, list) or not 0 < len(entries) <= SHAPES_MAX:
         raise ValueError(f'the file must have one key, "shapes", with a list of 1 to {SHAPES_MAX} shapes')
-    shapes: dict[str, Shape] = {}
+    shapes: dict[str, NodeShape] = {}
     for index, entry in enumerate(entries):
         try:
-            shape = _shape(entry)
+            shape = _parse_shape(entry)
         except ValueError as error:
             raise ValueError(f"shapes[{index}]: {error}") from None
         if shapes.setdefault(shape.name, shape) is not shape:
@@ -116,7 +124,7 @@ def parse_shapes(text: str) -> tuple[Shape, ...]:
     return tuple(shapes.values())
 
 
-def _shape(entry: Any) -> Shape:
+def _parse_shape(entry: Any) -> NodeShape:
     if not isinstance(entry, dict):
         raise ValueError("a shape must be a map with name, resources and max")
     for key in entry:
@@ -125,44 +133,47 @@ def _shape(entry: Any) -> Shape:
     for key in ("name", "resources", "max"):
         if not entry.get(key):
             raise ValueError(f"{key} is missing")
-    if wrong := names.dns_label(str(entry["name"])):
-        raise ValueError(f'the name "{entry["name"]}" is not valid: {wrong}')
-    least = _count(entry, "min")
-    most = _count(entry, "max")
-    if least > most:
-        raise ValueError(f"min is {least}, which is more than max")
+    if problem := names.dns_label(str(entry["name"])):
+        raise ValueError(f'the name "{entry["name"]}" is not valid: {problem}')
+    min_nodes = _parse_count(entry, "min")
+    max_nodes = _parse_count(entry, "max")
+    if min_nodes > max_nodes:
+        raise ValueError(f"min is {min_nodes}, which is more than max")
     if entry.get("removable", "false") not in ("true", "false"):
         raise ValueError("removable must be true or false")
     taints = entry.get("taints", [])
     if not isinstance(taints, list):
         raise ValueError("taints must be a list, such as [gpu=true:NoSchedule]")
-    return Shape(
+    return NodeShape(
         entry["name"],
-        _resources(_texts(entry, "resources")),
-        _labels(_texts(entry, "labels")),
-        tuple({(each[0], each[2]): each for each in map(_taint, taints)}.values()),
-        least,
-        most,
+        _checked_resources(_parse_string_map(entry, "resources")),
+        _checked_labels(_parse_string_map(entry, "labels")),
+        # Of several taints with the same key and effect, the last is kept.
+        tuple(
+            {(key, effect): (key, value, effect) for key, value, effect in map(_parse_taint, taints)}.values()
+        ),
+        min_nodes,
+        max_nodes,
         entry.get("removable") == "true",
     )
 
 
-def _count(entry: Mapping[str, Any], key: str) -> int:
+def _parse_count(entry: Mapping[str, Any], key: str) -> int:
     text = str(entry.get(key, "0"))
     if not text.isdecimal() or int(text) > NODES_MAX:
         raise ValueError(f'{key} must be a number from 0 to {NODES_MAX}, got "{text}"')
     return int(text)
 
 
-def _texts(entry: Mapping[str, Any], key: str) -> dict[str, str]:
-    found = entry.get(key, {})
-    if not isinstance(found, dict) or not all(isinstance(value, str) for value in found.values()):
+def _parse_string_map(entry: Mapping[str, Any], key: str) -> dict[str, str]:
+    values = entry.get(key, {})
+    if not isinstance(values, dict) or not all(isinstance(value, str) for value in values.values()):
         raise ValueError(f"{key} must be a map of names to values")
-    return found
+    return values
 
 
-def _resources(found: dict[str, str]) -> dict[str, str]:
-    for name, text in found.items():
+def _checked_resources(values: dict[str, str]) -> dict[str, str]:
+    for name, text in values.items():
         if name not in _RESOURCES and not is_extended(name) and not name.startswith("hugepages-"):
             raise ValueError(f'resources: "{name}" is not {", ".join(_RESOURCES)} or a name with a domain')
         try:
@@ -170,28 +181,29 @@ def _resources(found: dict[str, str]) -> dict[str, str]:
                 raise ValueError("it must not be negative")
         except ValueError as error:
             raise ValueError(f"resources: {name}: {error}") from None
-    if not {"cpu", "memory"} <= found.keys():
+    if not {"cpu", "memory"} <= values.keys():
         raise ValueError("resources must have cpu and memory")
-    return found
+    return values
 
 
-def _labels(found: dict[str, str]) -> dict[str, str]:
-    for key, value in found.items():
-        # Earlier releases accepted the other restricted labels, so `Shape.dress` leaves those out instead.
+def _checked_labels(values: dict[str, str]) -> dict[str, str]:
+    for key, value in values.items():
+        # Only some restricted labels are rejected here. Earlier releases accepted the others in this file, so
+        # `NodeShape.apply_to` skips those instead.
         if (
-            wrong := names.qualified_name(key)
+            problem := names.qualified_name(key)
             or names.label_value(value)
             or names.self_assigned_node_label(key)
         ):
-            raise ValueError(f'labels: "{key}: {value}" is not valid: {wrong}')
-    return found
+            raise ValueError(f'labels: "{key}: {value}" is not valid: {problem}')
+    return values
 
 
-def _taint(text: Any) -> tuple[str, str, str]:
+def _parse_taint(text: object) -> tuple[str, str, str]:
     pair, _, effect = str(text).rpartition(":")
     key, _, value = pair.partition("=")
     if not isinstance(text, str) or effect not in _EFFECTS:
         raise ValueError(f'taints: "{text}" is not KEY=VALUE:EFFECT, with one of {", ".join(_EFFECTS)}')
-    if wrong := names.qualified_name(key) or names.label_value(value):
-        raise ValueError(f'taints: "{text}" is not valid: {wrong}')
+    if problem := names.qualified_name(key) or names.label_value(value):
+        raise ValueError(f'taints: "{text}" is not valid: {problem}')
     return key, value, effect

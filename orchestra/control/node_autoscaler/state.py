@@ -1,13 +1,15 @@
-"""What the leader keeps in the store about ordered nodes and nodes that leave, so that the next one goes on.
+"""The state that the node autoscaler keeps in the store, so that a new leader can continue its work.
 
-Orders are in a ConfigMap, with a key for each shape. A node that leaves has an annotation. Times are seconds
-since the epoch.
+The *provider* is the administrator's program that starts and stops machines. A *shape* is a kind of node that
+it offers, and an *order* is a request to it for more nodes. Each shape has a `ShapeRecord` with its open
+orders, stored as JSON under the shape's name in one ConfigMap. A node that is being removed has an annotation
+with its *stage*. All times are seconds since the epoch.
 """
 
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
@@ -17,99 +19,119 @@ from orchestra.pb import core
 
 log = get_logger("demand")
 
+# The ConfigMap with the records.
 NAMESPACE = "kube-system"
 NAME = "node-demand"
-# This annotation has one of the three stages below, and the time at which it began.
-LEAVING: Final = "orchestra.dev/scale-down"
-# The node is cordoned, and demand can still bring it back.
+# The value of this annotation is "STAGE since TIME", with one of the three stages below.
+STAGE_ANNOTATION: Final = "orchestra.dev/scale-down"
+# The node is cordoned and its pods are evicted. A pending pod that needs the node still cancels this.
 DRAINING: Final = "draining"
-# The program has been told to remove the node.
+# The provider has been asked to remove the node.
 REMOVING: Final = "removing"
-# The program has succeeded, and the node's agent is expected to stop.
+# The provider has succeeded, and the node's agent is expected to stop.
 REMOVED: Final = "removed"
 
+# The back-off after a failure of the provider. It doubles with each further failure.
 _FIRST_PAUSE_SECONDS: Final = 10
 LONGEST_PAUSE_SECONDS: Final = 600
 
 
-@dataclass(frozen=True, slots=True)
-class Record:
-    """The state of the orders for one shape."""
+class Stage(NamedTuple):
+    """How far the removal of a node has come."""
 
-    # How many ordered nodes have not arrived, and when they count as lost.
+    # DRAINING, REMOVING or REMOVED, or "" if the node is not being removed.
+    name: str
+    # When the stage began.
+    since: int
+
+
+_NO_STAGE: Final = Stage("", 0)
+
+
+@dataclass(frozen=True, slots=True)
+class ShapeRecord:
+    """The open orders and the recent failures for one shape. The field names are stored as JSON keys."""
+
+    # How many ordered nodes are not usable yet.
     coming: int = 0
+    # When these nodes stop being expected, which counts as a failure.
     deadline: int = 0
-    # The uids of the shape's nodes that are none of these.
+    # The uids of the shape's nodes that do not count toward `coming`: they existed before, or have been
+    # counted.
     known: Sequence[str] = ()
-    # How often the program has failed in a row, why it last did, and when it may run again.
+    # How many times in a row the provider has failed.
     failures: int = 0
+    # The description of the last failure.
     problem: str = ""
+    # When the back-off ends, so that the provider may run again.
     retry: int = 0
 
-    def ordered(self, count: int, nodes: Sequence[core.Node], deadline: int) -> "Record":
-        """Returns the record with `count` more nodes on their way. `nodes` are those of the shape."""
+    def with_order(self, count: int, nodes: Sequence[core.Node], deadline: int) -> "ShapeRecord":
+        """Returns the record with `count` more nodes ordered. `nodes` are the shape's current nodes."""
         known = self.known if self.coming else sorted(node.metadata.uid for node in nodes)
         return replace(self, coming=self.coming + count, deadline=deadline, known=known)
 
-    def with_arrivals(self, nodes: Sequence[core.Node]) -> "Record":
-        """Returns the record without the ordered nodes that can run pods by now."""
+    def with_arrivals(self, nodes: Sequence[core.Node]) -> "ShapeRecord":
+        """Returns the record with the ordered nodes that have become usable subtracted from the order."""
         arrived = [node.metadata.uid for node in self.newcomers(nodes) if is_usable(node)]
         if not arrived:
             return self
         if len(arrived) >= self.coming:
-            return Record()
+            return ShapeRecord()
         return replace(self, coming=self.coming - len(arrived), known=[*self.known, *arrived])
 
     def newcomers(self, nodes: Sequence[core.Node]) -> list[core.Node]:
-        """Returns those of the shape's nodes that have registered in answer to an order."""
+        """Returns the shape's nodes that have registered since the order, and are not counted yet."""
         known = set(self.known)
         return [node for node in nodes if node.metadata.uid not in known] if self.coming else []
 
-    def failed(self, lost: int, problem: str, now: int) -> "Record":
-        """Returns the record after a failure that has cost `lost` of the ordered nodes."""
+    def with_failure(self, lost_nodes: int, problem: str, now: int) -> "ShapeRecord":
+        """Returns the record after a failure, with a longer back-off and `lost_nodes` fewer expected."""
         pause = min(_FIRST_PAUSE_SECONDS << min(self.failures, 10), LONGEST_PAUSE_SECONDS)
-        rest = replace(self, coming=self.coming - lost) if lost < self.coming else Record()
-        return replace(rest, failures=self.failures + 1, problem=problem, retry=now + pause)
+        remaining = (
+            replace(self, coming=self.coming - lost_nodes) if lost_nodes < self.coming else ShapeRecord()
+        )
+        return replace(remaining, failures=self.failures + 1, problem=problem, retry=now + pause)
 
-    def is_resting(self, now: int) -> bool:
-        """Whether the program's back-off lasts. A clock that was set back does not prolong it."""
+    def is_backing_off(self, now: int) -> bool:
+        """Whether the back-off after a failure is still running. A clock set back does not prolong it."""
         return 0 < self.retry - now <= LONGEST_PAUSE_SECONDS
 
-    def text(self) -> str:
+    def to_json(self) -> str:
         """Returns the record as the value of its key in the ConfigMap."""
         return json.dumps({key: value for key, value in asdict(self).items() if value})
 
 
-def record_from(text: str) -> Record:
-    """Reads what `Record.text` wrote. Anything else, as after an edit by hand, is an empty record."""
+def record_from(text: str) -> ShapeRecord:
+    """Parses the output of `ShapeRecord.to_json`. Invalid text gives an empty record."""
     try:
         data = json.loads(text or "{}")
         numbers = {key: max(0, int(data.get(key, 0))) for key in ("coming", "deadline", "failures", "retry")}
         known = tuple(map(str, data.get("known", ())))
-        return Record(known=known, problem=str(data.get("problem", "")), **numbers)
+        return ShapeRecord(known=known, problem=str(data.get("problem", "")), **numbers)
     except (ValueError, TypeError, AttributeError, OverflowError) as error:
         log.warning("a record of ordered nodes cannot be read", configmap=f"{NAMESPACE}/{NAME}", why=error)
-        return Record()
+        return ShapeRecord()
 
 
 def is_usable(node: core.Node) -> bool:
-    """Whether a node is ready, and has none of the taints with which a cluster marks a node's troubles."""
-    troubles = (each for each in node.spec.taints if each.key.startswith("node.kubernetes.io/"))
-    return is_ready(node) and all(each.key == UNSCHEDULABLE_TAINT for each in troubles)
+    """Whether a node is Ready, and has no `node.kubernetes.io/` taint other than that of a cordon."""
+    condition_taints = (each for each in node.spec.taints if each.key.startswith("node.kubernetes.io/"))
+    return is_ready(node) and all(each.key == UNSCHEDULABLE_TAINT for each in condition_taints)
 
 
-def stage_of(node: core.Node) -> tuple[str, int]:
-    """Returns the stage of a node that leaves, and since when it has it; "" and 0 for any other node."""
-    stage, _, since = node.metadata.annotations.get(LEAVING, "").partition(" since ")
+def stage_of(node: core.Node) -> Stage:
+    """Returns a node's stage of removal, or ("", 0) if it has no valid annotation."""
+    stage, _, since = node.metadata.annotations.get(STAGE_ANNOTATION, "").partition(" since ")
     is_valid = stage in (DRAINING, REMOVING, REMOVED) and since.isdecimal() and len(since) < 20
-    return (stage, int(since)) if is_valid else ("", 0)
+    return Stage(stage, int(since)) if is_valid else _NO_STAGE
 
 
 def set_stage(node: core.Node, stage: str, now: int) -> None:
-    """Cordons a node and marks its stage, or with "" takes back both."""
+    """Cordons a node and records its stage, in place. The stage "" undoes both."""
     if stage:
-        node.metadata.annotations[LEAVING] = f"{stage} since {now}"
+        node.metadata.annotations[STAGE_ANNOTATION] = f"{stage} since {now}"
         node.spec.unschedulable = True
     else:
-        node.metadata.annotations.pop(LEAVING, None)
+        node.metadata.annotations.pop(STAGE_ANNOTATION, None)
         node.spec.ClearField("unschedulable")

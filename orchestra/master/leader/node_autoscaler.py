@@ -5,7 +5,7 @@
 
 from functools import partial
 
-from orchestra.control.node_autoscaler.controller import NodeKeeper, Provider
+from orchestra.control.node_autoscaler.controller import NodeAutoscaler, Provider
 from orchestra.control.node_autoscaler.provider import run_program
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
@@ -17,7 +17,7 @@ _ROLE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.i
 
 def create_node_autoscaler(
     backend: StoreBackend, settings: NodeAutoscalerSettings, plane: ControlPlane
-) -> NodeKeeper:
+) -> NodeAutoscaler:
     """Returns the node autoscaler for one term of leadership."""
 
     def is_master(node: core.Node) -> bool:
@@ -32,4 +32,4 @@ def create_node_autoscaler(
 
     run = partial(run_program, settings.command, timeout_seconds=settings.timeout_seconds)
     provider = Provider(run, settings.shapes, settings.idle_seconds, settings.timeout_seconds)
-    return NodeKeeper(plane.controllers.context, plane.scheduler.space, provider, is_master)
+    return NodeAutoscaler(plane.controllers.context, plane.scheduler.space, provider, is_master)

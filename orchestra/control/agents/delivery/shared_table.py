@@ -1,10 +1,10 @@
 """The leader's table of the objects that every agent needs, such as Services, with their recent changes.
 
 `rounds.Rounds` writes to the table, and each agent's outbox reads from it the changes that its agent lacks.
-An
-*update* is an object or its removal, encoded for agents. A change costs the same with any number of agents:
-it is recorded once, and replaces an earlier change of the same object. `seal` closes the changes so far into
-a *chunk*, and advances the table's *position*. An agent's position is that of the last chunk it was sent.
+An *update* is an object or its removal, encoded for agents. A change costs the same with any number of
+agents: it is recorded once, and replaces an earlier change of the same object. `seal` closes the changes so
+far into a *chunk*, and advances the table's *position*. An agent's position is that of the last chunk it was
+sent.
 
 An agent presents its position to the leader of its next session as a *bookmark*, which any master can read. A
 bookmark has a store revision, from which a master finds the newer objects and removals. It also has a digest

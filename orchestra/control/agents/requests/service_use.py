@@ -1,7 +1,7 @@
 """Serves a stream that keeps the pods of a scale-to-zero Service running while the stream is open.
 
-`api/requests/pod_streams.py` calls this on the leader, for a `UseRequest` of `streams_v1.proto`. A client
-or a master sends that request to make sure that the Service has pods for as long as it needs them.
+`api/requests/pod_streams.py` calls this on the leader, for a `UseRequest` of `streams_v1.proto`. A client or
+a master sends that request to make sure that the Service has pods for as long as it needs them.
 """
 
 import asyncio

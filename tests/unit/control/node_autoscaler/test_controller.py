@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.control.node_autoscaler.controller import NodeKeeper, Provider
-from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, Shape
+from orchestra.control.node_autoscaler.controller import NodeAutoscaler, Provider
+from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, NodeShape
 from orchestra.control.node_autoscaler.state import stage_of
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD_DISRUPTION_BUDGET
 from tests.unit.control.controllers.cluster import deployment
 from tests.unit.control.rig import ScheduledWorld, scheduled_world
 
-PI = Shape("pi", {"cpu": "4", "memory": "4Gi"}, {"place": "rack"}, (), 0, 5, removable=True)
+PI = NodeShape("pi", {"cpu": "4", "memory": "4Gi"}, {"place": "rack"}, (), 0, 5, removable=True)
 IDLE, TIMEOUT = 20, 60
 
 
@@ -49,8 +49,8 @@ class Cloud:
         if old := getattr(self, "_task", ""):
             world.supervisor.cancel(old)
         provider = Provider(self.run, self.shapes, IDLE, TIMEOUT)
-        keeper = NodeKeeper(world.group.context, world.scheduler.space, provider, lambda node: False)
-        world.supervisor.start(name, keeper.run, restart=False)
+        autoscaler = NodeAutoscaler(world.group.context, world.scheduler.space, provider, lambda node: False)
+        world.supervisor.start(name, autoscaler.run, restart=False)
         self._task = name
 
     async def scale(self, replicas: int) -> None:

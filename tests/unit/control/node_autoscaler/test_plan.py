@@ -6,22 +6,22 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestra.control.node_autoscaler.model import Cluster, Plan
+from orchestra.control.node_autoscaler.model import ScalingInput, ScalingPlan
 from orchestra.control.node_autoscaler.plan import fill_plan
 from orchestra.control.node_autoscaler.scale_down import (
+    CANDIDATES_MAX,
     SAFE_TO_EVICT,
     SAFE_VOLUMES,
     SCALE_DOWN_DISABLED,
-    TRIED_MAX,
 )
-from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, Shape
-from orchestra.control.node_autoscaler.state import DRAINING, REMOVED, REMOVING, Record, set_stage
+from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, NodeShape
+from orchestra.control.node_autoscaler.state import DRAINING, REMOVED, REMOVING, ShapeRecord, set_stage
 from orchestra.objects import volumes
 from orchestra.pb import apps, core, meta, policy, storage
 from tests.unit.objects.workloads import node, workload
 
 NOW = 1_000_000
-PI = Shape("pi", {"cpu": "4", "memory": "4Gi"}, {}, (), 0, 200, removable=True)
+PI = NodeShape("pi", {"cpu": "4", "memory": "4Gi"}, {}, (), 0, 200, removable=True)
 BIG = replace(PI, name="big", resources={"cpu": "16", "memory": "16Gi"})
 
 
@@ -43,9 +43,9 @@ def pods(places: str, cpu: int = 1, name: str = "w") -> list[core.Pod]:
     return made
 
 
-def plan(nodes, its_pods, shapes=(PI,), **fields) -> Plan:
-    made = Plan()
-    list(fill_plan(Cluster(NOW, shapes, nodes, its_pods, **fields), made))
+def plan(nodes, its_pods, shapes=(PI,), **fields) -> ScalingPlan:
+    made = ScalingPlan()
+    list(fill_plan(ScalingInput(NOW, shapes, nodes, its_pods, **fields), made))
     return made
 
 
@@ -57,11 +57,11 @@ def test_pods_fill_the_present_nodes_and_then_as_few_new_ones_as_they_need():
 def test_the_first_shape_that_helps_is_ordered_up_to_its_limit():
     made = plan([], pods("?", 8, "l") + pods("?", 64, "x"), (PI, BIG))
     assert made.add == {"big": 1}
-    assert [why for _, why in made.unhelped] == ["pi: Insufficient cpu; big: Insufficient cpu"]
-    assert plan([], pods("???", 4), (replace(PI, most=2), BIG)).add == {"pi": 2, "big": 1}
-    assert plan([], pods("?"), (PI, BIG), records={"pi": Record().failed(0, "no stock", NOW)}).add == {
-        "big": 1
-    }
+    assert [why for _, why in made.unplaceable] == ["pi: Insufficient cpu; big: Insufficient cpu"]
+    assert plan([], pods("???", 4), (replace(PI, max_nodes=2), BIG)).add == {"pi": 2, "big": 1}
+    assert plan(
+        [], pods("?"), (PI, BIG), records={"pi": ShapeRecord().with_failure(0, "no stock", NOW)}
+    ).add == {"big": 1}
 
 
 def test_labels_and_taints_of_a_shape_count():
@@ -100,7 +100,7 @@ def test_a_new_node_that_is_of_no_use_ends_the_orders_and_stays(surprise: str):
     assert plan([old], its_pods).add == {"pi": 1}
     made = plan([old, new], its_pods, overdue={"b"})
     assert (made.add, made.stages, set(made.kept)) == ({}, {}, {"b"})
-    assert made.unhelped[0][1].startswith("pi: its newest node b is idle and does not take the pod: ")
+    assert made.unplaceable[0][1].startswith("pi: its newest node b is idle and does not take the pod: ")
     assert plan([old, new], its_pods[:-1]).unneeded == {"b"}
 
 
@@ -129,7 +129,7 @@ def test_a_real_node_corrects_its_shape():
 
 
 def test_a_minimum_is_ordered_and_kept():
-    two = (replace(PI, least=2),)
+    two = (replace(PI, min_nodes=2),)
     assert plan([shaped("a")], [], two).add == {"pi": 1}
     assert len(plan(list(map(shaped, "abc")), [], two).unneeded) == 1
 
@@ -141,7 +141,7 @@ def test_an_order_is_enough_and_is_not_repeated_while_its_nodes_arrive(sizes: li
     count = plan([], waiting).add.get("pi", 0)
     assert sum(cpu for cpu in sizes if cpu <= 4) <= 4 * count <= 4 * sum(cpu <= 4 for cpu in sizes)
     nodes = [shaped(f"n{number}") for number in range(min(arrived, count))]
-    record = Record().ordered(count, [], NOW + 60).with_arrivals(nodes)
+    record = ShapeRecord().with_order(count, [], NOW + 60).with_arrivals(nodes)
     assert plan(nodes, waiting, records={"pi": record}).add == {}
 
 
@@ -246,19 +246,19 @@ def test_a_drain_is_given_up_when_room_or_time_runs_out():
 
 def test_a_removed_node_is_deleted_once_it_is_silent_and_reported_again_if_it_never_is():
     removed = shaped("b", REMOVED)
-    assert plan([removed], []) == Plan()
+    assert plan([removed], []) == ScalingPlan()
     assert plan([shaped("b", REMOVED, 601)], []).stages["b"][0] == DRAINING
     removed.status.ClearField("conditions")
-    assert plan([removed], []).gone == ["b"]
+    assert plan([removed], []).delete == ["b"]
 
 
 def test_the_turns_of_a_large_cluster_reach_every_node():
     nodes, its_pods = (
-        [shaped(f"n{number:03}") for number in range(TRIED_MAX + 5)],
-        pods("a" * (TRIED_MAX + 5), 3),
+        [shaped(f"n{number:03}") for number in range(CANDIDATES_MAX + 5)],
+        pods("a" * (CANDIDATES_MAX + 5), 3),
     )
     for each, pod in zip(nodes, its_pods, strict=True):
         pod.spec.nodeName = each.metadata.name
     nodes[-1].spec.taints.add(key="full", effect="NoSchedule")
     its_pods[-1].spec.containers[0].resources.requests["cpu"].string = "1"
-    assert [plan(nodes, its_pods, turn=turn).unneeded for turn in (0, 1)] == [set(), {"n054"}]
+    assert [plan(nodes, its_pods, plan_number=turn).unneeded for turn in (0, 1)] == [set(), {"n054"}]

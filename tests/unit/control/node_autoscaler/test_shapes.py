@@ -11,7 +11,7 @@ GOOD = "name: pi, resources: {cpu: 4, memory: 1Gi}, max: 2"
 
 def test_the_example_is_valid():
     (shape,) = parse_shapes((Path(__file__).parents[4] / "examples/node-shapes.yaml").read_text())
-    assert (shape.name, shape.least, shape.most, shape.removable) == ("pi", 0, 2, True)
+    assert (shape.name, shape.min_nodes, shape.max_nodes, shape.removable) == ("pi", 0, 2, True)
 
 
 def test_values_stay_as_they_are_written_and_nothing_is_removable_unasked():
