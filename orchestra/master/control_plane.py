@@ -108,7 +108,7 @@ class ControlPlane:
             None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
             self.scheduler.why_unplaced,
         )
-        self.recorder.rate_limit_group = self.controllers.sleepers.event_subject
+        self.recorder.rate_limit_group = self.controllers.scale_to_zero_index.event_rate_limit_group
         self.hub: AgentHub = AgentHub(
             self.objects,
             self.informers,

@@ -134,7 +134,9 @@ class AgentHub:
         self._welcomes = WelcomeSender(master, masters, lease_ms, self._node_count, large_nodes, liveness)
         self._sessions = SessionTable(liveness, objects.clock)
         self.service_use = service_use or ServiceUse()
-        self.service_use.lines = lambda: {each.node: each.outbox for each in self._sessions if each.synced}
+        self.service_use.agent_outboxes = lambda: {
+            each.node: each.outbox for each in self._sessions if each.synced
+        }
         self.reachability = MasterReachability(self._sessions, objects.rng)
         self.rounds = Rounds(objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal)
         self.service_use.delay_ms = self.rounds.delay_ms

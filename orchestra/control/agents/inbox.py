@@ -113,7 +113,7 @@ class Inbox:
             session.queue_volume_report(message.volume_report)
         elif kind == "wake":
             for service in message.wake.services:
-                self.service_use.want(service)
+                self.service_use.record_use(service)
         elif kind == "idle_report":
             self.service_use.on_report(node, message.idle_report)
         elif kind == "load_report":

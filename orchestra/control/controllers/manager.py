@@ -36,12 +36,12 @@ from orchestra.control.controllers.garbage_collection.namespaces import Namespac
 from orchestra.control.controllers.garbage_collection.pod_garbage_collector import PodGarbageCollector
 from orchestra.control.controllers.network.cluster_ip_repair import ClusterIpsReconciler
 from orchestra.control.controllers.network.dns_service import DnsServiceReconciler
-from orchestra.control.controllers.network.endpoint_slices import EndpointsReconciler
+from orchestra.control.controllers.network.endpoint_slices import EndpointSlicesReconciler
 from orchestra.control.controllers.network.endpoints_mirroring import MirroringReconciler
 from orchestra.control.controllers.network.ingress_class import IngressClassReconciler
-from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints, ApiServiceReconciler
+from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints, KubernetesServiceReconciler
 from orchestra.control.controllers.network.load_balancers import LoadBalancersReconciler
-from orchestra.control.controllers.network.sleeping_workloads import Sleepers
+from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.control.controllers.network.unenforced_policies import UnenforcedPoliciesReconciler
 from orchestra.control.controllers.node.lifecycle import NodesReconciler
 from orchestra.control.controllers.policy.admission_policy_status import PolicyStatusReconciler
@@ -111,8 +111,10 @@ class ControllerGroup:
         self.autoscaling = AutoscalingLoader(context, apis)
         # For scale to zero: the workloads that may be scaled to zero replicas while their Services are
         # unused, and the agents' reports about the use of those Services.
-        self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))
-        self.service_use = ServiceUse(self.sleepers)
+        self.scale_to_zero_index = ScaleToZeroIndex(
+            informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng)
+        )
+        self.service_use = ServiceUse(self.scale_to_zero_index)
         # A controller that is given this function reconciles each key less often while many pods change.
         burst_cooldown_ns = context.bursts.cooldown_ns
         self.controllers: tuple[AnyController, ...] = (
@@ -121,7 +123,9 @@ class ControllerGroup:
             Controller("taint-eviction", self.nodes.evictions, workers),
             # `cut_off` has the lost nodes whose pods must leave all EndpointSlices.
             Controller(
-                "endpointslice", EndpointsReconciler(context, self.sleepers, self.nodes.cut_off), workers
+                "endpointslice",
+                EndpointSlicesReconciler(context, self.scale_to_zero_index, self.nodes.cut_off),
+                workers,
             ),
             Controller("endpoints", MirroringReconciler(context), workers, burst_cooldown_ns),
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
@@ -152,7 +156,7 @@ class ControllerGroup:
             Controller("namespace", NamespacesReconciler(context, apis), 2),
             Controller(
                 "apiservice",
-                availability.AvailabilityReconciler(context, apis, self.sleepers),
+                availability.AvailabilityReconciler(context, apis, self.scale_to_zero_index),
                 availability.WORKERS,
             ),
         )
@@ -174,7 +178,7 @@ class ControllerGroup:
             )
         if api_endpoints is not None:
             self.controllers += (
-                Controller("api-service", ApiServiceReconciler(context, api_endpoints), 1),
+                Controller("api-service", KubernetesServiceReconciler(context, api_endpoints), 1),
                 Controller("dns-service", DnsServiceReconciler(context), 1),
             )
         if run_commands is not None:
@@ -192,6 +196,6 @@ class ControllerGroup:
 
     async def _run_scale_to_zero(self) -> None:
         """Waits for the first workload that may scale to zero, then loads and runs its controller."""
-        await self.sleepers.used.wait()
+        await self.scale_to_zero_index.has_workloads.wait()
         controller = await import_in_thread("orchestra.control.controllers.scale_to_zero.controller")
-        await controller.run(self.context, self.sleepers, self.service_use)
+        await controller.run(self.context, self.scale_to_zero_index, self.service_use)

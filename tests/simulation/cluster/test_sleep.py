@@ -136,9 +136,9 @@ def test_nor_does_one_while_changes_reach_the_agents_in_paced_rounds(monkeypatch
 def test_the_story_finds_a_plan_that_asks_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = plans.plan
 
-    def hasty(observed: plans.SleepObserved, memory: plans.Memory, now_ns: int) -> plans.SleepPlan:
+    def hasty(observed: plans.SleepObserved, memory: plans.SleepState, now_ns: int) -> plans.SleepPlan:
         made = plan(observed, memory, now_ns)
-        return replace(made, action=plans.Action.SLEEP) if made.memory.idle_answers else made
+        return replace(made, action=plans.SleepAction.SLEEP) if made.state.idle_surveys else made
 
     monkeypatch.setattr(plans, "plan", hasty)
     with pytest.raises(Failed, match="while it had a connection"):

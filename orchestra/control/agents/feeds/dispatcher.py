@@ -23,7 +23,7 @@ from orchestra.control.agents.feeds.policies import PolicyFeed
 from orchestra.control.agents.feeds.volumes import VolumeFeed
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
-from orchestra.control.controllers.network.plans.service_selectors import Selections
+from orchestra.control.controllers.network.plans.service_selectors import ServiceSelectorIndex
 from orchestra.control.controllers.plans import pods as podq
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.objects.kinds import (
@@ -74,7 +74,7 @@ class ObjectFeed:
         self.policies = PolicyFeed(informers, sessions, lambda pod: self._send_pod(pod.spec.nodeName, pod))
         self._services = informers.of(SERVICE)
         # Finds the Services whose selectors match a pod.
-        self._selections = Selections()
+        self._selections = ServiceSelectorIndex()
         self._slices = informers.of(ENDPOINT_SLICE)
         self._slices.add_index(_BY_TERMINATING_POD, _terminating_index_keys)
         self._slices.add_index(BY_SERVICE, service_of)
@@ -206,7 +206,7 @@ class ObjectFeed:
             return False
         if self._slices.by_index(_BY_TERMINATING_POD, uid):
             return False
-        return bool(self._selections.of(pod))
+        return bool(self._selections.services_of(pod))
 
     def _send_pod(self, node: str, pod: core.Pod, *, removed: bool = False) -> None:
         session = self._sessions.get(node)

@@ -29,7 +29,7 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
-from orchestra.control.controllers.network.sleeping_workloads import Sleepers
+from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE
@@ -57,12 +57,14 @@ def _backing_service(api: apiregistration.APIService) -> list[str]:
 class AvailabilityReconciler:
     """Checks each APIService periodically and after relevant changes. The keys are APIService names."""
 
-    def __init__(self, context: ControllerContext, apis: AggregatedApis, sleepers: Sleepers) -> None:
+    def __init__(
+        self, context: ControllerContext, apis: AggregatedApis, scale_to_zero_index: ScaleToZeroIndex
+    ) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock
         self._apis = apis
-        self._sleepers = sleepers
+        self._scale_to_zero_index = scale_to_zero_index
         # By APIService name: the monotonic time since which its woken server has had no ready pod.
         self._waking_since_ns: dict[str, int] = {}
         # By APIService name: the number of consecutive failed checks.
@@ -70,7 +72,11 @@ class AvailabilityReconciler:
         self._api_services = context.informers.of(API_SERVICE)
         self._services = context.informers.of(SERVICE)
         self._slices = context.informers.of(ENDPOINT_SLICE)
-        self.informers: tuple[Informer, ...] = (self._api_services, self._slices, *sleepers.informers)
+        self.informers: tuple[Informer, ...] = (
+            self._api_services,
+            self._slices,
+            *scale_to_zero_index.informers,
+        )
         self._api_services.add_index(_BY_BACKING_SERVICE, _backing_service)
         self._slices.add_index(BY_SERVICE, service_of)
         self._api_services.subscribe(self._api_changed)
@@ -112,9 +118,9 @@ class AvailabilityReconciler:
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
         verdict = verdict_from_cluster_state(api, service, slices)
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
-            workloads = self._sleepers.behind((reference.namespace, reference.name))
+            workloads = self._scale_to_zero_index.selected_by((reference.namespace, reference.name))
             # The server is about to sleep, or it sleeps and so has a number of replicas to wake with.
-            if any(each.is_dozing or waking_replicas(each.workload) for each in workloads):
+            if any(each.are_endpoints_withdrawn or waking_replicas(each.workload) for each in workloads):
                 if is_available(api):
                     return ReconcileResult(_CHECK_INTERVAL_NS)
                 # Go on to the discovery request, which wakes the server.

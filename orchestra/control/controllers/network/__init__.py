@@ -1,8 +1,10 @@
 """The controllers of Services and of the other networking objects.
 
-`endpoint_slices` keeps the slices of each Service current, and `endpoints_mirroring` keeps the older
-Endpoints objects in step with them. `cluster_ip_repair` and `load_balancers` look after the addresses of
+`endpoint_slices` maintains the EndpointSlices of each Service, and `endpoints_mirroring` keeps the older
+Endpoints objects in sync with them. `cluster_ip_repair` and `load_balancers` manage the addresses of
 Services. `kubernetes_service`, `dns_service` and `ingress_class` create built-in objects.
+`unenforced_policies` warns about nodes that cannot enforce NetworkPolicies. `plans` has the pure functions
+that make the controllers' decisions.
 
-Ingresses and the Gateway API are served by `control/edge`.
+Ingresses and the Gateway API are handled by `orchestra.control.edge`.
 """

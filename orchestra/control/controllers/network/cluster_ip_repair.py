@@ -1,7 +1,8 @@
-"""The repair controller: makes Services and IPAddresses agree.
+"""The cluster IP repair controller: makes Services and their IPAddress objects consistent.
 
-Normally the write of a Service keeps its IPAddresses in step. The two differ after a master of version 0.3.0
-has written or deleted a Service, and after a user has deleted an IPAddress.
+An IPAddress object is the *record* that a cluster IP is allocated, and its parentRef names the Service that
+*holds* the address. Normally the write of a Service also writes its records. They become inconsistent when a
+master of Orchestra 0.3.0 writes or deletes a Service, or when a user deletes an IPAddress.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -21,8 +22,10 @@ from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import networking
 from orchestra.store.informer import latest
 
+# The index of IPAddresses by `NAMESPACE/NAME` of their Service.
 _BY_HOLDER = "holder"
-_FULL_RETRY_NS = 60 * NS_PER_SECOND
+# The delay before another attempt when no address could be allocated, as when the range is full.
+_ALLOCATION_RETRY_NS = 60 * NS_PER_SECOND
 
 
 def _holder(record: networking.IPAddress) -> list[str]:
@@ -31,7 +34,7 @@ def _holder(record: networking.IPAddress) -> list[str]:
 
 
 class ClusterIpsReconciler:
-    """Repairs the cluster IPs of Services and their IPAddress objects. Its keys are those of Services."""
+    """Repairs the cluster IPs of Services and their IPAddress objects. The keys identify Services."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -47,11 +50,12 @@ class ClusterIpsReconciler:
         self.informers = (self._services, self._records, self._cidrs)
 
     def all_keys(self) -> list[Key]:
-        """Returns every Service. A deleted one is queued by the handler of its leftover IPAddresses."""
+        """Returns the keys of all Services. `_record_changed` queues deleted Services that left records."""
         return [key_of(service) for service in self._services.list()]
 
     def _record_changed(self, old: networking.IPAddress | None, new: networking.IPAddress | None) -> None:
         key = holder_of(latest(old, new))
+        # A parentRef that a user wrote may lack the namespace or the name.
         if key is not None and all(key):
             self.queue.add(key)
 
@@ -60,36 +64,42 @@ class ClusterIpsReconciler:
             self.queue.add(key)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Gives the Service the addresses that it lacks, and frees those that it does not use."""
+        """Allocates the cluster IPs that the Service lacks, and frees the records that it does not use."""
         service = self._services.get(*key)
         records = self._records.by_index(_BY_HOLDER, "/".join(key))
-        before = addresses_of(service)
-        agree = set(before) == {record.metadata.name for record in records}
-        if (agree and (service is None or is_complete(service))) or self._cidrs.get("", KUBERNETES) is None:
+        ips_before = addresses_of(service)
+        is_consistent = set(ips_before) == {record.metadata.name for record in records}
+        if is_consistent and (service is None or is_complete(service)):
             return DONE
-        # The caches may differ only because one is ahead of the other, so the stored Service decides.
+        if self._cidrs.get("", KUBERNETES) is None:
+            # The default ServiceCIDR does not exist yet. Its creation queues all Services.
+            return DONE
+        # The caches may differ only because one is ahead of the other, so the repair reads the stored
+        # Service.
         try:
-            live = await unless_gone(self._objects.repair_cluster_ips(*key))
+            repaired = await unless_gone(self._objects.repair_cluster_ips(*key))
         except Forbidden as error:
             if service is not None:
                 self._recorder.record(service, "Warning", "ClusterIPNotAllocated", error.message)
-            return ReconcileResult(_FULL_RETRY_NS)
-        after = addresses_of(live)
+            return ReconcileResult(_ALLOCATION_RETRY_NS)
+        ips_after = addresses_of(repaired)
         for record in records:
-            if is_allocated(record) and record.metadata.name not in after:
+            # A record that a user has created is never deleted.
+            if is_allocated(record) and record.metadata.name not in ips_after:
                 await unless_gone(
                     self._objects.delete(IP_ADDRESS, "", record.metadata.name, delete_options(record))
                 )
         if (
             service
-            and live
-            and live.metadata.uid == service.metadata.uid
-            and before
-            and after
-            and before[0] != after[0]
+            and repaired
+            and repaired.metadata.uid == service.metadata.uid
+            and ips_before
+            and ips_after
+            and ips_before[0] != ips_after[0]
         ):
             message = (
-                f"The cluster IP {before[0]} is taken or reserved: the service has {after[0]} in its place"
+                f"The cluster IP {ips_before[0]} is taken or reserved: "
+                f"the service has {ips_after[0]} in its place"
             )
-            self._recorder.record(live, "Warning", "ClusterIPReplaced", message)
+            self._recorder.record(repaired, "Warning", "ClusterIPReplaced", message)
         return DONE

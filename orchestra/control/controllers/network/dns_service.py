@@ -1,4 +1,8 @@
-"""Creates the Service kube-dns whenever it is missing. One that a user has made stays as it is."""
+"""Creates the Service kube-dns in kube-system whenever it is missing.
+
+Orchestra runs no DNS pods: the agent of each node answers the queries to this Service's cluster IP. A Service
+of the same name that a user has created, or pointed at other servers, is left unchanged.
+"""
 
 from ipaddress import ip_address
 
@@ -17,8 +21,8 @@ from orchestra.objects.network.dns_service import DNS_SERVICE, dns_service, is_s
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.store.informer import latest
 
-# kubeadm and k3s take the tenth address of the range, and some manifests have it written out.
-_USUAL_OFFSET = 10
+# kubeadm and k3s give kube-dns the tenth address of the Service range, and some manifests hard-code it.
+_CONVENTIONAL_OFFSET = 10
 
 
 class DnsServiceReconciler:
@@ -33,6 +37,7 @@ class DnsServiceReconciler:
             context.informers.of(NAMESPACE),
             context.informers.of(IP_ADDRESS),
         )
+        # IPAddresses are only read, so their changes need no handler.
         for informer in self.informers[:3]:
             informer.subscribe(self._changed)
 
@@ -41,31 +46,38 @@ class DnsServiceReconciler:
         return [DNS_SERVICE]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        # The Service itself, the default ServiceCIDR, or the namespace kube-system.
         if key_of(latest(old, new)) in (DNS_SERVICE, ("", KUBERNETES), ("", DNS_SERVICE[0])):
             self.queue.add(DNS_SERVICE)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Creates the Service, at the usual address if that is free."""
+        """Creates the Service, preferably at the tenth address. Deletes it if its address is out of range."""
         services, cidrs, namespaces, addresses = self.informers
         await self._writes.wait_until_cached(key, services)
-        default = cidrs.get("", KUBERNETES)
-        if default is None or namespaces.get("", key[0]) is None:
+        default_cidr = cidrs.get("", KUBERNETES)
+        if default_cidr is None or namespaces.get("", key[0]) is None:
             return DONE
         if (service := services.get(*key)) is not None:
             networks = service_networks(cidrs.list())
-            held = map(ip_address, addresses_of(service))
-            if is_served_by_nodes(service) and not all(any(ip in each for each in networks) for ip in held):
-                # The range has changed, and no route leads to the old address any more.
+            cluster_ips = map(ip_address, addresses_of(service))
+            if is_served_by_nodes(service) and not all(
+                any(ip in each for each in networks) for ip in cluster_ips
+            ):
+                # The Service range has changed, and no route leads to the old address any more. The next
+                # reconcile creates the Service again.
                 await self._writes.delete(key, service)
             return DONE
-        ranges = ranges_of(default)
-        # The nodes serve DNS in the pods' primary family.
-        primary = [
+        ranges = ranges_of(default_cidr)
+        # The nodes serve DNS in the IP family of the first pod range, so prefer a Service range of that
+        # family.
+        preferred_networks = [
             each for each in ranges.services for pods in ranges.pods[:1] if each.version == pods.version
         ]
-        network = (*primary, *ranges.services)[0]
-        usual = str(network[_USUAL_OFFSET]) if network.num_addresses > _USUAL_OFFSET + 1 else ""
-        record = addresses.get("", usual)
-        is_free = record is None or holder_of(record) == key
-        await self._writes.create(key, dns_service(network.version, usual if is_free else ""))
+        network = (*preferred_networks, *ranges.services)[0]
+        conventional_ip = (
+            str(network[_CONVENTIONAL_OFFSET]) if network.num_addresses > _CONVENTIONAL_OFFSET + 1 else ""
+        )
+        allocation = addresses.get("", conventional_ip)
+        is_free = allocation is None or holder_of(allocation) == key
+        await self._writes.create(key, dns_service(network.version, conventional_ip if is_free else ""))
         return DONE

@@ -1,8 +1,15 @@
-"""The EndpointSlice controller: keeps the slices of Services current with their pods.
+"""The EndpointSlice controller: keeps the slices of each Service current with the Service's pods.
 
-It plans a whole Service only when the Service or a slice was changed by another. Otherwise it plans the pods
-that have changed. While the whole cluster has more such changes than a pace allows, those of each Service are
-gathered for a while, because every slice that is written goes to every node.
+`plans.endpoint_slices` computes the writes. A *full* plan reads all pods of a Service, and is needed only
+after the Service has changed or another client has written one of its slices. Otherwise an *incremental* plan
+reads only the pods that have changed.
+
+Every written slice is sent to every node, so slice writes have a cluster-wide rate limit. While it is
+exceeded, the pod changes of each Service are delayed for a few seconds and written as a batch.
+
+Two features of Orchestra also affect the slices. With scale to zero (`sleeping_workloads`), the endpoints of
+an idle workload are *withdrawn*, that is, marked as not ready while its pods still run. And when many nodes
+are lost at once, they are *cut off*: their pods count as not ready before the pods' statuses show it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -30,12 +37,12 @@ from orchestra.control.controllers.framework.writes import OwnWrites, run_in_bat
 from orchestra.control.controllers.network.plans import endpoint_slices
 from orchestra.control.controllers.network.plans.endpoint_slices import (
     EndpointsObserved,
-    balances_zones,
+    has_topology_aware_routing,
     is_managed,
-    keeps_slices,
-    pod_matters,
+    needs_managed_slices,
+    pod_change_affects_slices,
 )
-from orchestra.control.controllers.network.sleeping_workloads import Sleepers
+from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
@@ -45,67 +52,73 @@ from orchestra.pb import core, discovery
 from orchestra.store.informer import BY_NODE, Informer, latest
 
 if TYPE_CHECKING:
-    from orchestra.control.controllers.network.topology_hints import ZoneBalance
+    from orchestra.control.controllers.network.topology_hints import ZoneCapacities
 
-# The index of slices by namespace/name of their Service.
+# The name of the index of slices by `NAMESPACE/NAME` of their Service.
 BY_SERVICE = "service"
 
-# So many seconds' worth of writes may come at once before any change is gathered.
+# The burst size of the rate limit, in seconds of the sustained rate.
 _BURST_SECONDS: Final = 5
-# A change is gathered for at most this long after the Service's last write. A pod that stops serving is not
-# gathered at all, unless its node is one of many that are lost.
-_GATHER_NS: Final = 4 * NS_PER_SECOND
-_GATHER_LOST_NS: Final = NS_PER_SECOND
+# A pod change is delayed until at most this long after the Service's last write. The removal of a pod that
+# stops serving is not delayed, unless its node is cut off.
+_DELAY_NS_MAX: Final = 4 * NS_PER_SECOND
+# The same limit for the pods of a node that is cut off, is no longer cut off, or has changed its zone.
+_NODE_CHANGE_DELAY_NS_MAX: Final = NS_PER_SECOND
 
 
 @dataclass(slots=True)
-class _Progress:
-    """What has happened to a Service since its slices were last right. Times are monotonic."""
+class _PendingChanges:
+    """The changes to a Service's pods since its slices were last up to date. Times are monotonic."""
 
-    # The resource versions of the Service and its slices at that time, or None before it.
+    # The result of `_resource_versions` when the slices were last up to date. None forces a full plan.
     versions: dict[str, str] | None = None
-    # The pods that have changed, by uid. None stands for one that is gone or no longer selected.
+    # The pods that have changed, by uid. The value is None for a pod that is gone or no longer selected.
     changed: dict[str, core.Pod | None] = field(default_factory=dict)
+    # When the Service's slices were last written.
     written_ns: int = 0
-    # How long after that write the pace allows the next one, and how long the changes can wait.
-    rest_ns: int = 0
-    patience_ns: int = _GATHER_NS
+    # How long after `written_ns` the rate limit allows the next write.
+    rate_limit_delay_ns: int = 0
+    # How long after `written_ns` the most urgent of the changes has to be written, regardless of the limit.
+    delay_ns_max: int = _DELAY_NS_MAX
 
 
-def _versions(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> dict[str, str]:
+def _resource_versions(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> dict[str, str]:
+    """Returns the resourceVersion of each slice by its name, and that of the Service under the key ""."""
     return {"": service.metadata.resourceVersion} | {
         each.metadata.name: each.metadata.resourceVersion for each in slices
     }
 
 
-def _serves(slices: Iterable[discovery.EndpointSlice]) -> bool:
+def _has_ready_endpoint(slices: Iterable[discovery.EndpointSlice]) -> bool:
     return any(endpoint.conditions.ready for each in slices for endpoint in each.endpoints)
 
 
-def service_of(found: discovery.EndpointSlice) -> tuple[str, ...]:
-    """The values of a slice in the index BY_SERVICE."""
-    name = found.metadata.labels.get(endpoint_slices.SERVICE_NAME_LABEL, "")
-    return (f"{found.metadata.namespace}/{name}",) if name else ()
+def service_of(endpoint_slice: discovery.EndpointSlice) -> tuple[str, ...]:
+    """Returns `NAMESPACE/NAME` of the slice's Service, if any. This is the function of `BY_SERVICE`."""
+    name = endpoint_slice.metadata.labels.get(endpoint_slices.SERVICE_NAME_LABEL, "")
+    return (f"{endpoint_slice.metadata.namespace}/{name}",) if name else ()
 
 
 async def write_slices(
     writes: OwnWrites[Key], key: Key, plan: endpoint_slices.SlicesPlan
 ) -> list[discovery.EndpointSlice]:
-    """Carries out a plan, and returns the updated and the created slices."""
+    """Makes the writes of a plan, and returns the updated and the created slices."""
 
-    async def delete(found: discovery.EndpointSlice) -> None:
-        await unless_gone(writes.delete(key, found))
+    async def delete(endpoint_slice: discovery.EndpointSlice) -> None:
+        await unless_gone(writes.delete(key, endpoint_slice))
 
-    # Updates first: they take out stopping pods.
+    # Updates come first, because they remove the endpoints of stopping pods.
     updated = await run_in_batches([partial(writes.update, key, changed) for changed in plan.update])
-    await run_in_batches([partial(delete, found) for found in plan.delete])
+    await run_in_batches([partial(delete, endpoint_slice) for endpoint_slice in plan.delete])
     return updated + await run_in_batches([partial(writes.create, key, new) for new in plan.create])
 
 
-class EndpointsReconciler:
-    """Keeps the slices of every Service that selects pods."""
+class EndpointSlicesReconciler:
+    """Maintains the EndpointSlices of every Service that has a selector. The keys identify Services."""
 
-    def __init__(self, context: ControllerContext, sleepers: Sleepers, cut_off: CutOffNodes) -> None:
+    def __init__(
+        self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, cut_off_nodes: CutOffNodes
+    ) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._now_ns = context.clock.monotonic_ns
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
@@ -114,17 +127,21 @@ class EndpointsReconciler:
         self._slices = context.informers.of(ENDPOINT_SLICE)
         self._slices.add_index(BY_SERVICE, service_of)
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
-        self._progress: dict[Key, _Progress] = {}
-        self._pace = TokenBucketLimiter(context.settings.slice_writes_per_second, _BURST_SECONDS, _GATHER_NS)
-        self._lane = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
-        self._sleepers = sleepers
-        sleepers.on_service = self._plan_anew
-        self._cut_off = cut_off
-        cut_off.on_change = self._pods_changed_on
+        self._pending: dict[Key, _PendingChanges] = {}
+        self._rate_limiter = TokenBucketLimiter(
+            context.settings.slice_writes_per_second, _BURST_SECONDS, _DELAY_NS_MAX
+        )
+        # Postpones writes that are not urgent further, while very many pods in the cluster are changing.
+        self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
+        self._scale_to_zero_index = scale_to_zero_index
+        scale_to_zero_index.on_slices_outdated = self._queue_full_plan
+        self._cut_off_nodes = cut_off_nodes
+        cut_off_nodes.on_change = self._pods_changed_on
+        # The zone of each node that has one, by node name.
         self._zones: dict[str, str] = {}
         self._recorder = context.recorder("endpoint-slice-controller")
-        # It exists from the first Service on that asks for topology aware routing.
-        self._balance: ZoneBalance | None = None
+        # Created when the first Service asks for topology aware routing.
+        self._zone_capacities: ZoneCapacities | None = None
         nodes = self._nodes = context.informers.of(NODE)
         nodes.subscribe(self._node_changed)
         self._services.subscribe(self._service_changed)
@@ -134,60 +151,74 @@ class EndpointsReconciler:
             self._pods,
             self._slices,
             nodes,
-            *sleepers.informers,
+            *scale_to_zero_index.informers,
         )
 
     def all_keys(self) -> list[Key]:
-        """Every Service, and deleted ones whose slices are left."""
+        """Returns the keys of all Services, including deleted ones whose slices still exist."""
         keys = {key_of(service) for service in self._services.list()}
-        for found in self._slices.list():
-            if is_managed(found) and endpoint_slices.SERVICE_NAME_LABEL in found.metadata.labels:
+        for endpoint_slice in self._slices.list():
+            if (
+                is_managed(endpoint_slice)
+                and endpoint_slices.SERVICE_NAME_LABEL in endpoint_slice.metadata.labels
+            ):
                 keys.add(
-                    (found.metadata.namespace, found.metadata.labels[endpoint_slices.SERVICE_NAME_LABEL])
+                    (
+                        endpoint_slice.metadata.namespace,
+                        endpoint_slice.metadata.labels[endpoint_slices.SERVICE_NAME_LABEL],
+                    )
                 )
         return list(keys)
 
-    def _plan_anew(self, key: Key) -> None:
-        self._progress.pop(key, None)
-        self._lane.forget(key)
+    def _queue_full_plan(self, key: Key) -> None:
+        """Queues a Service for a full plan."""
+        self._pending.pop(key, None)
+        self._burst_throttle.forget(key)
         self.queue.add(key)
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         key = key_of(latest(old, new))
-        selecting = new if new is not None and keeps_slices(new) else None
+        selecting = new if new is not None and needs_managed_slices(new) else None
         self._selectors.set(key, NOTHING if selecting is None else selector_from_map(selecting.spec.selector))
-        if self._balance is not None and (selecting is None or not balances_zones(selecting)):
-            self._balance.forget(key)
-        self._plan_anew(key)
+        if self._zone_capacities is not None and (
+            selecting is None or not has_topology_aware_routing(selecting)
+        ):
+            self._zone_capacities.forget(key)
+        self._queue_full_plan(key)
 
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
-        for found in (old, new):
-            if found is not None and is_managed(found):
-                for service in service_of(found):
-                    self.queue.add((found.metadata.namespace, service.partition("/")[2]))
+        for endpoint_slice in (old, new):
+            if endpoint_slice is not None and is_managed(endpoint_slice):
+                for service in service_of(endpoint_slice):
+                    self.queue.add((endpoint_slice.metadata.namespace, service.partition("/")[2]))
 
     def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
-        if key not in self._progress:
+        """Handles a change of a pod that the Service with this key selects, or has selected until now."""
+        if key not in self._pending:
             self.queue.add(key)
-        elif pod_matters(old, new) and (pod := old if new is None else new) is not None:
-            served = old is not None and is_ready(old) and not is_deleting(old)
-            stops = served and (new is None or not is_ready(new) or is_deleting(new))
-            is_urgent = stops and pod.spec.nodeName not in self._cut_off
-            self._note(key, pod.metadata.uid, new, 0 if is_urgent else _GATHER_NS)
+        elif pod_change_affects_slices(old, new):
+            pod = latest(old, new)
+            was_serving = old is not None and is_ready(old) and not is_deleting(old)
+            stops_serving = was_serving and (new is None or not is_ready(new) or is_deleting(new))
+            is_urgent = stops_serving and pod.spec.nodeName not in self._cut_off_nodes
+            self._record_pod_change(key, pod.metadata.uid, new, 0 if is_urgent else _DELAY_NS_MAX)
 
     def _pods_changed_on(self, node: str) -> None:
+        """Treats all pods of a node as changed, after its zone or its being cut off has changed."""
         for pod in self._pods.by_index(BY_NODE, node):
             for key in self._selectors.keys_of(pod):
-                self._note(key, pod.metadata.uid, pod, _GATHER_LOST_NS)
+                self._record_pod_change(key, pod.metadata.uid, pod, _NODE_CHANGE_DELAY_NS_MAX)
 
-    def _note(self, key: Key, uid: str, pod: core.Pod | None, patience_ns: int) -> None:
-        progress = self._progress.get(key)
-        if progress is None or not progress.changed or patience_ns < progress.patience_ns:
+    def _record_pod_change(self, key: Key, uid: str, pod: core.Pod | None, delay_ns_max: int) -> None:
+        """Records a pod change, and queues the Service unless it is already due early enough."""
+        pending = self._pending.get(key)
+        if pending is None or not pending.changed or delay_ns_max < pending.delay_ns_max:
             self.queue.add(key)
-        if progress is not None:
-            progress.changed[uid], progress.patience_ns = pod, min(progress.patience_ns, patience_ns)
+        if pending is not None:
+            pending.changed[uid] = pod
+            pending.delay_ns_max = min(pending.delay_ns_max, delay_ns_max)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         name = latest(old, new).metadata.name
@@ -206,37 +237,48 @@ class EndpointsReconciler:
         if service is None:
             await write_slices(self._writes, key, endpoint_slices.SlicesPlan(delete=tuple(slices)))
             return DONE
-        if service.metadata.HasField("deletionTimestamp") or not keeps_slices(service):
+        if service.metadata.HasField("deletionTimestamp") or not needs_managed_slices(service):
             return DONE
-        progress = self._progress.setdefault(key, _Progress())
-        wakes = any(self._sleepers.behind(key))
-        versions = _versions(service, slices)
-        is_patch = progress.versions == versions
-        if is_patch and not progress.changed:
+        pending = self._pending.setdefault(key, _PendingChanges())
+        # The slices of a Service whose workload may scale to zero get a full plan, and are never delayed.
+        may_scale_to_zero = any(self._scale_to_zero_index.selected_by(key))
+        versions = _resource_versions(service, slices)
+        # Whether only pods have changed since the slices were last up to date.
+        has_only_pod_changes = pending.versions == versions
+        if has_only_pod_changes and not pending.changed:
             return DONE
-        due_ns = progress.written_ns + min(progress.rest_ns, progress.patience_ns)
-        if is_patch and not wakes and due_ns > self._now_ns():
+        due_ns = pending.written_ns + min(pending.rate_limit_delay_ns, pending.delay_ns_max)
+        if has_only_pod_changes and not may_scale_to_zero and due_ns > self._now_ns():
             return requeue_at(due_ns, self._now_ns())
-        can_wait = is_patch and not wakes and progress.patience_ns == _GATHER_NS and _serves(slices)
-        if can_wait and not self._lane.may_write(key):
+        can_wait = (
+            has_only_pod_changes
+            and not may_scale_to_zero
+            and pending.delay_ns_max == _DELAY_NS_MAX
+            and _has_ready_endpoint(slices)
+        )
+        if can_wait and not self._burst_throttle.may_write(key):
+            # The throttle queues the key again.
             return DONE
-        self._lane.forget(key)
-        changed = progress.changed
-        progress.versions = None
-        progress.changed = {}
-        progress.patience_ns = _GATHER_NS
-        is_partial = is_patch and not wakes and not balances_zones(service)
-        observed = self._observe(service, slices, changed if is_partial else None, wakes)
-        plan = await run_time_sliced(endpoint_slices.planning(observed))
+        self._burst_throttle.forget(key)
+        changed = pending.changed
+        # If a write below fails, `versions` stays None, and the retry makes a full plan.
+        pending.versions = None
+        pending.changed = {}
+        pending.delay_ns_max = _DELAY_NS_MAX
+        is_incremental = (
+            has_only_pod_changes and not may_scale_to_zero and not has_topology_aware_routing(service)
+        )
+        observed = self._observe(service, slices, changed if is_incremental else None, may_scale_to_zero)
+        plan = await run_time_sliced(endpoint_slices.plan_in_steps(observed))
         if count := len(plan.create) + len(plan.update) + len(plan.delete):
-            progress.written_ns = self._now_ns()
-            progress.rest_ns = self._pace.spend(progress.written_ns, count)
+            pending.written_ns = self._now_ns()
+            pending.rate_limit_delay_ns = self._rate_limiter.spend(pending.written_ns, count)
         written = await write_slices(self._writes, key, plan)
-        if self._balance is not None:
-            self._balance.report(service, plan.hint_problems)
-        for found in plan.delete:
-            del versions[found.metadata.name]
-        progress.versions = versions | _versions(service, written)
+        if self._zone_capacities is not None:
+            self._zone_capacities.report(service, plan.hint_problems)
+        for endpoint_slice in plan.delete:
+            del versions[endpoint_slice.metadata.name]
+        pending.versions = versions | _resource_versions(service, written)
         return ReconcileResult(cooldown_ns=cooldown_ns_for(sum(len(each.endpoints) for each in slices)))
 
     def _observe(
@@ -244,26 +286,35 @@ class EndpointsReconciler:
         service: core.Service,
         slices: Sequence[discovery.EndpointSlice],
         changed: dict[str, core.Pod | None] | None,
-        wakes: bool,
+        may_scale_to_zero: bool,
     ) -> EndpointsObserved:
+        """Collects the inputs of the plan. `changed` is None for a full plan."""
         pods: Iterable[core.Pod]
         if changed is None:
             pods = self._selectors.pods(key_of(service))
         else:
             pods = [pod for pod in changed.values() if pod is not None]
         withdrawn: set[str] = set()
-        # The names of a headless Service lead to pods for as long as they run.
-        if wakes and service.spec.clusterIP != "None":
+        # Endpoints of a headless Service are never withdrawn: its DNS names resolve as long as the pods run.
+        if may_scale_to_zero and service.spec.clusterIP != "None":
             pods = list(pods)
-            withdrawn = {pod.metadata.uid for pod in pods if self._sleepers.is_withdrawn(pod)}
-        zone_cpus = self._zone_cpus(service) if balances_zones(service) else None
+            withdrawn = {pod.metadata.uid for pod in pods if self._scale_to_zero_index.is_withdrawn(pod)}
+        zone_cpus = self._zone_cpus(service) if has_topology_aware_routing(service) else None
         return EndpointsObserved(
-            service, pods, slices, self._zones, wakes, withdrawn, self._cut_off, changed, zone_cpus
+            service,
+            pods,
+            slices,
+            self._zones,
+            may_scale_to_zero,
+            withdrawn,
+            self._cut_off_nodes,
+            changed,
+            zone_cpus,
         )
 
     def _zone_cpus(self, service: core.Service) -> dict[str, int] | None:
-        if self._balance is None:
-            from orchestra.control.controllers.network.topology_hints import ZoneBalance
+        if self._zone_capacities is None:
+            from orchestra.control.controllers.network.topology_hints import ZoneCapacities
 
-            self._balance = ZoneBalance(self._nodes, self._recorder, self._plan_anew)
-        return self._balance.zone_cpus(service)
+            self._zone_capacities = ZoneCapacities(self._nodes, self._recorder, self._queue_full_plan)
+        return self._zone_capacities.zone_cpus(service)

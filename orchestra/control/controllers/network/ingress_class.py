@@ -1,4 +1,7 @@
-"""Keeps the IngressClass `orchestra`, which is the default class while no other one is."""
+"""Maintains the built-in IngressClass `orchestra`, whose Ingresses Orchestra's own proxy serves.
+
+It is marked as the default class, unless another IngressClass is the default or a user has disabled it.
+"""
 
 import contextlib
 from typing import Final
@@ -18,7 +21,7 @@ _BUILT_IN: Final = networking.IngressClass(
 
 
 class IngressClassReconciler:
-    """Creates the class when it is missing. A user's "false" in its default annotation stays."""
+    """Creates the class when it is missing. If a user sets its default annotation to "false", that stays."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -28,23 +31,26 @@ class IngressClassReconciler:
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:
-        """The name of the class."""
+        """Returns the only key, which is the name of the class."""
         return [classes.OWN_CLASS]
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Creates the class, or gives or takes its default annotation."""
-        found = self._classes.get("", key)
-        wanted = copy_of(_BUILT_IN if found is None else found)
+        """Creates the class, or adds or removes its default annotation."""
+        existing = self._classes.get("", key)
+        wanted = copy_of(_BUILT_IN if existing is None else existing)
         if wanted.spec.controller != classes.CONTROLLER:
+            # A user has created a class of this name for another ingress controller.
             return DONE
-        has_rival = any(classes.is_default(each) for each in self._classes.list() if each is not found)
-        if not has_rival and classes.is_served(wanted):
+        has_other_default = any(
+            classes.is_default(each) for each in self._classes.list() if each is not existing
+        )
+        if not has_other_default and classes.is_served(wanted):
             wanted.metadata.annotations.setdefault(classes.DEFAULT_ANNOTATION, "true")
         elif classes.is_default(wanted):
             del wanted.metadata.annotations[classes.DEFAULT_ANNOTATION]
-        if found is None:
+        if existing is None:
             with contextlib.suppress(AlreadyExists):
                 await self._objects.create(wanted)
-        elif wanted != found:
+        elif wanted != existing:
             await self._objects.update(wanted)
         return DONE

@@ -1,4 +1,8 @@
-"""Keeps the Service `kubernetes` in the namespace `default`, which leads to the masters' API."""
+"""Maintains the Service `kubernetes` in the namespace `default_cidr`, through which pods reach the API.
+
+Its Endpoints list the running masters, as kube-apiserver's endpoint reconciler does. In this module,
+`API_SERVICE` is the namespace and the name of this Service. It has nothing to do with the kind APIService.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 
@@ -19,14 +23,14 @@ from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core, meta
 from orchestra.store.informer import latest
 
-# Returns the IP address and the port of each master that answers.
+# A function that returns the IP address and the API port of each reachable master.
 ApiEndpoints = Callable[[], Awaitable[Sequence[tuple[str, int]]]]
 
 _LABELS = {"component": "apiserver", "provider": "kubernetes"}
 _PORT_NAME = "https"
 _PORT = 443
-# The controller polls, because no object changes when a master comes or goes.
-_AGAIN = ReconcileResult(NS_PER_SECOND)
+# The controller polls every second, because no object changes when a master starts or stops.
+_POLL_AGAIN = ReconcileResult(NS_PER_SECOND)
 
 
 def _metadata() -> meta.ObjectMeta:
@@ -34,17 +38,20 @@ def _metadata() -> meta.ObjectMeta:
 
 
 def _subsets(masters: Sequence[tuple[str, int]]) -> list[core.EndpointSubset]:
+    """Groups the masters' addresses by their port."""
     return [
         core.EndpointSubset(
-            addresses=[core.EndpointAddress(ip=ip) for ip, own in sorted(set(masters)) if own == port],
+            addresses=[
+                core.EndpointAddress(ip=ip) for ip, master_port in sorted(set(masters)) if master_port == port
+            ],
             ports=[core.EndpointPort(name=_PORT_NAME, port=port, protocol="TCP")],
         )
         for port in sorted({port for _, port in masters})
     ]
 
 
-class ApiServiceReconciler:
-    """Writes the Service and its Endpoints. The Endpoints controller mirrors those into slices."""
+class KubernetesServiceReconciler:
+    """Writes the Service and its Endpoints. `endpoints_mirroring` derives the EndpointSlice from them."""
 
     def __init__(self, context: ControllerContext, masters: ApiEndpoints) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -64,6 +71,7 @@ class ApiServiceReconciler:
         return [API_SERVICE]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        # The Service or its Endpoints, the default ServiceCIDR, or the namespace `default_cidr`.
         if key_of(latest(old, new)) in (API_SERVICE, ("", KUBERNETES), ("", API_SERVICE[0])):
             self.queue.add(API_SERVICE)
 
@@ -72,24 +80,28 @@ class ApiServiceReconciler:
         services, endpoints, cidrs, namespaces = self.informers
         masters = await self._masters()
         await self._writes.wait_until_cached(key, services, endpoints)
-        default = cidrs.get("", KUBERNETES)
+        default_cidr = cidrs.get("", KUBERNETES)
         service = services.get(*key)
-        found = endpoints.get(*key)
-        if default is None or namespaces.get("", key[0]) is None or not masters:
-            return _AGAIN
-        address = str(ranges_of(default).api_address)
+        existing_endpoints = endpoints.get(*key)
+        if default_cidr is None or namespaces.get("", key[0]) is None or not masters:
+            return _POLL_AGAIN
+        address = str(ranges_of(default_cidr).api_address)
         if service is None:
-            port = core.ServicePort(name=_PORT_NAME, port=_PORT, targetPort=intstr.of(min(masters)[1]))
+            _, target_port = min(masters)
+            port = core.ServicePort(name=_PORT_NAME, port=_PORT, targetPort=intstr.of(target_port))
             spec = core.ServiceSpec(clusterIP=address, ports=[port])
             await self._writes.create(key, core.Service(metadata=_metadata(), spec=spec))
         elif service.spec.selector or not _LABELS.items() <= dict(service.metadata.labels).items():
-            # This Service is a user's own and stays as it is: version 0.3.0 did not reserve the name.
+            # A user created this Service, since Orchestra 0.3.0 did not reserve the name. Leave it unchanged.
             return DONE
         elif service.spec.clusterIP != address:
+            # The Service range has changed. A cluster IP is immutable, so the next reconcile recreates it.
             await self._writes.delete(key, service)
         wanted = core.Endpoints(
-            metadata=_metadata() if found is None else found.metadata, subsets=_subsets(masters)
+            metadata=_metadata() if existing_endpoints is None else existing_endpoints.metadata,
+            subsets=_subsets(masters),
         )
-        if wanted != found:
-            await (self._writes.create if found is None else self._writes.update)(key, wanted)
-        return _AGAIN
+        if wanted != existing_endpoints:
+            write = self._writes.create if existing_endpoints is None else self._writes.update
+            await write(key, wanted)
+        return _POLL_AGAIN

@@ -1,7 +1,12 @@
-"""The load balancer controller: gives Services of type LoadBalancer addresses of the cluster's pool.
+"""The load balancer controller: assigns IP addresses to Services of type LoadBalancer.
 
-An address is taken while a Service has it in its status, so none can leak. The agents announce it.
-A Service that another controller has given an address, such as MetalLB or a cloud's, is left alone.
+The addresses come from the *pool* that the masters' flag `--load-balancer-pool` sets, and that is stored in
+an annotation of the default ServiceCIDR. The nodes' agents announce them on the local network. An address is
+allocated exactly as long as a Service has it in its status, so no address can leak.
+
+When the pool changes, its previous ranges are stored as the *former pool* until all Services have been moved
+out of them. A Service with an address outside both pools belongs to another controller, such as MetalLB or a
+cloud provider's, and is left alone.
 """
 
 from collections.abc import Sequence
@@ -19,10 +24,10 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.network.plans.load_balancers import (
     PoolObserved,
     has_foreign_ingress,
-    ingress_of,
-    is_ours,
+    ingress_addresses,
     is_within,
-    parsed,
+    needs_pool_address,
+    parse_addresses,
     plan,
 )
 from orchestra.objects.copying import copy_of
@@ -30,56 +35,65 @@ from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, Api
 from orchestra.objects.network.ranges import FORMER_POOL, KUBERNETES, Address, Span, parse_pool, ranges_of
 from orchestra.pb import core, networking
 
-_BY_ADDRESS = "outer address"
-_BY_WISH = "wished address"
-# The key under which the former pool is forgotten. No Service has it, because it has no namespace.
+# The index of Services by their load balancer and external IPs, and of nodes by their addresses.
+_BY_ADDRESS = "external address"
+# The index of Services by their spec.loadBalancerIP.
+_BY_REQUESTED_ADDRESS = "requested address"
+# The key of the default ServiceCIDR. It is also the queue key for removing the former pool, and cannot
+# collide with the key of a Service, because its namespace is empty.
 _POOL_KEY = ("", KUBERNETES)
 _NO_POOL = "The cluster has no addresses for load balancers: start a master with --load-balancer-pool"
 
 
-def _outer(service: core.Service) -> list[str]:
-    return [str(each) for each in (*ingress_of(service), *parsed(service.spec.externalIPs))]
+def _external_addresses(service: core.Service) -> list[str]:
+    return [str(each) for each in (*ingress_addresses(service), *parse_addresses(service.spec.externalIPs))]
 
 
-def _wished(service: core.Service) -> list[str]:
-    return [str(each) for each in parsed([service.spec.loadBalancerIP]) if is_ours(service)]
+def _requested_addresses(service: core.Service) -> list[str]:
+    return [
+        str(each) for each in parse_addresses([service.spec.loadBalancerIP]) if needs_pool_address(service)
+    ]
 
 
-def _mentioned(service: core.Service | None) -> set[str]:
-    return set() if service is None else {*_outer(service), *_wished(service)}
+def _used_or_requested_addresses(service: core.Service | None) -> set[str]:
+    return set() if service is None else {*_external_addresses(service), *_requested_addresses(service)}
 
 
 class LoadBalancersReconciler:
-    """Assigns pool addresses to Services. None is given twice, because a chosen one is held at once."""
+    """Assigns pool addresses to Services.
+
+    Concurrent reconciles never assign the same address, because it is reserved in memory before the write.
+    """
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
-        # The Service of each address that is chosen, until the cache shows the write or that has failed.
-        self._chosen: dict[Address, Key] = {}
+        # The Service for which each address is reserved, until the cache shows the write or the write fails.
+        self._reserved: dict[Address, Key] = {}
         self._recorder = context.recorder("service-controller")
         self._services = context.informers.of(SERVICE)
         self._nodes = context.informers.of(NODE)
-        self._records = context.informers.of(IP_ADDRESS)
+        self._ip_addresses = context.informers.of(IP_ADDRESS)
         self._cidrs = context.informers.of(SERVICE_CIDR)
-        self.informers = (self._services, self._nodes, self._records, self._cidrs)
+        self.informers = (self._services, self._nodes, self._ip_addresses, self._cidrs)
+        # The ranges of the pool and of the former pool, each as its first and its last address.
         self._spans: list[Span] = []
-        # The addresses that were in the pool, and that Services may still have.
         self._former_spans: list[Span] = []
-        self._last: dict[int, Address] = {}
-        # Why each Service lacks an address, as its last event says.
+        # The address that was assigned last, by IP version.
+        self._last_assigned: dict[int, Address] = {}
+        # The Services that lack an address, each with the reason that its last event reported.
         self._pending: dict[Key, str] = {}
-        self._services.add_index(_BY_ADDRESS, _outer)
-        self._services.add_index(_BY_WISH, _wished)
+        self._services.add_index(_BY_ADDRESS, _external_addresses)
+        self._services.add_index(_BY_REQUESTED_ADDRESS, _requested_addresses)
         self._nodes.add_index(_BY_ADDRESS, lambda node: [each.address for each in node.status.addresses])
         self._services.subscribe(self._service_changed)
-        self._nodes.subscribe(self._user_changed)
-        self._records.subscribe(self._user_changed)
+        self._nodes.subscribe(self._node_or_ip_address_changed)
+        self._ip_addresses.subscribe(self._node_or_ip_address_changed)
         self._cidrs.subscribe(self._pool_changed)
 
     def all_keys(self) -> list[Key]:
-        """Every Service that is to have an address, and the former pool if there is one."""
-        keys = [key_of(service) for service in self._services.list() if is_ours(service)]
+        """Returns the keys of the Services that need a pool address, and `_POOL_KEY` for a former pool."""
+        keys = [key_of(service) for service in self._services.list() if needs_pool_address(service)]
         return [*keys, _POOL_KEY] if self._former_spans else keys
 
     def _pool_changed(self, old: networking.ServiceCIDR | None, new: networking.ServiceCIDR | None) -> None:
@@ -90,103 +104,116 @@ class LoadBalancersReconciler:
                 self.queue.add(key)
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
-        if new is not None and is_ours(new):
+        if new is not None and needs_pool_address(new):
             self.queue.add(key_of(new))
         elif old is not None:
             self._pending.pop(key_of(old), None)
-        if _mentioned(old) - _mentioned(new):
+        if _used_or_requested_addresses(old) - _used_or_requested_addresses(new):
+            # An address has become free.
             self._retry_pending()
             if self._former_spans:
                 self.queue.add(_POOL_KEY)
 
-    def _user_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _node_or_ip_address_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        """Handles a change of a Node or an IPAddress, whose deletion may free an address of the pool."""
         if new is None:
             self._retry_pending()
 
     def _retry_pending(self) -> None:
-        for key in self._pending if self._spans else ():
-            self.queue.add(key)
+        if self._spans:
+            for key in self._pending:
+                self.queue.add(key)
 
-    def _user_of(self, service: core.Service, address: Address) -> str:
-        """Returns a description of what else uses an address, or "" if the Service may have it.
+    def _other_user_of(self, service: core.Service, address: Address) -> str:
+        """Describes the other object that uses an address. Returns "" if the Service may have the address.
 
-        A Service that has the address already loses it only to another Service that has it in its status too.
-        Of those two, the one that was written later gives way.
+        A Service that already has the address loses it only to another Service that also has it in its
+        status. Of these two, the Service that was written earlier keeps it.
         """
         text = str(address)
-        has_it = address in ingress_of(service)
+        has_address = address in ingress_addresses(service)
         for other in self._services.by_index(_BY_ADDRESS, text):
             is_earlier = int(other.metadata.resourceVersion) < int(service.metadata.resourceVersion)
-            if other is not service and (not has_it or (is_earlier and address in ingress_of(other))):
+            if other is not service and (
+                not has_address or (is_earlier and address in ingress_addresses(other))
+            ):
                 return f"service {name_of(other)}"
-        if has_it:
+        if has_address:
             return ""
-        if (chosen_for := self._chosen.get(address, key_of(service))) != key_of(service):
-            return f"service {'/'.join(chosen_for)}"
+        reserved_for = self._reserved.get(address, key_of(service))
+        if reserved_for != key_of(service):
+            return f"service {'/'.join(reserved_for)}"
         if nodes := self._nodes.by_index(_BY_ADDRESS, text):
             return f"node {name_of(nodes[0])}"
-        return "an IPAddress object" if self._records.get("", text) is not None else ""
+        return "an IPAddress object" if self._ip_addresses.get("", text) is not None else ""
 
-    def _is_wished(self, address: Address) -> bool:
-        return bool(self._services.by_index(_BY_WISH, str(address)))
+    def _is_requested(self, address: Address) -> bool:
+        return bool(self._services.by_index(_BY_REQUESTED_ADDRESS, str(address)))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Writes the Service's addresses to its status, or says why it has none."""
+        """Writes the Service's addresses to its status, or records an event about why it has none."""
         if key == _POOL_KEY:
             await self._forget_former_pool()
             return DONE
         service = self._services.get(*key)
-        if service is None or not is_ours(service) or not service.spec.ipFamilies:
+        if service is None or not needs_pool_address(service) or not service.spec.ipFamilies:
             return DONE
         if not self._spans or has_foreign_ingress(service, [*self._spans, *self._former_spans]):
-            self._explain(service, "" if service.status.loadBalancer.ingress else _NO_POOL)
+            self._set_pending_reason(service, "" if service.status.loadBalancer.ingress else _NO_POOL)
             return DONE
-        pool = PoolObserved(self._spans, partial(self._user_of, service), self._is_wished, self._last)
+        pool = PoolObserved(
+            self._spans, partial(self._other_user_of, service), self._is_requested, self._last_assigned
+        )
         addresses, why = plan(service, pool)
-        self._explain(service, why)
-        if addresses != (held := ingress_of(service)):
+        self._set_pending_reason(service, why)
+        current = ingress_addresses(service)
+        if addresses != current:
             status = copy_of(service.status)
             status.ClearField("loadBalancer")
             for address in addresses:
                 status.loadBalancer.ingress.add(ip=str(address), ipMode="VIP")
-            await self._write(service, status, [each for each in addresses if each not in held])
+            await self._write(service, status, [each for each in addresses if each not in current])
         return DONE
 
     async def _forget_former_pool(self) -> None:
-        """Removes the record of the former pool, unless a Service has yet to be moved out of it."""
-        default = self._cidrs.get(*_POOL_KEY)
-        if default is None or FORMER_POOL not in default.metadata.annotations:
+        """Removes the annotation with the former pool, unless a Service still has to leave that pool."""
+        default_cidr = self._cidrs.get(*_POOL_KEY)
+        if default_cidr is None or FORMER_POOL not in default_cidr.metadata.annotations:
             return
         if self._spans and any(map(self._has_to_move, self._services.list())):
             return
-        wanted = copy_of(default)
+        wanted = copy_of(default_cidr)
         del wanted.metadata.annotations[FORMER_POOL]
         await self._objects.update(wanted)
 
     def _has_to_move(self, service: core.Service) -> bool:
-        if not is_ours(service) or has_foreign_ingress(service, [*self._spans, *self._former_spans]):
+        if not needs_pool_address(service) or has_foreign_ingress(
+            service, [*self._spans, *self._former_spans]
+        ):
             return False
-        return not all(is_within(each, self._spans) for each in ingress_of(service))
+        return not all(is_within(each, self._spans) for each in ingress_addresses(service))
 
     async def _write(self, service: core.Service, status: core.ServiceStatus, new: Sequence[Address]) -> None:
-        self._chosen.update(dict.fromkeys(new, key_of(service)))
+        """Writes a Service's status. The `new` addresses stay reserved until the cache shows the write."""
+        self._reserved.update(dict.fromkeys(new, key_of(service)))
         try:
-            # The write carries the resourceVersion, because the Service may have another type by now.
+            # The write is conditional on the resourceVersion, because the Service's type may have changed.
             wanted = core.Service(metadata=service.metadata, status=status)
             written = await self._objects.update(wanted, subresource="status")
             for address in new:
-                self._last[address.version] = address
+                self._last_assigned[address.version] = address
                 self._recorder.record(service, "Normal", "IPAllocated", f"Assigned the address {address}")
             await self._services.wait_revision(int(written.metadata.resourceVersion))
         except ApiError:
-            # Another Service may have been turned away from these addresses.
+            # Another Service may have been refused these addresses while they were reserved.
             self._retry_pending()
             raise
         finally:
             for address in new:
-                del self._chosen[address]
+                del self._reserved[address]
 
-    def _explain(self, service: core.Service, why: str) -> None:
+    def _set_pending_reason(self, service: core.Service, why: str) -> None:
+        """Records why a Service lacks an address, with an event if the reason is new. "" clears it."""
         key = key_of(service)
         if not why:
             self._pending.pop(key, None)

@@ -1,4 +1,13 @@
-"""The workloads that may sleep, and the Services that lead to them."""
+"""An index of the workloads that use scale to zero, and of the Services that select them.
+
+With Orchestra's scale to zero (docs/scale-to-zero.md), an annotated workload *sleeps*, that is, has zero
+replicas, once its Services have been idle for a while. The nodes then hold each new connection, and the
+workload *wakes*: it gets its replicas back. Just before it sleeps, its endpoints are *withdrawn*: they are
+marked as not ready while the pods still run, so that no connection reaches a pod that is about to stop.
+
+The scale-to-zero controller (`controllers.scale_to_zero`) decides about each workload. The EndpointSlice
+controller and the APIService availability controller read this index too.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
@@ -9,7 +18,7 @@ from functools import partial
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.framework.contract import Key, key_of
-from orchestra.control.controllers.network.plans.endpoint_slices import keeps_slices
+from orchestra.control.controllers.network.plans.endpoint_slices import needs_managed_slices
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.objects.kinds import (
@@ -29,140 +38,146 @@ from orchestra.store.informer import Informer, Informers
 
 
 @dataclass(slots=True)
-class Sleeper:
-    """A workload that sleeps or may do so."""
+class ScaleToZeroEntry:
+    """The index's entry for one workload that sleeps or is annotated to sleep when idle."""
 
     kind: Kind
     workload: ScalableObject
-    # The Services that select its template, by name, and whether each has an address.
+    # The Services that select its pod template, by name. The value is False for a headless Service.
     services: dict[str, bool] = field(default_factory=dict)
-    # A connection waits for it, and the controller has not yet dealt with that.
-    is_wanted: bool = False
-    # Its pods still run, but their endpoints are withdrawn, so that new connections are held.
-    is_dozing: bool = False
+    # Whether a connection or a request was reported that the scale-to-zero controller has not handled yet.
+    has_pending_use: bool = False
+    # Whether its endpoints are withdrawn, because it is about to sleep.
+    are_endpoints_withdrawn: bool = False
 
 
 def idle_ns_of(kind: Kind, workload: ScalableObject) -> int:
-    """The idle time after which a workload is to sleep, or 0 if it is not to."""
+    """Returns the idle time after which a workload should sleep, or 0 if it should never sleep."""
     text = workload.metadata.annotations.get(SLEEP_AFTER)
-    # A Deployment copies its annotations to its ReplicaSets.
+    # A Deployment copies its annotations to its ReplicaSets, which must not sleep on their own.
     if text is None or (kind in (REPLICA_SET, REPLICATION_CONTROLLER) and controller_of(workload.metadata)):
         return 0
-    # Earlier versions have stored any text.
+    # Earlier releases stored the annotation without validating it.
     with suppress(ValueError):
         return max(0, parse_idle_ns(text))
     return 0
 
 
 def _selects(service: core.Service, labels: Mapping[str, str]) -> bool:
-    return keeps_slices(service) and all(labels.get(k) == v for k, v in service.spec.selector.items())
+    return needs_managed_slices(service) and all(labels.get(k) == v for k, v in service.spec.selector.items())
 
 
-class Sleepers:
-    """An index that follows the caches. The controllers of endpoints and of sleep share it.
+class ScaleToZeroIndex:
+    """The workloads that sleep or may sleep. Informer handlers keep it current.
 
-    Bound: one entry for each such workload, and for each of its Services.
+    Its memory is bounded by one entry for each such workload, and one for each of that workload's Services.
     """
 
     def __init__(self, informers: Informers, queue: WorkQueue[str]) -> None:
-        # The uids of the workloads that the controller has to look at.
+        # The work queue of the scale-to-zero controller. Its keys are the uids of workloads.
         self.queue = queue
-        self.by_uid: dict[str, Sleeper] = {}
-        # It is set when the cluster first has a sleeper.
-        self.used = asyncio.Event()
-        # It is called with each Service whose slices have to change because of a sleeper.
-        self.on_service: Callable[[Key], None] = lambda key: None
-        self._by_namespace: dict[str, dict[str, Sleeper]] = {}
-        self._by_service: dict[Key, dict[str, Sleeper]] = {}
+        self.by_uid: dict[str, ScaleToZeroEntry] = {}
+        # Set when the first workload is added, and never cleared.
+        self.has_workloads = asyncio.Event()
+        # The EndpointSlice controller sets this. It is called with each Service whose slices may have to
+        # change.
+        self.on_slices_outdated: Callable[[Key], None] = lambda key: None
+        # In both of these, the inner key is the workload's uid.
+        self._by_namespace: dict[str, dict[str, ScaleToZeroEntry]] = {}
+        self._by_service: dict[Key, dict[str, ScaleToZeroEntry]] = {}
         self._services = informers.of(SERVICE)
-        self._sets = informers.of(REPLICA_SET)
+        self._replica_sets = informers.of(REPLICA_SET)
         self._pods = informers.of(POD)
         self.informers: tuple[Informer, ...] = (self._services, *map(informers.of, SLEEPING_KINDS))
         self._services.subscribe(self._service_changed)
         for kind in SLEEPING_KINDS:
             informers.of(kind).subscribe(partial(self._workload_changed, kind))
 
-    def behind(self, service: Key) -> Iterable[Sleeper]:
-        """The sleepers whose templates a Service selects."""
+    def selected_by(self, service: Key) -> Iterable[ScaleToZeroEntry]:
+        """Returns the entries of the workloads whose pod templates a Service selects."""
         return self._by_service.get(service, {}).values()
 
-    def of_pod(self, pod: ApiObject) -> Sleeper | None:
-        """The sleeper that controls a pod, itself or through a ReplicaSet."""
+    def owner_of_pod(self, pod: ApiObject) -> ScaleToZeroEntry | None:
+        """Returns the entry of the workload that controls a pod, directly or through a ReplicaSet."""
         owner = controller_of(pod.metadata) if self.by_uid else None
         if owner is not None and owner.uid not in self.by_uid and owner.kind == REPLICA_SET.kind:
-            found = self._sets.get(pod.metadata.namespace, owner.name)
-            owner = None if found is None else controller_of(found.metadata)
+            replica_set = self._replica_sets.get(pod.metadata.namespace, owner.name)
+            owner = None if replica_set is None else controller_of(replica_set.metadata)
         return None if owner is None else self.by_uid.get(owner.uid)
 
     def is_withdrawn(self, pod: core.Pod) -> bool:
-        """Whether a pod must get no new connection, because it is a sleeper's and stops or is about to."""
-        sleeper = self.of_pod(pod)
-        if sleeper is None:
+        """Whether a pod of an indexed workload must get no new connection, because it stops or soon will."""
+        entry = self.owner_of_pod(pod)
+        if entry is None:
             return False
-        return sleeper.is_dozing or is_deleting(pod) or bool(waking_replicas(sleeper.workload))
+        return entry.are_endpoints_withdrawn or is_deleting(pod) or bool(waking_replicas(entry.workload))
 
-    def event_subject(self, obj: ApiObject) -> str:
-        """The limits that an event about an object counts against, if it belongs to a sleeper, or "".
+    def event_rate_limit_group(self, obj: ApiObject) -> str:
+        """Returns the name of the rate limit for events about an indexed workload or its pods, or else "".
 
-        Each cycle makes new pods, whose events would pile up, and those of the workload would hide warnings.
+        All pods of the workload share one limit, because each wake creates new pods, whose events would pile
+        up. The workload has a separate limit, so that its routine events do not crowd out warnings.
         """
         kind = kind_of(obj)
         metadata = obj.metadata
         if not self.by_uid or kind not in (POD, *SLEEPING_KINDS):
             return ""
         pod = self._pods.get(metadata.namespace, metadata.name) if kind is POD else None
-        sleeper = self.by_uid.get(metadata.uid) or self.of_pod(obj if pod is None else pod)
-        return "" if sleeper is None else f"{sleeper.workload.metadata.uid}/{kind.plural}"
+        entry = self.by_uid.get(metadata.uid) or self.owner_of_pod(obj if pod is None else pod)
+        return "" if entry is None else f"{entry.workload.metadata.uid}/{kind.plural}"
 
-    def want(self, used: str) -> None:
-        """Notes a use of the Service NAMESPACE/NAME, or of the workload with this uid."""
-        namespace, _, name = used.partition("/")
-        for sleeper in (self.by_uid[used],) if used in self.by_uid else self.behind((namespace, name)):
-            sleeper.is_wanted = True
-            self.queue.add(sleeper.workload.metadata.uid)
+    def record_use(self, target: str) -> None:
+        """Records a use of a Service, given as `NAMESPACE/NAME`, or of a workload, given by its uid."""
+        namespace, _, name = target.partition("/")
+        entries = (self.by_uid[target],) if target in self.by_uid else self.selected_by((namespace, name))
+        for entry in entries:
+            entry.has_pending_use = True
+            self.queue.add(entry.workload.metadata.uid)
 
-    def set_dozing(self, sleeper: Sleeper, is_dozing: bool) -> None:
-        """Withdraws the endpoints of a sleeper's pods, or restores them."""
-        if sleeper.is_dozing != is_dozing:
-            sleeper.is_dozing = is_dozing
-            self._touch_services(sleeper)
+    def set_endpoints_withdrawn(self, entry: ScaleToZeroEntry, are_endpoints_withdrawn: bool) -> None:
+        """Withdraws the endpoints of a workload's pods, or restores them."""
+        if entry.are_endpoints_withdrawn != are_endpoints_withdrawn:
+            entry.are_endpoints_withdrawn = are_endpoints_withdrawn
+            self._mark_slices_outdated(entry)
 
-    def _touch_services(self, sleeper: Sleeper) -> None:
-        for name in sleeper.services:
-            self.on_service((sleeper.workload.metadata.namespace, name))
+    def _mark_slices_outdated(self, entry: ScaleToZeroEntry) -> None:
+        for name in entry.services:
+            self.on_slices_outdated((entry.workload.metadata.namespace, name))
 
     def _workload_changed(self, kind: Kind, old: ScalableObject | None, new: ScalableObject | None) -> None:
+        # `waking_replicas` is nonzero exactly while a workload sleeps. A workload that a user has scaled to
+        # zero is not indexed, so no connection wakes it.
         may_sleep = (
             new is not None
             and (waking_replicas(new) or (new.spec.replicas and idle_ns_of(kind, new)))
             and not new.metadata.HasField("deletionTimestamp")
         )
-        sleeper = None if old is None else self.by_uid.get(old.metadata.uid)
+        entry = None if old is None else self.by_uid.get(old.metadata.uid)
         if new is not None and may_sleep:
-            self._keep(sleeper or Sleeper(kind, new), new)
-        elif sleeper is not None:
-            self._drop(sleeper)
+            self._add_or_update(entry or ScaleToZeroEntry(kind, new), new)
+        elif entry is not None:
+            self._remove(entry)
 
-    def _keep(self, sleeper: Sleeper, new: ScalableObject) -> None:
-        old = sleeper.workload
+    def _add_or_update(self, entry: ScaleToZeroEntry, new: ScalableObject) -> None:
+        old = entry.workload
         uid = new.metadata.uid
         namespace = new.metadata.namespace
-        sleeper.workload = new
+        entry.workload = new
         labels = new.spec.template.metadata.labels
         if uid not in self.by_uid or labels != old.spec.template.metadata.labels:
-            self.by_uid[uid] = self._by_namespace.setdefault(namespace, {})[uid] = sleeper
+            self.by_uid[uid] = self._by_namespace.setdefault(namespace, {})[uid] = entry
             for service in self._services.list(namespace):
-                self._link(sleeper, service, _selects(service, labels))
+                self._link(entry, service, _selects(service, labels))
         if waking_replicas(old) != waking_replicas(new):
-            self._touch_services(sleeper)
+            self._mark_slices_outdated(entry)
         self.queue.add(uid)
-        self.used.set()
+        self.has_workloads.set()
 
-    def _drop(self, sleeper: Sleeper) -> None:
-        uid = sleeper.workload.metadata.uid
-        namespace = sleeper.workload.metadata.namespace
-        for name in tuple(sleeper.services):
-            self._unlink(sleeper, (namespace, name))
+    def _remove(self, entry: ScaleToZeroEntry) -> None:
+        uid = entry.workload.metadata.uid
+        namespace = entry.workload.metadata.namespace
+        for name in tuple(entry.services):
+            self._unlink(entry, (namespace, name))
         del self.by_uid[uid], self._by_namespace[namespace][uid]
         if not self._by_namespace[namespace]:
             del self._by_namespace[namespace]
@@ -170,29 +185,30 @@ class Sleepers:
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         if new is None and old is not None:
-            for sleeper in tuple(self.behind(key_of(old))):
-                self._unlink(sleeper, key_of(old))
+            for entry in tuple(self.selected_by(key_of(old))):
+                self._unlink(entry, key_of(old))
         elif new is not None and (old is None or old.spec != new.spec):
-            for sleeper in self._by_namespace.get(new.metadata.namespace, {}).values():
-                self._link(sleeper, new, _selects(new, sleeper.workload.spec.template.metadata.labels))
+            for entry in self._by_namespace.get(new.metadata.namespace, {}).values():
+                self._link(entry, new, _selects(new, entry.workload.spec.template.metadata.labels))
 
-    def _link(self, sleeper: Sleeper, service: core.Service, is_selected: bool) -> None:
+    def _link(self, entry: ScaleToZeroEntry, service: core.Service, is_selected: bool) -> None:
+        """Adds, updates or removes the link between a workload and a Service."""
         key = key_of(service)
-        has_address = service.spec.clusterIP != "None"
+        has_cluster_ip = service.spec.clusterIP != "None"
         if not is_selected:
-            self._unlink(sleeper, key)
-        elif sleeper.services.get(key[1]) != has_address:
-            sleeper.services[key[1]] = has_address
-            self._by_service.setdefault(key, {})[sleeper.workload.metadata.uid] = sleeper
-            self._link_changed(sleeper, key)
+            self._unlink(entry, key)
+        elif entry.services.get(key[1]) != has_cluster_ip:
+            entry.services[key[1]] = has_cluster_ip
+            self._by_service.setdefault(key, {})[entry.workload.metadata.uid] = entry
+            self._link_changed(entry, key)
 
-    def _unlink(self, sleeper: Sleeper, key: Key) -> None:
-        if sleeper.services.pop(key[1], None) is not None:
-            del self._by_service[key][sleeper.workload.metadata.uid]
+    def _unlink(self, entry: ScaleToZeroEntry, key: Key) -> None:
+        if entry.services.pop(key[1], None) is not None:
+            del self._by_service[key][entry.workload.metadata.uid]
             if not self._by_service[key]:
                 del self._by_service[key]
-            self._link_changed(sleeper, key)
+            self._link_changed(entry, key)
 
-    def _link_changed(self, sleeper: Sleeper, key: Key) -> None:
-        self.on_service(key)
-        self.queue.add(sleeper.workload.metadata.uid)
+    def _link_changed(self, entry: ScaleToZeroEntry, key: Key) -> None:
+        self.on_slices_outdated(key)
+        self.queue.add(entry.workload.metadata.uid)

@@ -1,6 +1,7 @@
-"""Follows the zones' CPUs for topology aware routing, and tells users whether their Services have hints.
+"""Tracks the CPU capacity of each zone for topology aware routing, and records events about hints.
 
-The EndpointSlice controller loads this module with the first Service that asks for such routing.
+The EndpointSlice controller imports this module when the first Service asks for such routing.
+`plans.topology_hints` computes the hints from these capacities.
 """
 
 from collections.abc import Callable, Mapping
@@ -12,21 +13,27 @@ from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer
 
 
-class ZoneBalance:
-    """The state behind the hints. `replan` is called with each such Service when the zones' CPUs change."""
+class ZoneCapacities:
+    """The capacities of the zones, and the Services that ask for hints.
+
+    When a capacity changes, `replan` is called with the key of each of these Services.
+    """
 
     def __init__(self, nodes: Informer[core.Node], recorder: Recorder, replan: Callable[[Key], None]) -> None:
         self._recorder = recorder
         self._replan = replan
-        # By node name: the zone and the millicores of each node that is a source of traffic.
+        # By node name: the zone and the allocatable millicores of each ready node outside the control plane.
         self._capacities: dict[str, tuple[str, int]] = {}
-        # The Services that ask for hints. Each has, by address type, the problem that its last event named,
-        # or "" if that event said that it has hints.
+        # The Services that ask for hints. For each address type, the value is the problem that the last event
+        # reported, or "" if that event reported that hints are enabled.
         self._reported: dict[Key, Mapping[str, str]] = {}
         nodes.subscribe(self._node_changed)
 
     def zone_cpus(self, service: core.Service) -> dict[str, int] | None:
-        """Returns the CPUs of each zone. From now on, the Service is planned again when they change."""
+        """Returns the millicores by zone, and registers the Service for `replan`.
+
+        Returns None if a node has no zone or no allocatable CPU.
+        """
         self._reported.setdefault(key_of(service), {})
         return cpu_by_zone(self._capacities.values())
 
@@ -35,7 +42,10 @@ class ZoneBalance:
         self._reported.pop(key, None)
 
     def report(self, service: core.Service, problems: Mapping[str, str]) -> None:
-        """Records an event for each address type whose `SlicesPlan.hint_problems` has changed."""
+        """Records an event for each address type whose problem has changed.
+
+        `problems` has, by address type, the reason why the Service has no hints, or "" if it has them.
+        """
         before = self._reported.get(key_of(service))
         if before is None:
             return

@@ -1,4 +1,8 @@
-"""Warns of pods that a NetworkPolicy selects, but that already run on a node that cannot enforce it."""
+"""Records warnings about NetworkPolicies that are not enforced for a running pod.
+
+A node's agent reports when it cannot enforce policies. This controller finds the pods that a policy selects
+and that already run on such a node, and records a Warning event on both the pod and the policy.
+"""
 
 import asyncio
 from typing import Final
@@ -24,7 +28,7 @@ _REPEAT_NS: Final = 1800 * NS_PER_SECOND
 
 
 class UnenforcedPoliciesReconciler:
-    """Records a Warning event for each such pod and policy. Its keys are the names of nodes."""
+    """Warns about the pods of each node that cannot enforce policies. The keys are the names of nodes."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -34,49 +38,50 @@ class UnenforcedPoliciesReconciler:
         self._pods = context.informers.of(POD)
         self._nodes = context.informers.of(NODE)
         self.informers = (self._policies, self._pods, self._nodes)
-        self._selections = PolicySelections()
+        self._policy_index = PolicySelections()
         # The ready nodes that cannot enforce policies, each with the reason.
-        self._unable: dict[str, str] = {}
-        # For each of them: when its warnings are repeated, and the uids of the objects that have got one.
+        self._unenforcing_nodes: dict[str, str] = {}
+        # By node name: the monotonic time at which its warnings are repeated, and the uids of the pods and
+        # policies that have had a warning since the last repetition.
         self._warned: dict[str, tuple[int, set[str]]] = {}
         self._nodes.subscribe(self._node_changed)
         self._policies.subscribe(self._policy_changed)
         self._pods.subscribe(self._pod_changed)
 
     def all_keys(self) -> list[str]:
-        """The nodes that cannot enforce policies, if there are policies."""
-        return list(self._unable) if self._policies else []
+        """Returns the names of the nodes that cannot enforce policies, if the cluster has any policy."""
+        return list(self._unenforcing_nodes) if self._policies else []
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         name = latest(old, new).metadata.name
         why = why_no_policies(new) if new is not None and is_ready(new) else ""
         if not why:
-            self._unable.pop(name, None)
+            self._unenforcing_nodes.pop(name, None)
             self._warned.pop(name, None)
-        elif self._unable.get(name) != why:
-            self._unable[name] = why
+        elif self._unenforcing_nodes.get(name) != why:
+            self._unenforcing_nodes[name] = why
             if self._policies:
                 self.queue.add(name)
 
     def _policy_changed(
         self, old: networking.NetworkPolicy | None, new: networking.NetworkPolicy | None
     ) -> None:
-        self._selections.policy_changed(old, new)
-        for name in self._unable:
+        self._policy_index.policy_changed(old, new)
+        for name in self._unenforcing_nodes:
             self.queue.add(name)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if self._policies and new is not None and new.spec.nodeName in self._unable:
+        if self._policies and new is not None and new.spec.nodeName in self._unenforcing_nodes:
             self.queue.add(new.spec.nodeName)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Warns of the selected pods on one node."""
+        """Warns about the pods on one node that a policy selects."""
         now_ns = self._now_ns()
         repeat_ns, warned = self._warned.pop(key, (now_ns, set()))
         if repeat_ns <= now_ns:
             repeat_ns = now_ns + _REPEAT_NS
             warned = set()
-        if not (why := self._unable.get(key)):
+        if not (why := self._unenforcing_nodes.get(key)):
             return DONE
         for pod in self._pods.by_index(BY_NODE, key):
             if pod.status.podIP and pod.status.phase not in FINISHED:
@@ -89,7 +94,7 @@ class UnenforcedPoliciesReconciler:
 
     def _warn(self, pod: core.Pod, why: str, warned: set[str]) -> None:
         where = f'pod "{pod.metadata.name}" on node "{pod.spec.nodeName}"'
-        for name in self._selections.of(pod):
+        for name in self._policy_index.of(pod):
             policy = self._policies.get(pod.metadata.namespace, name)
             for obj in (pod, policy):
                 if obj is not None and obj.metadata.uid not in warned:

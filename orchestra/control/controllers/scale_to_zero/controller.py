@@ -1,4 +1,13 @@
-"""The controller of sleep: scales unused workloads to zero, and back when a connection waits for them."""
+"""The scale-to-zero controller: scales idle workloads to zero replicas, and back up for a connection.
+
+A workload opts in with an annotation (docs/scale-to-zero.md). It *sleeps* while it is scaled to zero, and
+*wakes* when it gets its replicas back. Before it sleeps, a *survey* asks all nodes how long its Services have
+been idle, and its endpoints are *withdrawn*: marked as not ready, so that the nodes hold new connections. A
+workload is *settled* while all its replicas are available and no rollout is in progress.
+
+This module collects the state of a workload, lets `plans.plan` decide, and carries out the decision. The
+controller manager imports it and calls `run` when the first workload opts in.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import field
@@ -19,13 +28,17 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
-from orchestra.control.controllers.network.plans.service_selectors import Selections
-from orchestra.control.controllers.network.sleeping_workloads import Sleeper, Sleepers, idle_ns_of
+from orchestra.control.controllers.network.plans.service_selectors import ServiceSelectorIndex
+from orchestra.control.controllers.network.sleeping_workloads import (
+    ScaleToZeroEntry,
+    ScaleToZeroIndex,
+    idle_ns_of,
+)
 from orchestra.control.controllers.node.plans.lifecycle import RESTARTING
 from orchestra.control.controllers.plans.pods import is_active, is_ready
 from orchestra.control.controllers.scale_to_zero import plans
-from orchestra.control.controllers.scale_to_zero.idle_surveys import Surveys
-from orchestra.control.controllers.scale_to_zero.plans import Action, Memory, SleepObserved
+from orchestra.control.controllers.scale_to_zero.idle_surveys import IdleSurveys
+from orchestra.control.controllers.scale_to_zero.plans import SleepAction, SleepObserved, SleepState
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
@@ -44,83 +57,98 @@ from orchestra.pb import apps, core, discovery
 from orchestra.store.informer import BY_CONTROLLER, Informer, latest
 from orchestra.store.objects.options import WriteOptions
 
-# After a webhook or a policy has refused the write, an unused workload tries to sleep again this much later.
-_REFUSED_NS: Final = 600 * NS_PER_SECOND
+# After admission has refused to scale a workload to zero, the controller waits this long before it retries.
+_RETRY_AFTER_REFUSAL_NS: Final = 600 * NS_PER_SECOND
 
 
 @dataclass(slots=True)
-class _Known:
-    """What the controller keeps of a workload between two reconciles."""
+class _TrackedWorkload:
+    """The state that the controller keeps for a workload between two reconciles."""
 
-    memory: Memory
-    # Its Services and its pods when it was last settled. A change of either begins the idle time again.
-    parts: frozenset[str] = field(default_factory=frozenset)
-    # The obstacle that an event has told of.
+    state: SleepState
+    # The names of its Services and the uids of its pods, or empty while it is not settled. Any change of this
+    # set restarts the idle time.
+    services_and_pods: frozenset[str] = field(default_factory=frozenset)
+    # The reason why it cannot sleep that was last reported in an event, or "".
     obstacle: str = ""
 
 
-async def run(context: ControllerContext, sleepers: Sleepers, use: ServiceUse) -> None:
-    """Works until it is cancelled."""
-    reconciler = SleepReconciler(context, sleepers, use)
+async def run(
+    context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
+) -> None:
+    """Runs the controller and its surveys until cancelled."""
+    reconciler = ScaleToZeroReconciler(context, scale_to_zero_index, service_use)
     try:
         async with Supervisor("sleep", rng=context.objects.rng) as tasks:
             tasks.start("surveys", reconciler.surveys.run)
             tasks.start("controller", Controller("sleep", reconciler, context.settings.workers).run)
             await tasks.wait_for_failure()
     finally:
-        for unsubscribe in reconciler.subscriptions:
+        for unsubscribe in reconciler.unsubscribers:
             unsubscribe()
 
 
-class SleepReconciler:
-    """Carries out the plan of each workload that may sleep. Its keys are uids."""
+class ScaleToZeroReconciler:
+    """Carries out the plan of each workload that may sleep. The keys are the workloads' uids."""
 
-    def __init__(self, context: ControllerContext, sleepers: Sleepers, use: ServiceUse) -> None:
-        self.queue = sleepers.queue
-        self._sleepers = sleepers
-        self._use = use
+    def __init__(
+        self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
+    ) -> None:
+        self.queue = scale_to_zero_index.queue
+        self._scale_to_zero_index = scale_to_zero_index
+        self._service_use = service_use
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("sleep-controller")
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
-        self._known: dict[str, _Known] = {}
+        self._tracked: dict[str, _TrackedWorkload] = {}
+        # The nodes that can carry connections, all of which must answer a survey.
         self._serving_nodes: set[str] = set()
+        # The serving nodes whose agents are from a release that cannot hold connections.
         self._old_nodes: set[str] = set()
-        self._selections = Selections()
-        self.surveys = Surveys(use, self._serving_nodes, self.queue.add)
-        of = context.informers.of
-        self._pods = of(POD)
-        self._sets = of(REPLICA_SET)
-        self._slices = of(ENDPOINT_SLICE)
-        self._namespaces = of(NAMESPACE)
-        self._configurations = (of(MUTATING_WEBHOOK_CONFIGURATION), of(VALIDATING_WEBHOOK_CONFIGURATION))
-        others = (self._pods, self._slices, self._namespaces, of(NODE))
-        self.informers: tuple[Informer, ...] = (*sleepers.informers, *self._configurations, *others)
-        self.subscriptions = [
-            *(cache.subscribe(self._configuration_changed) for cache in self._configurations),
-            of(NODE).subscribe(self._node_changed),
-            of(SERVICE).subscribe(self._selections.service_changed),
+        self._service_index = ServiceSelectorIndex()
+        self.surveys = IdleSurveys(service_use, self._serving_nodes, self.queue.add)
+        informers = context.informers
+        self._pods = informers.of(POD)
+        self._replica_sets = informers.of(REPLICA_SET)
+        self._slices = informers.of(ENDPOINT_SLICE)
+        self._namespaces = informers.of(NAMESPACE)
+        self._webhook_configurations = (
+            informers.of(MUTATING_WEBHOOK_CONFIGURATION),
+            informers.of(VALIDATING_WEBHOOK_CONFIGURATION),
+        )
+        others = (self._pods, self._slices, self._namespaces, informers.of(NODE))
+        self.informers: tuple[Informer, ...] = (
+            *scale_to_zero_index.informers,
+            *self._webhook_configurations,
+            *others,
+        )
+        # The functions that unsubscribe the handlers.
+        self.unsubscribers = [
+            *(cache.subscribe(self._configuration_changed) for cache in self._webhook_configurations),
+            informers.of(NODE).subscribe(self._node_changed),
+            informers.of(SERVICE).subscribe(self._service_index.service_changed),
             self._pods.subscribe(self._pod_changed, replays=False),
             self._slices.subscribe(self._slice_changed),
         ]
 
     def all_keys(self) -> list[str]:
-        """Every workload that may sleep."""
-        return list(self._sleepers.by_uid)
+        """Returns the uids of all workloads that may sleep."""
+        return list(self._scale_to_zero_index.by_uid)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         name = latest(old, new).metadata.name
-        had_old = bool(self._old_nodes)
+        had_old_nodes = bool(self._old_nodes)
         self._serving_nodes.discard(name)
         self._old_nodes.discard(name)
         # While its agent restarts, a node is not ready, but its kernel goes on carrying connections.
         if new is not None and (
-            is_ready(new) or any(it.reason == RESTARTING for it in new.status.conditions)
+            is_ready(new) or any(condition.reason == RESTARTING for condition in new.status.conditions)
         ):
             self._serving_nodes.add(name)
             if orchestra_version_of(new.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4.")):
                 self._old_nodes.add(name)
-        if had_old != bool(self._old_nodes):
+        if had_old_nodes != bool(self._old_nodes):
             for uid in self.all_keys():
                 self.queue.add(uid)
 
@@ -129,139 +157,159 @@ class SleepReconciler:
     ) -> None:
         for hook in (hook for each in (old, new) if each is not None for hook in each.webhooks):
             service = hook.clientConfig.service
-            for sleeper in self._sleepers.behind((service.namespace, service.name)):
-                self.queue.add(sleeper.workload.metadata.uid)
+            for entry in self._scale_to_zero_index.selected_by((service.namespace, service.name)):
+                self.queue.add(entry.workload.metadata.uid)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if (sleeper := self._sleepers.of_pod(latest(old, new))) is not None:
-            self.queue.add(sleeper.workload.metadata.uid)
+        if (entry := self._scale_to_zero_index.owner_of_pod(latest(old, new))) is not None:
+            self.queue.add(entry.workload.metadata.uid)
 
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
         changed = latest(old, new)
         for service in service_of(changed):
-            for sleeper in self._sleepers.behind((changed.metadata.namespace, service.partition("/")[2])):
-                if sleeper.is_dozing:
-                    self.queue.add(sleeper.workload.metadata.uid)
-        # A Service that selects only some of a sleeper's pods shows itself here.
-        for endpoint in changed.endpoints if (old is None) != (new is None) else ():
-            if (pod := self._pods.get(changed.metadata.namespace, endpoint.targetRef.name)) is not None:
-                self._pod_changed(None, pod)
+            for entry in self._scale_to_zero_index.selected_by(
+                (changed.metadata.namespace, service.partition("/")[2])
+            ):
+                if entry.are_endpoints_withdrawn:
+                    self.queue.add(entry.workload.metadata.uid)
+        # A Service that selects some of a workload's pods, but not its template, keeps the workload awake.
+        # The index does not link the two, so such a Service is noticed when its slice is created or deleted.
+        if old is None or new is None:
+            for endpoint in changed.endpoints:
+                pod = self._pods.get(changed.metadata.namespace, endpoint.targetRef.name)
+                if pod is not None:
+                    self._pod_changed(None, pod)
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Takes the next step of a workload's plan."""
         await self._writes.wait_until_cached(key, *self.informers)
-        sleeper = self._sleepers.by_uid.get(key)
+        entry = self._scale_to_zero_index.by_uid.get(key)
         now_ns = self._clock.monotonic_ns()
-        if sleeper is None:
-            self._known.pop(key, None)
+        if entry is None:
+            self._tracked.pop(key, None)
             self.surveys.cancel(key)
             return DONE
-        known = self._known.setdefault(key, _Known(Memory(now_ns)))
-        workload = sleeper.workload
-        pods = self._pods_of(sleeper)
-        observed = self._observe(sleeper, pods)
-        parts = frozenset(
-            (*sleeper.services, *(pod.metadata.uid for pod in pods)) if observed.is_settled else ()
+        tracked = self._tracked.setdefault(key, _TrackedWorkload(SleepState(now_ns)))
+        workload = entry.workload
+        pods = self._pods_of(entry)
+        observed = self._observe(entry, pods)
+        services_and_pods = frozenset(
+            (*entry.services, *(pod.metadata.uid for pod in pods)) if observed.is_settled else ()
         )
-        if parts != known.parts and not observed.is_asleep:
-            known.memory = Memory(now_ns)
-            known.parts = parts
-        plan = plans.plan(observed, known.memory, now_ns)
-        known.memory = plan.memory
+        if services_and_pods != tracked.services_and_pods and not observed.is_asleep:
+            tracked.state = SleepState(now_ns)
+            tracked.services_and_pods = services_and_pods
+        plan = plans.plan(observed, tracked.state, now_ns)
+        tracked.state = plan.state
         if not observed.is_asleep:
-            sleeper.is_wanted = False
-        self._sleepers.set_dozing(sleeper, plan.memory.idle_answers > 0)
-        if plan.obstacle and plan.obstacle != known.obstacle:
+            # For a sleeping workload the flag stays set, so that a delayed or failed wake is retried.
+            entry.has_pending_use = False
+        self._scale_to_zero_index.set_endpoints_withdrawn(entry, plan.state.idle_surveys > 0)
+        if plan.obstacle and plan.obstacle != tracked.obstacle:
             self._recorder.record(workload, "Warning", "CannotSleep", f"It stays awake: {plan.obstacle}")
-        known.obstacle = plan.obstacle
-        if plan.action is Action.ASK:
-            self.surveys.ask(key, self._addressed(sleeper))
-        elif not plan.memory.is_asking:
+        tracked.obstacle = plan.obstacle
+        if plan.action is SleepAction.SURVEY:
+            self.surveys.request(key, self._cluster_ip_services(entry))
+        elif not plan.state.is_survey_pending:
             self.surveys.cancel(key)
         try:
-            if plan.action is Action.SLEEP:
+            if plan.action is SleepAction.SLEEP:
                 await self._put_to_sleep(workload)
-            elif plan.action is Action.WAKE:
+            elif plan.action is SleepAction.WAKE:
                 await self._wake(workload, observed)
         except (BadRequest, Forbidden, InternalError, Invalid) as error:
-            if plan.action is Action.WAKE:
+            if plan.action is SleepAction.WAKE:
                 self._recorder.record(workload, "Warning", "FailedWake", f"It cannot be scaled up: {error}")
                 raise
             self._recorder.record(workload, "Warning", "CannotSleep", f"It cannot be scaled to 0: {error}")
-            known.memory = Memory(now_ns, retry_ns=now_ns + _REFUSED_NS)
-            return ReconcileResult(0)
-        # A cooldown would delay a wake, or the return of withdrawn endpoints.
+            tracked.state = SleepState(now_ns, retry_at_ns=now_ns + _RETRY_AFTER_REFUSAL_NS)
+            # Reconcile again at once, to restore the endpoints.
+            return ReconcileResult(requeue_after_ns=0)
+        # Pause between reconciles only while many pods start. At any other time, a pause would delay a wake
+        # or the restoring of withdrawn endpoints.
         is_starting = not observed.is_asleep and not observed.is_settled
         cooldown_ns = cooldown_ns_for(len(pods)) if is_starting else 0
-        return requeue_at(plan.again_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns)
+        return requeue_at(plan.replan_at_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns)
 
-    def _pods_of(self, sleeper: Sleeper) -> list[core.Pod]:
-        """The workload's pods that have neither ended nor are being deleted."""
-        uid = sleeper.workload.metadata.uid
-        owners = [uid, *(each.metadata.uid for each in self._sets.by_index(BY_CONTROLLER, uid))]
+    def _pods_of(self, entry: ScaleToZeroEntry) -> list[core.Pod]:
+        """Returns the workload's pods that have neither finished nor are being deleted."""
+        uid = entry.workload.metadata.uid
+        owners = [uid, *(each.metadata.uid for each in self._replica_sets.by_index(BY_CONTROLLER, uid))]
         return [
             pod for owner in owners for pod in self._pods.by_index(BY_CONTROLLER, owner) if is_active(pod)
         ]
 
-    def _addressed(self, sleeper: Sleeper) -> list[str]:
-        namespace = sleeper.workload.metadata.namespace
-        return [f"{namespace}/{name}" for name, has_address in sleeper.services.items() if has_address]
+    def _cluster_ip_services(self, entry: ScaleToZeroEntry) -> list[str]:
+        """Returns `NAMESPACE/NAME` of each of the workload's Services that is not headless."""
+        namespace = entry.workload.metadata.namespace
+        return [f"{namespace}/{name}" for name, has_cluster_ip in entry.services.items() if has_cluster_ip]
 
-    def _blocking_webhooks(self, sleeper: Sleeper) -> list[str]:
-        """The sleeper's own admission webhooks that would be asked to admit its wake."""
-        namespace = self._namespaces.get("", sleeper.workload.metadata.namespace)
+    def _blocking_webhooks(self, entry: ScaleToZeroEntry) -> list[str]:
+        """Returns the admission webhooks that the workload serves, and that would have to admit its wake."""
+        namespace = self._namespaces.get("", entry.workload.metadata.namespace)
         return sorted(
             hook.name
-            for cache in self._configurations
+            for cache in self._webhook_configurations
             for configuration in cache.list()
             for hook in configuration.webhooks
             if namespace is not None
             and hook.clientConfig.service.namespace == namespace.metadata.name
-            and hook.clientConfig.service.name in sleeper.services
-            and plans.reviews_wake(hook, sleeper.kind, namespace.metadata.labels)
+            and hook.clientConfig.service.name in entry.services
+            and plans.is_wake_intercepted(hook, entry.kind, namespace.metadata.labels)
         )
 
-    def _observe(self, sleeper: Sleeper, pods: Sequence[core.Pod]) -> SleepObserved:
-        workload = sleeper.workload
+    def _observe(self, entry: ScaleToZeroEntry, pods: Sequence[core.Pod]) -> SleepObserved:
+        workload = entry.workload
         uid = workload.metadata.uid
         namespace = workload.metadata.namespace
-        services = [f"{namespace}/{name}" for name in sleeper.services]
-        selecting = {name for pod in pods for _, name in self._selections.of(pod)}
+        services = [f"{namespace}/{name}" for name in entry.services]
+        selecting = {name for pod in pods for _, name in self._service_index.services_of(pod)}
         slices = [
-            each for name in self._addressed(sleeper) for each in self._slices.by_index(BY_SERVICE, name)
+            each
+            for name in self._cluster_ip_services(entry)
+            for each in self._slices.by_index(BY_SERVICE, name)
         ]
-        is_settled = _is_settled(sleeper, pods)
+        is_settled = _is_settled(entry, pods)
         return SleepObserved(
-            idle_ns_of(sleeper.kind, workload),
+            idle_ns_of(entry.kind, workload),
             is_asleep=bool(waking_replicas(workload)),
-            is_reachable=any(sleeper.services.values()),
+            is_reachable=any(entry.services.values()),
             # During a rollout, a Service may still select the pods of an earlier template.
-            partial_services=sorted(selecting - sleeper.services.keys()) if is_settled else (),
-            webhooks=self._blocking_webhooks(sleeper),
+            partial_services=sorted(selecting - entry.services.keys()) if is_settled else (),
+            webhooks=self._blocking_webhooks(entry),
             old_nodes=tuple(self._old_nodes),
             is_settled=is_settled,
-            is_used=sleeper.is_wanted or any(map(self._use.is_open, (uid, *services))),
+            is_used=entry.has_pending_use or any(map(self._service_use.has_open_request, (uid, *services))),
             has_pods=bool(pods),
-            is_listed=not sleeper.is_dozing or _lists_any(slices, pods),
-            answer=self.surveys.take(uid),
+            is_listed=not entry.are_endpoints_withdrawn or _has_ready_endpoint(slices, pods),
+            survey_result=self.surveys.take_result(uid),
         )
 
     async def _scale(self, workload: ScalableObject, change: Callable[[ScalableObject], bool]) -> None:
-        """Keeps the manager of spec.replicas, whose next server-side apply would otherwise conflict."""
-        its = workload.metadata
-        how = WriteOptions(keeps_managers=True)
+        """Applies a change of the replicas to the stored workload.
+
+        The field manager of spec.replicas stays the same. Otherwise its next server-side apply would
+        conflict.
+        """
+        metadata = workload.metadata
+        options = WriteOptions(keeps_managers=True)
         changed = await self._objects.mutate(
-            kind_of(workload), its.namespace, its.name, change, uid=its.uid, write_options=how
+            kind_of(workload),
+            metadata.namespace,
+            metadata.name,
+            change,
+            uid=metadata.uid,
+            write_options=options,
         )
-        self._writes.expect(its.uid, changed)
+        self._writes.expect(metadata.uid, changed)
 
     async def _put_to_sleep(self, workload: ScalableObject) -> None:
-        idle = workload.metadata.annotations[SLEEP_AFTER]
+        idle_time = workload.metadata.annotations[SLEEP_AFTER]
 
         def change(live: ScalableObject) -> bool:
-            if live.spec != workload.spec or live.metadata.annotations.get(SLEEP_AFTER) != idle:
+            if live.spec != workload.spec or live.metadata.annotations.get(SLEEP_AFTER) != idle_time:
                 raise Conflict(f'"{live.metadata.name}" has changed since it was found idle')
             live.metadata.annotations[ASLEEP] = str(live.spec.replicas)
             live.spec.replicas = 0
@@ -269,7 +317,7 @@ class SleepReconciler:
 
         await self._scale(workload, change)
         self._recorder.record(
-            workload, "Normal", "FellAsleep", f"Scaled to 0 after {idle} without a connection"
+            workload, "Normal", "FellAsleep", f"Scaled to 0 after {idle_time} without a connection"
         )
 
     async def _wake(self, workload: ScalableObject, observed: SleepObserved) -> None:
@@ -278,9 +326,9 @@ class SleepReconciler:
         self._recorder.record(workload, "Normal", "Woke", f"Scaled to {waking_replicas(workload)} {cause}")
 
 
-def _is_settled(sleeper: Sleeper, pods: Sequence[core.Pod]) -> bool:
+def _is_settled(entry: ScaleToZeroEntry, pods: Sequence[core.Pod]) -> bool:
     """Whether all replicas are available, and no rollout is under way."""
-    workload = sleeper.workload
+    workload = entry.workload
     status = workload.status
     replicas = workload.spec.replicas
     return bool(
@@ -292,6 +340,11 @@ def _is_settled(sleeper: Sleeper, pods: Sequence[core.Pod]) -> bool:
     )
 
 
-def _lists_any(slices: Sequence[discovery.EndpointSlice], pods: Sequence[core.Pod]) -> bool:
+def _has_ready_endpoint(slices: Sequence[discovery.EndpointSlice], pods: Sequence[core.Pod]) -> bool:
+    """Whether one of the slices lists one of the pods as a ready endpoint."""
     uids = {pod.metadata.uid for pod in pods}
-    return any(it.conditions.ready and it.targetRef.uid in uids for each in slices for it in each.endpoints)
+    return any(
+        endpoint.conditions.ready and endpoint.targetRef.uid in uids
+        for each in slices
+        for endpoint in each.endpoints
+    )

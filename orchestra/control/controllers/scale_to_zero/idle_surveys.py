@@ -1,4 +1,9 @@
-"""Asks all nodes for how long Services have been unused. One survey serves many workloads."""
+"""Asks the agents of all nodes how long Services have been idle, for scale to zero.
+
+Only a node knows the connections that pass through it, so the scale-to-zero controller needs an answer from
+every node before it scales a workload down. A *survey* is one such round of queries and reports. It covers
+the Services of many workloads at once. Services are named `NAMESPACE/NAME`, and workloads by their uid.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence, Set
@@ -9,60 +14,70 @@ from typing import Final
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
-from orchestra.control.controllers.scale_to_zero.plans import Answer
-from orchestra.control.controllers.scale_to_zero.service_use import Line, ServiceUse
+from orchestra.control.controllers.scale_to_zero.plans import SurveyResult
+from orchestra.control.controllers.scale_to_zero.service_use import AgentOutbox, ServiceUse
 from orchestra.pb import agent_v1_pb2 as agent
 
-ANSWER_SECONDS: Final = 8.0
+# The timeout of a survey in a small cluster.
+SURVEY_TIMEOUT_SECONDS: Final = 8.0
 # A survey takes no further workload once it has this many Services.
 SERVICES_MAX: Final = 200
-# The pause after a survey, for each node. It holds the leader's cost to some hundred messages a second.
-PAUSE_SECONDS_EACH: Final = 0.002
+# The pause after a survey, per node. It limits the leading master to a few hundred queries a second.
+PAUSE_SECONDS_PER_NODE: Final = 0.002
 
 
 @dataclass(slots=True)
 class _Survey:
     id: int
-    # The nodes that have yet to answer, and those whose sessions have ended first.
+    # The nodes that have not answered yet.
     waiting: set[str]
+    # The nodes whose agents disconnected before they answered.
     lost: list[str] = field(default_factory=list)
-    # By Service: the least of the answers so far.
+    # By Service: the shortest idle time that a node has reported so far.
     idle_ms: dict[str, int] = field(default_factory=dict)
+    # Set when `waiting` becomes empty.
     done: asyncio.Event = field(default_factory=asyncio.Event)
 
 
-class Surveys:
-    """Runs one survey at a time. serving_nodes: those that must answer. answered: is called with a uid."""
+class IdleSurveys:
+    """Queues the workloads' requests, and runs one survey at a time.
 
-    def __init__(self, use: ServiceUse, serving_nodes: Set[str], answered: Callable[[str], None]) -> None:
-        self._use = use
+    `serving_nodes` is the set of nodes that must answer, which the caller keeps current. `on_result` is
+    called with a workload's uid when its result is ready.
+    """
+
+    def __init__(
+        self, service_use: ServiceUse, serving_nodes: Set[str], on_result: Callable[[str], None]
+    ) -> None:
+        self._service_use = service_use
         self._serving_nodes = serving_nodes
-        self._answered = answered
-        # By a workload's uid: the Services of the questions that wait and that are being asked.
+        self._on_result = on_result
+        # The Services of each workload, by its uid: first those that wait for a survey, then those in the
+        # current survey.
         self._queued: dict[str, Sequence[str]] = {}
         self._asked: dict[str, Sequence[str]] = {}
-        self._answers: dict[str, Answer] = {}
+        self._results: dict[str, SurveyResult] = {}
         self._has_work = asyncio.Event()
         self._survey = _Survey(0, set())
-        use.on_report = self._reported
+        service_use.on_report = self._handle_report
 
-    def ask(self, uid: str, services: Sequence[str]) -> None:
-        """Has a workload's Services asked about in a survey that has not yet begun."""
+    def request(self, uid: str, services: Sequence[str]) -> None:
+        """Queues a workload's Services for a survey that starts after this call."""
         self.cancel(uid)
         self._queued[uid] = services
         self._has_work.set()
 
     def cancel(self, uid: str) -> None:
-        """Drops a workload's question, and its answer."""
-        for held in (self._queued, self._asked, self._answers):
-            held.pop(uid, None)
+        """Drops a workload's request and its result."""
+        for by_uid in (self._queued, self._asked, self._results):
+            by_uid.pop(uid, None)
 
-    def take(self, uid: str) -> Answer | None:
-        """Returns the answer to a workload's question once, if it has come."""
-        return self._answers.pop(uid, None)
+    def take_result(self, uid: str) -> SurveyResult | None:
+        """Removes and returns a workload's result, or returns None if there is none yet."""
+        return self._results.pop(uid, None)
 
     async def run(self) -> None:
-        """Works until it is cancelled."""
+        """Runs surveys until cancelled."""
         while True:
             await self._has_work.wait()
             services: dict[str, None] = {}
@@ -74,35 +89,43 @@ class Surveys:
                 self._has_work.clear()
             if not services:
                 continue
-            lines = self._use.lines()
-            silent = sorted(self._serving_nodes - lines.keys()) or await self._survey_of(
-                lines, list(services)
-            )
+            outboxes = self._service_use.agent_outboxes()
+            # If a node is not even connected, the survey would be useless, and is skipped.
+            silent = sorted(self._serving_nodes - outboxes.keys())
+            if not silent:
+                silent = await self._run_survey(outboxes, list(services))
             asked, self._asked = self._asked, {}
-            for uid, its in asked.items():
-                idle_ms = min(self._survey.idle_ms.get(each, 0) for each in its)
-                self._answers[uid] = Answer(idle_ms * NS_PER_MS, silent)
-                self._answered(uid)
-            await asyncio.sleep(len(lines) * PAUSE_SECONDS_EACH)
+            for uid, workload_services in asked.items():
+                idle_ms = min(self._survey.idle_ms.get(each, 0) for each in workload_services)
+                self._results[uid] = SurveyResult(idle_ms * NS_PER_MS, silent)
+                self._on_result(uid)
+            await asyncio.sleep(len(outboxes) * PAUSE_SECONDS_PER_NODE)
 
-    async def _survey_of(self, lines: Mapping[str, Line], services: Sequence[str]) -> list[str]:
+    async def _run_survey(self, outboxes: Mapping[str, AgentOutbox], services: Sequence[str]) -> list[str]:
         """Asks the agents, and returns the nodes that have not answered."""
-        survey = self._survey = _Survey(self._survey.id + 1, set(lines))
+        survey = self._survey = _Survey(self._survey.id + 1, set(outboxes))
         message = agent.MasterMessage(idle_query=agent.IdleQuery(id=survey.id, services=services))
-        unsent = dict(lines)
+        unsent = dict(outboxes)
         with suppress(TimeoutError):
-            async with asyncio.timeout(ANSWER_SECONDS + self._use.delay_ms() / 1000):
-                # An answer must cover the last connection that a withdrawn endpoint has got.
-                waits = {node: line.applied() async for node, line in iterate_time_sliced(lines.items())}
+            async with asyncio.timeout(SURVEY_TIMEOUT_SECONDS + self._service_use.delay_ms() / 1000):
+                # Each agent first has to apply all pending updates, which may withdraw the workload's
+                # endpoints. Otherwise a connection could still reach a pod after the agent has reported it
+                # idle.
+                waits = {
+                    node: outbox.applied() async for node, outbox in iterate_time_sliced(outboxes.items())
+                }
                 async for node, applied in iterate_time_sliced(waits.items()):
                     await applied
                     unsent.pop(node).send(message)
                 if survey.waiting:
                     await survey.done.wait()
-        # The nodes behind one that does not apply its orders were not asked.
-        return list(unsent)[:1] or sorted({*survey.waiting, *survey.lost})
+        if unsent:
+            # The first of these nodes did not apply its updates in time. The others were never asked.
+            return [next(iter(unsent))]
+        return sorted({*survey.waiting, *survey.lost})
 
-    def _reported(self, node: str, report: agent.IdleReport | None) -> None:
+    def _handle_report(self, node: str, report: agent.IdleReport | None) -> None:
+        """Handles an agent's report. `report` is None if the agent has disconnected."""
         survey = self._survey
         if node not in survey.waiting or (report is not None and report.id != survey.id):
             return
@@ -110,7 +133,7 @@ class Surveys:
         if report is None:
             survey.lost.append(node)
         else:
-            for service in {each for its in self._asked.values() for each in its}:
+            for service in {each for services in self._asked.values() for each in services}:
                 idle_ms = max(0, report.idle_ms.get(service, 0))
                 survey.idle_ms[service] = min(idle_ms, survey.idle_ms.get(service, idle_ms))
         if not survey.waiting:

@@ -1,8 +1,16 @@
-"""The plan of a workload that may sleep: when to ask the nodes, to put it to sleep, and to wake it.
+"""Decides the next step of a workload that uses scale to zero. `controller` calls these pure functions.
 
-A workload falls asleep in three steps. All nodes say that its Services were unused. Then its endpoints are
-withdrawn while its pods run on, so that new connections are held. All nodes say the same again, which shows
-that none has slipped in. Only then do the pods stop. Any use on the way begins everything again.
+A workload *sleeps* while it is scaled to zero replicas, and *wakes* when a connection gives it its replicas
+back. A *survey* asks all nodes how long the workload's Services have been idle. Going to sleep has four
+steps:
+
+1. A survey finds that the Services have been idle long enough.
+2. The workload's endpoints are *withdrawn*: they are marked as not ready while the pods keep running, so that
+   the nodes hold new connections.
+3. A second survey confirms that no connection has arrived in between.
+4. The workload is scaled to zero.
+
+Any use of a Service restarts this sequence. All times are monotonic.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,144 +24,161 @@ from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET, Kind
 from orchestra.objects.kinds.families import WebhookLike
 from orchestra.objects.selectors import selector_from
 
-# How long a wake waits until the pods that were put to sleep are being deleted. If it did not wait, a pod
-# could get a connection after its controller has decided to delete it.
-LINGER_NS: Final = NS_PER_SECOND
-# After a node was silent, the next question follows after this time, which doubles up to the limit.
+# Right after a workload was scaled to zero, a wake waits up to this long for the deletion of its pods to
+# begin. Otherwise a pod could get a connection after its controller has decided to delete it.
+POD_DELETION_WAIT_NS: Final = NS_PER_SECOND
+# The delay before another survey after a node has not answered. It doubles each time, up to the maximum.
 RETRY_NS: Final = 100 * NS_PER_MS
 RETRY_NS_MAX: Final = 30 * NS_PER_SECOND
-# A node is reported after it has missed so many questions. A change of leader makes it miss a few.
-SILENCES_REPORTED: Final = 6
+# An event reports silent nodes only after this many consecutive surveys have failed, because a few fail
+# whenever another master becomes the leader.
+FAILED_SURVEYS_BEFORE_EVENT: Final = 6
 
 
-class Action(Enum):
+class SleepAction(Enum):
     """What the controller does next."""
 
     NONE = "none"
-    ASK = "ask"
+    # Request a survey.
+    SURVEY = "survey"
     SLEEP = "sleep"
     WAKE = "wake"
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """What the nodes have said of a workload's Services."""
+class SurveyResult:
+    """The result of a survey for one workload."""
 
-    # The shortest time for which a node has seen none of them used.
+    # The shortest idle time that any node has reported for any of the workload's Services.
     idle_ns: int
-    # The nodes that have not answered.
-    silent: Sequence[str] = ()
+    # The nodes that have not answered. If there are any, `idle_ns` is meaningless.
+    silent_nodes: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Memory:
-    """What the leader remembers of a workload. Times are monotonic."""
+class SleepState:
+    """The state of a workload that one plan passes to the next. It is only in the leading master's memory."""
 
-    # Since when it may have been ready and unused. While it sleeps: since when it does.
-    quiet_ns: int
-    # How many answers in a row have found it idle. After the first its endpoints are withdrawn.
-    idle_answers: int = 0
-    is_asking: bool = False
-    # How many questions in a row a node has missed, which nodes have missed the last, and when to ask again.
-    silences: int = 0
-    silent: Sequence[str] = ()
-    retry_ns: int = 0
+    # The earliest time since which the workload can have been ready and idle. While it sleeps, the time at
+    # which it was scaled to zero.
+    idle_since_ns: int
+    # How many consecutive surveys have found it idle. Its endpoints are withdrawn while this is above 0.
+    idle_surveys: int = 0
+    # Whether a survey has been requested whose result has not arrived yet.
+    is_survey_pending: bool = False
+    # How many consecutive surveys have failed because a node did not answer.
+    failed_surveys: int = 0
+    # The nodes that did not answer the last survey.
+    silent_nodes: Sequence[str] = ()
+    # The earliest time of the next survey.
+    retry_at_ns: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class SleepObserved:
-    """A workload that sleeps or may do so."""
+    """The inputs of a plan: the observed state of one workload."""
 
-    # 0 if the workload is no longer to sleep.
+    # The idle time after which it should sleep, from its annotation. 0 if it should no longer sleep.
     idle_ns: int
     is_asleep: bool = False
-    # Whether a Service with an address selects its template.
+    # Whether a Service with a cluster IP selects its pod template.
     is_reachable: bool = True
-    # Services that select some of its pods and not its template, so that they could not wake it.
+    # The Services that select some of its pods but not its template, and so could not wake it.
     partial_services: Sequence[str] = ()
     # The admission webhooks that it serves itself, and that would have to admit its wake.
     webhooks: Sequence[str] = ()
-    # Ready nodes whose agents cannot hold connections.
+    # The ready nodes whose agents are too old to hold connections.
     old_nodes: Sequence[str] = ()
-    # Whether all its replicas are ready, and no rollout is under way.
+    # Whether all its replicas are ready, and no rollout is in progress.
     is_settled: bool = True
-    # Whether a connection waits for it, or a master passes a request on to it.
+    # Whether a node holds a connection for it, or a master is proxying a request to it.
     is_used: bool = False
-    # Whether it has pods that are not being deleted, and whether a slice lists one of them as ready.
+    # Whether it has pods that are not being deleted.
     has_pods: bool = True
+    # False once the EndpointSlices show that its endpoints are withdrawn.
     is_listed: bool = True
-    # The answer that has come since the last plan.
-    answer: Answer | None = None
+    # The result of a survey, if one has arrived since the last plan.
+    survey_result: SurveyResult | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class SleepPlan:
-    """The next step."""
+    """The next step of a workload, and the state to pass to its next plan."""
 
-    memory: Memory
-    action: Action = Action.NONE
-    # When to plan again although nothing has changed.
-    again_ns: int | None = None
-    # What keeps the workload from sleeping, if a person has to mend that.
+    state: SleepState
+    action: SleepAction = SleepAction.NONE
+    # The time at which to plan again even if nothing has changed.
+    replan_at_ns: int | None = None
+    # The reason why the workload cannot sleep, if a user has to fix that. Otherwise "".
     obstacle: str = ""
 
 
-def plan(observed: SleepObserved, memory: Memory, now_ns: int) -> SleepPlan:
+def plan(observed: SleepObserved, state: SleepState, now_ns: int) -> SleepPlan:
     """Decides the next step of a workload."""
     obstacle = _obstacle(observed)
-    is_needed = observed.is_used or bool(obstacle) or not observed.idle_ns
+    must_run = observed.is_used or bool(obstacle) or not observed.idle_ns
     if observed.is_asleep:
-        rest = Memory(memory.quiet_ns)
-        if not is_needed:
-            return SleepPlan(rest)
-        if observed.has_pods and now_ns < memory.quiet_ns + LINGER_NS:
-            return SleepPlan(rest, again_ns=memory.quiet_ns + LINGER_NS)
-        return SleepPlan(rest, Action.WAKE, obstacle=obstacle)
+        sleeping = SleepState(state.idle_since_ns)
+        if not must_run:
+            return SleepPlan(sleeping)
+        if observed.has_pods and now_ns < state.idle_since_ns + POD_DELETION_WAIT_NS:
+            return SleepPlan(sleeping, replan_at_ns=state.idle_since_ns + POD_DELETION_WAIT_NS)
+        return SleepPlan(sleeping, SleepAction.WAKE, obstacle=obstacle)
     if obstacle or not observed.idle_ns or not observed.is_settled:
-        return SleepPlan(Memory(now_ns), obstacle=obstacle)
+        return SleepPlan(SleepState(now_ns), obstacle=obstacle)
     if observed.is_used:
-        memory = Memory(now_ns)
-    elif observed.answer is not None and memory.is_asking:
-        memory = _answered(memory, observed.answer, observed.idle_ns, now_ns)
-    if memory.silences >= SILENCES_REPORTED:
-        obstacle = f"{_nodes(memory.silent, 'does', 'do')} not say whether its Services are in use"
-    due_ns = max(memory.quiet_ns + observed.idle_ns, memory.retry_ns)
+        state = SleepState(now_ns)
+    elif observed.survey_result is not None and state.is_survey_pending:
+        state = _after_survey(state, observed.survey_result, observed.idle_ns, now_ns)
+    if state.failed_surveys >= FAILED_SURVEYS_BEFORE_EVENT:
+        obstacle = (
+            f"{_nodes_phrase(state.silent_nodes, 'does', 'do')} not say whether its Services are in use"
+        )
+    due_ns = max(state.idle_since_ns + observed.idle_ns, state.retry_at_ns)
     if now_ns < due_ns:
-        return SleepPlan(replace(memory, idle_answers=0, is_asking=False), again_ns=due_ns, obstacle=obstacle)
-    if memory.idle_answers and observed.is_listed:
-        return SleepPlan(replace(memory, idle_answers=1, is_asking=False))
-    if memory.idle_answers >= 2:
-        return SleepPlan(replace(memory, quiet_ns=now_ns), Action.SLEEP)
-    if memory.is_asking:
-        return SleepPlan(memory, obstacle=obstacle)
-    return SleepPlan(replace(memory, is_asking=True), Action.ASK, obstacle=obstacle)
+        return SleepPlan(
+            replace(state, idle_surveys=0, is_survey_pending=False), replan_at_ns=due_ns, obstacle=obstacle
+        )
+    if state.idle_surveys and observed.is_listed:
+        # The second survey counts only if it starts after the slices show the withdrawal.
+        return SleepPlan(replace(state, idle_surveys=1, is_survey_pending=False))
+    if state.idle_surveys >= 2:
+        return SleepPlan(replace(state, idle_since_ns=now_ns), SleepAction.SLEEP)
+    if state.is_survey_pending:
+        return SleepPlan(state, obstacle=obstacle)
+    return SleepPlan(replace(state, is_survey_pending=True), SleepAction.SURVEY, obstacle=obstacle)
 
 
-def reviews_wake(hook: WebhookLike, kind: Kind, namespace_labels: Mapping[str, str]) -> bool:
+def is_wake_intercepted(hook: WebhookLike, kind: Kind, namespace_labels: Mapping[str, str]) -> bool:
     """Whether an admission webhook may see one of the writes by which a workload of this kind wakes."""
     updated: tuple[Kind, ...] = (POD, kind, REPLICA_SET) if kind is DEPLOYMENT else (POD, kind)
     written: list[tuple[Kind, str]] = [(POD, "CREATE"), *((each, "UPDATE") for each in updated)]
     return selector_from(hook.namespaceSelector).matches(namespace_labels) and any(
         {"*", operation} & set(each.operations)
-        and {"*", its.group} & set(each.rule.apiGroups)
-        and {"*", its.plural} & {resource.partition("/")[0] for resource in each.rule.resources}
+        and {"*", written_kind.group} & set(each.rule.apiGroups)
+        and {"*", written_kind.plural} & {resource.partition("/")[0] for resource in each.rule.resources}
         for each in hook.rules
-        for its, operation in written
+        for written_kind, operation in written
     )
 
 
-def _answered(memory: Memory, answer: Answer, idle_ns: int, now_ns: int) -> Memory:
-    if answer.silent:
-        wait_ns = min(RETRY_NS << min(memory.silences, 16), RETRY_NS_MAX)
-        return Memory(
-            memory.quiet_ns, silences=memory.silences + 1, silent=answer.silent, retry_ns=now_ns + wait_ns
+def _after_survey(state: SleepState, result: SurveyResult, idle_ns: int, now_ns: int) -> SleepState:
+    """Returns the state after a survey's result. `idle_ns` is the idle time that the workload requires."""
+    if result.silent_nodes:
+        wait_ns = min(RETRY_NS << min(state.failed_surveys, 16), RETRY_NS_MAX)
+        return SleepState(
+            state.idle_since_ns,
+            failed_surveys=state.failed_surveys + 1,
+            silent_nodes=result.silent_nodes,
+            retry_at_ns=now_ns + wait_ns,
         )
-    if answer.idle_ns < idle_ns:
-        return Memory(max(memory.quiet_ns, now_ns - answer.idle_ns))
-    return Memory(memory.quiet_ns, memory.idle_answers + 1)
+    if result.idle_ns < idle_ns:
+        return SleepState(max(state.idle_since_ns, now_ns - result.idle_ns))
+    return SleepState(state.idle_since_ns, state.idle_surveys + 1)
 
 
 def _obstacle(observed: SleepObserved) -> str:
+    """Returns the reason why the workload must not sleep, for an event, or "" if there is none."""
     if not observed.idle_ns:
         return ""
     if not observed.is_reachable:
@@ -169,10 +194,15 @@ def _obstacle(observed: SleepObserved) -> str:
             "leave this namespace out with a namespaceSelector"
         )
     if observed.old_nodes:
-        return f"{_nodes(observed.old_nodes, 'runs', 'run')} an agent that is too old to hold connections"
+        return (
+            f"{_nodes_phrase(observed.old_nodes, 'runs', 'run')} an agent that is too old to hold connections"
+        )
     return ""
 
 
-def _nodes(names: Sequence[str], one_does: str, several_do: str) -> str:
+def _nodes_phrase(names: Sequence[str], singular_verb: str, plural_verb: str) -> str:
+    """Returns the subject and the verb of a sentence about nodes, such as 'the node "a" and 2 more run'."""
     first = f'the node "{min(names)}"'
-    return f"{first} {one_does}" if len(names) == 1 else f"{first} and {len(names) - 1} more {several_do}"
+    return (
+        f"{first} {singular_verb}" if len(names) == 1 else f"{first} and {len(names) - 1} more {plural_verb}"
+    )

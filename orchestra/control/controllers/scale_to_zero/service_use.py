@@ -1,4 +1,11 @@
-"""What the leader hears of the use of Services whose pods may sleep, from agents and from masters."""
+"""Passes reports about the use of Services to the scale-to-zero controller, on the leading master.
+
+A use *wakes* a workload that was scaled to zero, and keeps a running one from being scaled down. Uses are
+reported by the agents, which hold the connections, and by the API when it proxies a request or a stream.
+
+The *hub* (`orchestra.control.agents.hub`) serves the agents' sessions. Controllers must not import it, so the
+hub and the controller share one `ServiceUse` and each set their callbacks on it.
+"""
 
 import asyncio
 from collections import Counter
@@ -6,61 +13,66 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Protocol
 
-from orchestra.control.controllers.network.sleeping_workloads import Sleepers
+from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
 
-class Line(Protocol):
-    """The way to one agent."""
+class AgentOutbox(Protocol):
+    """The queue of outgoing messages to one agent."""
 
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message."""
         ...
 
     def applied(self) -> Awaitable[None]:
-        """Ends once the agent has applied all orders up to this call, or its session is over."""
+        """Completes when the agent has applied all updates up to this call, or its session has ended."""
         ...
 
 
 class ServiceUse:
-    """Stands between the hub and the controller of sleep. Services are NAMESPACE/NAME."""
+    """Connects the hub and the API with the scale-to-zero controller.
 
-    def __init__(self, sleepers: Sleepers | None = None) -> None:
-        self._sleepers = sleepers
-        # The hub sets it when this master stops leading.
+    The `target` of a use is either `NAMESPACE/NAME` of a Service, or the uid of a workload.
+    """
+
+    def __init__(self, scale_to_zero_index: ScaleToZeroIndex | None = None) -> None:
+        self._scale_to_zero_index = scale_to_zero_index
+        # The hub sets this event when this master stops being the leader.
         self.closed = asyncio.Event()
-        # The hub sets this. It returns the agents that have applied their first orders, by node.
-        self.lines: Callable[[], Mapping[str, Line]] = dict
-        # The hub sets this. It returns how much later than in a small cluster agents may get a change.
+        # Provided by the hub. Returns, by node name, the agents that have applied their initial updates.
+        self.agent_outboxes: Callable[[], Mapping[str, AgentOutbox]] = dict
+        # Provided by the hub. Returns how much longer than in a small cluster an update may take to be sent.
         self.delay_ms: Callable[[], int] = lambda: 0
-        # The controller sets this. It is called with a node and its answer, or None when its session ends.
+        # Provided by the controller. The hub calls it with a node's report of idle times, or with None when
+        # the node's session ends.
         self.on_report: Callable[[str, agent.IdleReport | None], None] = lambda node, report: None
-        self._open: Counter[str] = Counter()
+        # The number of requests in progress, by target.
+        self._open_requests: Counter[str] = Counter()
 
-    def want(self, used: str) -> None:
-        """Wakes the workloads behind a Service, or the one with this uid, and restarts their idle time."""
-        if self._sleepers is not None:
-            self._sleepers.want(used)
+    def record_use(self, target: str) -> None:
+        """Wakes the target's workloads, and restarts their idle time."""
+        if self._scale_to_zero_index is not None:
+            self._scale_to_zero_index.record_use(target)
 
-    def is_open(self, used: str) -> bool:
-        """Whether a request passes through a master now, to a Service or to the workload with this uid."""
-        return used in self._open
+    def has_open_request(self, target: str) -> bool:
+        """Whether a request to the target is in progress through a master."""
+        return target in self._open_requests
 
     def using_pod(self, pod: core.Pod) -> AbstractContextManager[None]:
         """Keeps a pod's workload awake while the block runs."""
-        sleeper = None if self._sleepers is None else self._sleepers.of_pod(pod)
-        return nullcontext() if sleeper is None else self.using(sleeper.workload.metadata.uid)
+        entry = None if self._scale_to_zero_index is None else self._scale_to_zero_index.owner_of_pod(pod)
+        return nullcontext() if entry is None else self.using(entry.workload.metadata.uid)
 
     @contextmanager
-    def using(self, service: str) -> Iterator[None]:
-        """Wakes a Service's workloads, and keeps them awake while the block runs."""
-        self._open[service] += 1
-        self.want(service)
+    def using(self, target: str) -> Iterator[None]:
+        """Wakes the target's workloads, and keeps them awake while the block runs."""
+        self._open_requests[target] += 1
+        self.record_use(target)
         try:
             yield
         finally:
-            self._open[service] -= 1
-            if not self._open[service]:
-                del self._open[service]
-            self.want(service)
+            self._open_requests[target] -= 1
+            if not self._open_requests[target]:
+                del self._open_requests[target]
+            self.record_use(target)

@@ -1,1 +1,1 @@
-"""The decisions of the network controllers: endpoints, topology hints and load balancer addresses. Pure."""
+"""Pure functions, without I/O, for the network controllers: endpoints, hints and load balancer addresses."""

@@ -1,7 +1,11 @@
-"""The plan of EndpointSlices: the slices of a Service, with as few writes as possible.
+"""Computes the writes that bring a Service's EndpointSlices up to date, with as few writes as possible.
 
-All endpoints of a slice have the same IP family and ports. Pods that share their node's network have ports
-of their own, so most of their slices hold one pod.
+These are pure functions, which the controller in `network.endpoint_slices` calls. Functions that return
+`Steps` are generators that yield regularly, so that a large Service does not block the event loop.
+
+All endpoints of a slice have the same IP family and ports, which together are called the slice's *group*. A
+pod that shares its node's network may be assigned other host ports than it declares, so most slices of such
+pods hold a single pod.
 
 Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
 """
@@ -25,29 +29,32 @@ MANAGED_BY = "endpointslice-controller.k8s.io"
 ENDPOINTS_PER_SLICE_MAX = 100
 # The annotations that ask for topology aware routing. The first one, which is deprecated, takes precedence.
 _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
-# One step of a plan reads this many pods, and fewer for a Service with more than a few ports.
+# The number of pods that are read between two yields. It is divided further for each `_FEW_PORTS` ports of
+# the Service, because each port costs time.
 _STEP_PODS = 32
 _FEW_PORTS = 20
 
 
 @dataclass(frozen=True, slots=True)
 class EndpointsObserved:
-    """A Service, the pods that its selector matches, and its slices that this controller manages."""
+    """The inputs of a plan: a Service, the pods that it selects, and the slices that it has now."""
 
     service: core.Service
     pods: Iterable[core.Pod]
     slices: Sequence[discovery.EndpointSlice]
-    # By node name.
+    # The zone of each node, by node name.
     zones: Mapping[str, str] = field(default_factory=dict)
-    # Whether a workload behind the Service may sleep.
-    wakes: bool = False
-    # The uids of such a workload's pods that are to get no new connection, although they may be ready.
+    # Whether the Service selects a workload that is scaled to zero when idle (docs/scale-to-zero.md). Its
+    # slices then get an annotation that makes the nodes hold connections until a pod is ready.
+    may_scale_to_zero: bool = False
+    # The uids of that workload's pods that must get no new connection, even if they are ready.
     withdrawn: Set[str] = frozenset()
-    # The nodes whose pods count as unready, whatever they say themselves.
-    cut_off: Container[str] = ()
-    # If it is set, the slices are right but for the pods with these uids, and `pods` has only those.
+    # The names of lost nodes whose pods count as not ready, regardless of the pods' statuses.
+    cut_off_nodes: Container[str] = ()
+    # For an incremental plan, the uids of the pods that have changed. The slices are up to date for all other
+    # pods, and `pods` has only the changed ones. None for a full plan.
     changed: Container[str] | None = None
-    # For a Service that `balances_zones`, which is always planned as a whole: `topology_hints.cpu_by_zone`.
+    # The millicores of each zone, for a Service with topology aware routing, which always gets a full plan.
     zone_cpus: Mapping[str, int] | None = None
 
 
@@ -58,7 +65,7 @@ class SlicesPlan:
     create: tuple[discovery.EndpointSlice, ...] = ()
     update: tuple[discovery.EndpointSlice, ...] = ()
     delete: tuple[discovery.EndpointSlice, ...] = ()
-    # For a Service that `balances_zones`, by address type: why its endpoints have no hints, or "" if they do.
+    # With topology aware routing, by address type: why the endpoints have no hints, or "" if they have.
     hint_problems: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -70,30 +77,30 @@ class _Port:
     app_protocol: str
 
     def message(self) -> discovery.EndpointPort:
-        made = discovery.EndpointPort(name=self.name, protocol=self.protocol, port=self.port)
+        result = discovery.EndpointPort(name=self.name, protocol=self.protocol, port=self.port)
         if self.app_protocol:
-            made.appProtocol = self.app_protocol
-        return made
+            result.appProtocol = self.app_protocol
+        return result
 
 
 # The address type and the ports that all endpoints of a slice share.
 _Group = tuple[str, tuple[_Port, ...]]
 
 
-def keeps_slices(service: core.Service) -> bool:
-    """Whether this controller manages the Service's slices: it has a selector and is no ExternalName."""
+def needs_managed_slices(service: core.Service) -> bool:
+    """Whether the controller maintains slices for the Service: it has a selector and is no ExternalName."""
     return bool(service.spec.selector) and service.spec.type != "ExternalName"
 
 
-def balances_zones(service: core.Service) -> bool:
-    """Whether the Service asks for hints that give each zone its share of the endpoints."""
+def has_topology_aware_routing(service: core.Service) -> bool:
+    """Whether the Service asks for topology aware routing."""
     annotations = service.metadata.annotations
     mode = next((annotations[key] for key in _TOPOLOGY_ANNOTATIONS if key in annotations), "")
     return mode in ("Auto", "auto")
 
 
 def labels_of(service: core.Service) -> dict[str, str]:
-    """The labels of the Service's slices."""
+    """Returns the labels of the Service's slices."""
     labels = dict(service.metadata.labels)
     labels[SERVICE_NAME_LABEL] = service.metadata.name
     labels[MANAGED_BY_LABEL] = MANAGED_BY
@@ -102,21 +109,22 @@ def labels_of(service: core.Service) -> dict[str, str]:
     return labels
 
 
-def is_managed(found: discovery.EndpointSlice) -> bool:
-    """Whether this controller manages the slice."""
-    return found.metadata.labels.get(MANAGED_BY_LABEL) == MANAGED_BY
+def is_managed(endpoint_slice: discovery.EndpointSlice) -> bool:
+    """Whether the EndpointSlice controller manages the slice."""
+    return endpoint_slice.metadata.labels.get(MANAGED_BY_LABEL) == MANAGED_BY
 
 
-def pod_matters(old: core.Pod | None, new: core.Pod | None) -> bool:
-    """Whether a change of a selected pod can change a slice. A pod without an address is in none."""
+def pod_change_affects_slices(old: core.Pod | None, new: core.Pod | None) -> bool:
+    """Whether a change of a selected pod can change a slice. A pod without an IP address is in no slice."""
     was_listed = old is not None and old.status.podIP
     is_listed = new is not None and new.status.podIP
     if old is None or new is None or not was_listed or not is_listed:
         return bool(was_listed or is_listed)
-    return _digest(old) != _digest(new)
+    return _endpoint_inputs(old) != _endpoint_inputs(new)
 
 
-def _digest(pod: core.Pod) -> tuple[object, ...]:
+def _endpoint_inputs(pod: core.Pod) -> tuple[object, ...]:
+    """Returns the changeable parts of a pod that its endpoints depend on."""
     return (
         pod.spec.nodeName,
         is_ready(pod),
@@ -130,42 +138,50 @@ def _digest(pod: core.Pod) -> tuple[object, ...]:
 
 
 def plan(observed: EndpointsObserved) -> SlicesPlan:
-    """The writes that make the slices show the pods."""
-    return finish(planning(observed))
+    """Returns the writes that bring the slices up to date, computed without a pause."""
+    return finish(plan_in_steps(observed))
 
 
-def planning(observed: EndpointsObserved) -> Steps[SlicesPlan]:
-    """Computes `plan` in steps. That takes a single one for a small Service."""
+def plan_in_steps(observed: EndpointsObserved) -> Steps[SlicesPlan]:
+    """Computes the same result as `plan`, in steps. A small Service takes a single step."""
     service = observed.service
-    if not keeps_slices(service):
+    if not needs_managed_slices(service):
         return SlicesPlan()
-    groups = yield from _wanted(observed)
-    hint_problems = yield from _balance(groups, observed)
-    alive = [found for found in observed.slices if not found.metadata.HasField("deletionTimestamp")]
+    groups = yield from _desired_endpoints(observed)
+    hint_problems = yield from _add_zone_hints(groups, observed)
+    alive = [
+        endpoint_slice
+        for endpoint_slice in observed.slices
+        if not endpoint_slice.metadata.HasField("deletionTimestamp")
+    ]
     existing = sorted(alive, key=lambda s: s.metadata.name)
-    placed, free, unchanged = yield from _keep(groups, existing, observed.changed)
-    contents = _place(groups, placed)
+    placed, emptied, unchanged = yield from _keep_in_place(groups, existing, observed.changed)
+    contents = _place_remaining(groups, placed)
     if not contents:
         # A Service without endpoints has one empty slice for each family, as in Kubernetes.
         families = [each for each in FAMILIES if each in service.spec.ipFamilies]
-        contents = [
-            (None, (family, ()), []) for family in families or [free[0].addressType if free else "IPv4"]
-        ]
+        if not families:
+            families = [emptied[0].addressType if emptied else "IPv4"]
+        contents = [(None, (family, ()), []) for family in families]
     create: list[discovery.EndpointSlice] = []
     update: list[discovery.EndpointSlice] = []
-    for found, group, endpoints in contents:
-        if found is not None and found.metadata.name in unchanged and len(endpoints) == len(found.endpoints):
+    for endpoint_slice, group, endpoints in contents:
+        if (
+            endpoint_slice is not None
+            and endpoint_slice.metadata.name in unchanged
+            and len(endpoints) == len(endpoint_slice.endpoints)
+        ):
             continue
         if len(contents) > 1:
             yield
-        base = found
+        base = endpoint_slice
         if base is None:
             # Reusing an emptied slice is one write, deleting it and creating another is two.
-            base = next((spare for spare in free if spare.addressType == group[0]), None)
+            base = next((spare for spare in emptied if spare.addressType == group[0]), None)
             if base is not None:
-                free.remove(base)
-        written = _slice(service, base, group, endpoints)
-        if observed.wakes:
+                emptied.remove(base)
+        written = _build_slice(service, base, group, endpoints)
+        if observed.may_scale_to_zero:
             written.metadata.annotations[WAKES] = "true"
         elif WAKES in written.metadata.annotations:
             del written.metadata.annotations[WAKES]
@@ -173,14 +189,14 @@ def planning(observed: EndpointsObserved) -> Steps[SlicesPlan]:
             create.append(written)
         elif written != base:
             update.append(written)
-    return SlicesPlan(tuple(create), tuple(update), tuple(free), hint_problems)
+    return SlicesPlan(tuple(create), tuple(update), tuple(emptied), hint_problems)
 
 
-def _balance(
+def _add_zone_hints(
     groups: Mapping[_Group, Mapping[str, discovery.Endpoint]], observed: EndpointsObserved
 ) -> Steps[dict[str, str]]:
-    """Sets the hints of a Service that `balances_zones`. Returns `SlicesPlan.hint_problems`."""
-    if not balances_zones(observed.service):
+    """Sets the hints for topology aware routing in place, and returns `SlicesPlan.hint_problems`."""
+    if not has_topology_aware_routing(observed.service):
         return {}
     from orchestra.control.controllers.network.plans import topology_hints
 
@@ -193,12 +209,13 @@ def _balance(
     return problems
 
 
-def _wanted(observed: EndpointsObserved) -> Steps[dict[_Group, dict[str, discovery.Endpoint]]]:
-    """The endpoints of each group, by pod uid, in the order of the pods' names."""
+def _desired_endpoints(observed: EndpointsObserved) -> Steps[dict[_Group, dict[str, discovery.Endpoint]]]:
+    """Returns the desired endpoints of each group, by pod uid, in the order of the pods' names."""
     service = observed.service
     families = observed.service.spec.ipFamilies[:]
     pods_per_step = max(1, _STEP_PODS // (1 + len(service.spec.ports) // _FEW_PORTS))
-    found: dict[str, list[tuple[_Group, str, discovery.Endpoint]]] = {}
+    # By pod name: the group, the pod's uid and the endpoint, for each of the pod's addresses.
+    by_pod: dict[str, list[tuple[_Group, str, discovery.Endpoint]]] = {}
     for number, pods in enumerate(batches(observed.pods, pods_per_step)):
         if number:
             yield
@@ -206,20 +223,24 @@ def _wanted(observed: EndpointsObserved) -> Steps[dict[_Group, dict[str, discove
             if is_finished(pod) or not pod.status.podIP:
                 continue
             ports = _ports(service, pod)
-            own = (pod.status.podIP, *(each.ip for each in pod.status.podIPs[:]))
-            by_address = {address: family_of(address) for address in dict.fromkeys(own)}
-            # Node ports also reach a pod whose node has an address of another family only.
-            addresses = [each for each, family in by_address.items() if family in families] or own[:1]
-            found[pod.metadata.name] = [
-                ((by_address[address], ports), pod.metadata.uid, _endpoint(observed, pod, address))
+            pod_ips = (pod.status.podIP, *(each.ip for each in pod.status.podIPs[:]))
+            family_by_address = {address: family_of(address) for address in dict.fromkeys(pod_ips)}
+            # A pod without an address in the Service's families is listed by its primary address. That is
+            # a pod on a node with only the other family, which node ports can still reach.
+            addresses = [each for each, family in family_by_address.items() if family in families] or pod_ips[
+                :1
+            ]
+            by_pod[pod.metadata.name] = [
+                ((family_by_address[address], ports), pod.metadata.uid, _endpoint(observed, pod, address))
                 for address in addresses
             ]
     groups: dict[_Group, dict[str, discovery.Endpoint]] = {}
-    for number, names in enumerate(batches(sorted(found), 32 * _STEP_PODS)):
+    # Grouping costs much less for each pod than building its endpoints, so these batches are larger.
+    for number, names in enumerate(batches(sorted(by_pod), 32 * _STEP_PODS)):
         if number:
             yield
         for name in names:
-            for group, uid, endpoint in found[name]:
+            for group, uid, endpoint in by_pod[name]:
                 groups.setdefault(group, {}).setdefault(uid, endpoint)
     return groups
 
@@ -228,9 +249,9 @@ def _endpoint(observed: EndpointsObserved, pod: core.Pod, address: str) -> disco
     service = observed.service
     zone = observed.zones.get(pod.spec.nodeName, "")
     is_withdrawn = pod.metadata.uid in observed.withdrawn
-    serving = is_ready(pod) and not is_withdrawn and pod.spec.nodeName not in observed.cut_off
+    serving = is_ready(pod) and not is_withdrawn and pod.spec.nodeName not in observed.cut_off_nodes
     terminating = is_deleting(pod)
-    made = discovery.Endpoint(
+    result = discovery.Endpoint(
         addresses=[address],
         conditions=discovery.EndpointConditions(
             ready=(service.spec.publishNotReadyAddresses and not is_withdrawn)
@@ -246,58 +267,61 @@ def _endpoint(observed: EndpointsObserved, pod: core.Pod, address: str) -> disco
         ),
     )
     if pod.spec.nodeName:
-        made.nodeName = pod.spec.nodeName
+        result.nodeName = pod.spec.nodeName
     if pod.spec.hostname and pod.spec.subdomain == service.metadata.name:
-        made.hostname = pod.spec.hostname
+        result.hostname = pod.spec.hostname
     if zone:
-        made.zone = zone
+        result.zone = zone
     distribution = service.spec.trafficDistribution
-    if distribution and made.conditions.ready and not balances_zones(service):
+    if distribution and result.conditions.ready and not has_topology_aware_routing(service):
         # PreferSameNode falls back on the zone.
         if zone:
-            made.hints.forZones.add(name=zone)
-        if distribution == "PreferSameNode" and made.nodeName:
-            made.hints.forNodes.add(name=made.nodeName)
-    return made
+            result.hints.forZones.add(name=zone)
+        if distribution == "PreferSameNode" and result.nodeName:
+            result.hints.forNodes.add(name=result.nodeName)
+    return result
 
 
 def _ports(service: core.Service, pod: core.Pod) -> tuple[_Port, ...]:
-    found = []
+    ports = []
     declared = _declared_ports(pod)
     for port in service.spec.ports:
         protocol = port.protocol or "TCP"
-        number = _resolved(port, declared)
+        number = _resolve_from_declared(port, declared)
         if number:
-            found.append(_Port(port.name, protocol, number, port.appProtocol))
-    return tuple(found)
+            ports.append(_Port(port.name, protocol, number, port.appProtocol))
+    return tuple(ports)
 
 
 def resolve_port(pod: core.Pod, port: core.ServicePort) -> int | None:
-    """The pod's port for a Service's port: the host port that the container was given, else the declared one.
+    """Returns the port at which a pod serves a Service's port.
 
-    None for a target port name that no container or sidecar declares.
+    That is the host port that the container was assigned, if any, and otherwise the target port. Returns None
+    for a named target port that no container or sidecar declares.
     """
-    return _resolved(port, _declared_ports(pod))
+    return _resolve_from_declared(port, _declared_ports(pod))
 
 
-def _resolved(port: core.ServicePort, declared: Mapping[tuple[str, str | int], int]) -> int | None:
+def _resolve_from_declared(
+    port: core.ServicePort, declared: Mapping[tuple[str, str | int], int]
+) -> int | None:
     target = intstr.value_of(port.targetPort) if port.HasField("targetPort") else 0
     target = target or port.port
     return declared.get((port.protocol or "TCP", target), target if isinstance(target, int) else None)
 
 
 def _declared_ports(pod: core.Pod) -> dict[tuple[str, str | int], int]:
-    """The pod's port for each protocol and each name or number that it declares. The first one counts."""
+    """Maps (protocol, port name or number) to the port that reaches it. The first declaration wins."""
     host_ports = _host_ports(pod)
-    found: dict[tuple[str, str | int], int] = {}
+    ports: dict[tuple[str, str | int], int] = {}
     for container in long_running_containers(pod.spec):
         for declared in container.ports:
             protocol = declared.protocol or "TCP"
             host_port = host_ports.get((container.name, declared.containerPort, protocol))
             number = host_port or declared.hostPort or declared.containerPort
-            found.setdefault((protocol, declared.name), number)
-            found.setdefault((protocol, declared.containerPort), number)
-    return found
+            ports.setdefault((protocol, declared.name), number)
+            ports.setdefault((protocol, declared.containerPort), number)
+    return ports
 
 
 def _statuses(pod: core.Pod) -> list[core.ContainerStatus]:
@@ -305,6 +329,7 @@ def _statuses(pod: core.Pod) -> list[core.ContainerStatus]:
 
 
 def _host_ports(pod: core.Pod) -> Mapping[tuple[str, int, str], int]:
+    """Returns the assigned host ports, by container name, container port and protocol."""
     return {
         (status.name, port.containerPort, port.protocol or "TCP"): port.hostPort
         for status in _statuses(pod)
@@ -313,37 +338,39 @@ def _host_ports(pod: core.Pod) -> Mapping[tuple[str, int, str], int]:
     }
 
 
-def _group_of(found: discovery.EndpointSlice) -> _Group:
+def _group_of(endpoint_slice: discovery.EndpointSlice) -> _Group:
     return (
-        found.addressType,
-        tuple(_Port(p.name, p.protocol or "TCP", p.port, p.appProtocol) for p in found.ports),
+        endpoint_slice.addressType,
+        tuple(_Port(p.name, p.protocol or "TCP", p.port, p.appProtocol) for p in endpoint_slice.ports),
     )
 
 
+# The planned content of one slice: the existing slice or None for a new one, its group, and its endpoints.
 _Content = tuple[discovery.EndpointSlice | None, _Group, list[discovery.Endpoint]]
 
 
-def _keep(
+def _keep_in_place(
     groups: dict[_Group, dict[str, discovery.Endpoint]],
     existing: Sequence[discovery.EndpointSlice],
     changed: Container[str] | None,
 ) -> Steps[tuple[list[_Content], list[discovery.EndpointSlice], set[str]]]:
-    """Keeps endpoints in the slices that hold them, and removes them from `groups`.
+    """Leaves each desired endpoint in the slice that already holds it, and removes it from `groups`.
 
-    Returns the slices with the endpoints that they keep, the slices that keep none, and the names of those
-    that have none of the `changed` pods.
+    Returns the slices that keep some endpoints, the slices that become empty, and the names of the slices
+    that hold none of the `changed` pods.
     """
     placed: list[_Content] = []
-    free: list[discovery.EndpointSlice] = []
+    emptied: list[discovery.EndpointSlice] = []
     unchanged: set[str] = set()
-    for number, found in enumerate(existing, 1):
-        if not number % 8:
+    for number, endpoint_slice in enumerate(existing, 1):
+        # Pause after every eight slices.
+        if number % 8 == 0:
             yield
-        group = _group_of(found)
+        group = _group_of(endpoint_slice)
         wanted = groups.get(group, {})
         kept: list[discovery.Endpoint] = []
         is_touched = changed is None
-        for endpoint in found.endpoints[:]:
+        for endpoint in endpoint_slice.endpoints[:]:
             uid = endpoint.targetRef.uid
             if changed is not None and uid not in changed:
                 kept.append(endpoint)
@@ -352,15 +379,17 @@ def _keep(
             if len(kept) < ENDPOINTS_PER_SLICE_MAX and uid in wanted:
                 kept.append(wanted.pop(uid))
         if not is_touched:
-            unchanged.add(found.metadata.name)
+            unchanged.add(endpoint_slice.metadata.name)
         if kept:
-            placed.append((found, group, kept))
+            placed.append((endpoint_slice, group, kept))
         else:
-            free.append(found)
-    return placed, free, unchanged
+            emptied.append(endpoint_slice)
+    return placed, emptied, unchanged
 
 
-def _place(groups: dict[_Group, dict[str, discovery.Endpoint]], placed: Sequence[_Content]) -> list[_Content]:
+def _place_remaining(
+    groups: dict[_Group, dict[str, discovery.Endpoint]], placed: Sequence[_Content]
+) -> list[_Content]:
     """Puts the remaining endpoints into slices of their group that have room, then into new ones."""
     contents = list(placed)
     by_group: dict[_Group, list[list[discovery.Endpoint]]] = {}
@@ -369,39 +398,40 @@ def _place(groups: dict[_Group, dict[str, discovery.Endpoint]], placed: Sequence
     for group, endpoints in groups.items():
         rest = list(endpoints.values())
         for kept in by_group.get(group, ()):
-            room = ENDPOINTS_PER_SLICE_MAX - len(kept)
-            kept.extend(rest[:room])
-            rest = rest[room:]
+            capacity = ENDPOINTS_PER_SLICE_MAX - len(kept)
+            kept.extend(rest[:capacity])
+            rest = rest[capacity:]
         for start in range(0, len(rest), ENDPOINTS_PER_SLICE_MAX):
             contents.append((None, group, rest[start : start + ENDPOINTS_PER_SLICE_MAX]))
     return contents
 
 
-def _slice(
+def _build_slice(
     service: core.Service,
     base: discovery.EndpointSlice | None,
     group: _Group,
     endpoints: Sequence[discovery.Endpoint],
 ) -> discovery.EndpointSlice:
-    """A slice with this content. base: the slice to update, None for a new one."""
-    made = discovery.EndpointSlice()
+    """Builds a slice with this content. `base` is the existing slice to update, or None for a new one."""
+    result = discovery.EndpointSlice()
     if base is not None:
-        made.CopyFrom(base)
+        result.CopyFrom(base)
     else:
-        made.metadata.namespace = service.metadata.namespace
-        made.metadata.generateName = f"{service.metadata.name}-"
+        result.metadata.namespace = service.metadata.namespace
+        result.metadata.generateName = f"{service.metadata.name}-"
     reference = controller_reference(service)
-    if list(made.metadata.ownerReferences) != [reference]:
-        del made.metadata.ownerReferences[:]
-        made.metadata.ownerReferences.append(reference)
+    if list(result.metadata.ownerReferences) != [reference]:
+        del result.metadata.ownerReferences[:]
+        result.metadata.ownerReferences.append(reference)
     labels = labels_of(service)
-    if dict(made.metadata.labels) != labels:
-        made.metadata.labels.clear()
+    if dict(result.metadata.labels) != labels:
+        result.metadata.labels.clear()
         for key, value in labels.items():
-            made.metadata.labels[key] = value
-    made.addressType = group[0]
-    del made.ports[:]
-    made.ports.extend(port.message() for port in group[1])
-    del made.endpoints[:]
-    made.endpoints.extend(endpoints)
-    return made
+            result.metadata.labels[key] = value
+    address_type, ports = group
+    result.addressType = address_type
+    del result.ports[:]
+    result.ports.extend(port.message() for port in ports)
+    del result.endpoints[:]
+    result.endpoints.extend(endpoints)
+    return result

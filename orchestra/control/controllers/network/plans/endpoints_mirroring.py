@@ -1,5 +1,8 @@
 """Converts between the two forms of a Service's endpoints: Endpoints and EndpointSlices.
 
+For a Service with a selector, the Endpoints are *filled* from the slices. For a Service without one, the
+Endpoints are *mirrored* into slices. These are pure functions, which `network.endpoints_mirroring` calls.
+
 Source: Kubernetes' pkg/controller/endpoint and pkg/controller/endpointslicemirroring.
 """
 
@@ -36,36 +39,45 @@ _PORT_FIELDS = ("name", "port", "protocol", "appProtocol")
 
 
 def _copy(fields: Sequence[str], target: Message, source: Message) -> None:
+    """Copies the named fields, except for empty strings."""
     for field in fields:
         if getattr(source, field) != "":
             copy_field(field, target, source)
 
 
-def filling(
-    service: core.Service, slices: Sequence[discovery.EndpointSlice], found: core.Endpoints | None
+def build_endpoints(
+    service: core.Service, slices: Sequence[discovery.EndpointSlice], existing: core.Endpoints | None
 ) -> Steps[core.Endpoints]:
-    """Makes the Endpoints that show a Service's slices. A pod appears once, by its primary address."""
-    made = core.Endpoints() if found is None else core.Endpoints(metadata=found.metadata)
-    metadata = made.metadata
+    """Builds the Endpoints that correspond to a Service's slices, yielding between batches of work.
+
+    A pod appears once, with its address in the Service's primary IP family. `existing` is the stored object.
+    """
+    built = core.Endpoints() if existing is None else core.Endpoints(metadata=existing.metadata)
+    metadata = built.metadata
     labels = labels_of(service)
     metadata.namespace = service.metadata.namespace
     metadata.name = service.metadata.name
     del labels[SERVICE_NAME_LABEL], labels[MANAGED_BY_LABEL]
     metadata.labels.clear()
     metadata.labels.update(labels | {FILLED_BY_LABEL: FILLED_BY})
-    # For each pod: whether it is unready, its name, its endpoint, its slice, and the slice's ports.
+    # By pod name: whether the pod is not ready, its name, its endpoint, its slice, and the slice's serialized
+    # ports. Ready pods sort first, so truncation drops pods that are not ready before any other.
     pods: dict[str, tuple[bool, str, discovery.Endpoint, discovery.EndpointSlice, tuple[bytes, ...]]] = {}
-    for part in sorted(
+    # The slices of the primary IP family come first.
+    for endpoint_slice in sorted(
         slices, key=lambda s: (s.addressType not in service.spec.ipFamilies[:1], s.metadata.name)
     ):
         if pods:
             yield
-        ports = tuple(port.SerializeToString() for port in part.ports)
-        for endpoint in part.endpoints[:] if part.ports or not service.spec.ports else ():
+        if service.spec.ports and not endpoint_slice.ports:
+            # These pods declare none of the Service's named target ports.
+            continue
+        ports = tuple(port.SerializeToString() for port in endpoint_slice.ports)
+        for endpoint in endpoint_slice.endpoints[:]:
             conditions = endpoint.conditions
             name = endpoint.targetRef.name
             if conditions.ready or not conditions.terminating:
-                pods.setdefault(name, (not conditions.ready, name, endpoint, part, ports))
+                pods.setdefault(name, (not conditions.ready, name, endpoint, endpoint_slice, ports))
     metadata.annotations.pop(OVER_CAPACITY, None)
     if len(pods) > ADDRESSES_MAX:
         metadata.annotations[OVER_CAPACITY] = "truncated"
@@ -73,76 +85,76 @@ def filling(
     for number, batch in enumerate(batches(sorted(pods.values())[:ADDRESSES_MAX], 100)):
         if number:
             yield
-        for is_unready, _, endpoint, part, ports in batch:
+        for is_unready, _, endpoint, endpoint_slice, ports in batch:
             if ports not in subsets:
-                subsets[ports] = made.subsets.add()
-                for port in part.ports:
+                subsets[ports] = built.subsets.add()
+                for port in endpoint_slice.ports:
                     _copy(_PORT_FIELDS, subsets[ports].ports.add(), port)
             listed = subsets[ports].notReadyAddresses if is_unready else subsets[ports].addresses
             _copy(_ADDRESS_FIELDS, listed.add(ip=endpoint.addresses[0]), endpoint)
-    return made
+    return built
 
 
-def is_mirrored(service: core.Service | None, found: core.Endpoints) -> bool:
+def is_mirrored(service: core.Service | None, endpoints: core.Endpoints) -> bool:
     """Whether the Endpoints are to be mirrored into slices, which requires a Service without a selector."""
     if service is None or service.spec.selector or service.spec.type == "ExternalName":
         return False
-    return found.metadata.labels.get(SKIP_MIRROR_LABEL) != "true" and not found.metadata.HasField(
+    return endpoints.metadata.labels.get(SKIP_MIRROR_LABEL) != "true" and not endpoints.metadata.HasField(
         "deletionTimestamp"
     )
 
 
-def is_too_large(found: core.Endpoints) -> bool:
-    """Whether mirrors() leaves something out."""
-    return len(found.subsets) > SUBSETS_MIRRORED_MAX or any(
-        len(subset.addresses) + len(subset.notReadyAddresses) > ADDRESSES_MAX for subset in found.subsets
+def is_too_large(endpoints: core.Endpoints) -> bool:
+    """Whether the Endpoints exceed the limits of mirroring, so that the slices omit some addresses."""
+    return len(endpoints.subsets) > SUBSETS_MIRRORED_MAX or any(
+        len(subset.addresses) + len(subset.notReadyAddresses) > ADDRESSES_MAX for subset in endpoints.subsets
     )
 
 
-def mirrors(found: core.Endpoints) -> list[discovery.EndpointSlice]:
+def build_mirrored_slices(endpoints: core.Endpoints) -> list[discovery.EndpointSlice]:
     """Builds the slices that mirror an Endpoints object: one for each subset and IP family."""
-    namespace = found.metadata.namespace
-    name = found.metadata.name
+    namespace = endpoints.metadata.namespace
+    name = endpoints.metadata.name
     slices: list[discovery.EndpointSlice] = []
-    for subset in islice(found.subsets, SUBSETS_MIRRORED_MAX):
+    for subset in islice(endpoints.subsets, SUBSETS_MIRRORED_MAX):
         by_family = {family: discovery.EndpointSlice(addressType=family) for family in FAMILIES}
         for index, address in enumerate((*subset.addresses, *subset.notReadyAddresses)[:ADDRESSES_MAX]):
             endpoint = by_family[family_of(address.ip)].endpoints.add(addresses=[str(ip_address(address.ip))])
             endpoint.conditions.ready = index < len(subset.addresses)
             _copy(_ADDRESS_FIELDS, endpoint, address)
-        for made in (each for each in by_family.values() if each.endpoints):
-            # Endpoints may name two ports alike, and a slice may not.
+        for built in (each for each in by_family.values() if each.endpoints):
+            # Two ports of an Endpoints object may have the same name, but two ports of a slice may not.
             for port in {each.name: each for each in subset.ports}.values():
-                _copy(_PORT_FIELDS, made.ports.add(name=""), port)
-            slices.append(made)
-    # Kubernetes' clients expect a slice named kubernetes.
-    stem = name if (namespace, name) == API_SERVICE else f"{name}-{found.metadata.uid[:6]}"
-    for index, made in enumerate(slices):
-        made.metadata.namespace = namespace
-        made.metadata.name = f"{stem}-{index + 1}" if index else stem
-        made.metadata.labels.update(
-            {**found.metadata.labels, SERVICE_NAME_LABEL: name, MANAGED_BY_LABEL: MIRRORED_BY}
+                _copy(_PORT_FIELDS, built.ports.add(name=""), port)
+            slices.append(built)
+    # Kubernetes' clients expect the slice of the Service `kubernetes` to be named exactly `kubernetes`.
+    stem = name if (namespace, name) == API_SERVICE else f"{name}-{endpoints.metadata.uid[:6]}"
+    for index, built in enumerate(slices):
+        built.metadata.namespace = namespace
+        built.metadata.name = f"{stem}-{index + 1}" if index else stem
+        built.metadata.labels.update(
+            {**endpoints.metadata.labels, SERVICE_NAME_LABEL: name, MANAGED_BY_LABEL: MIRRORED_BY}
         )
-        made.metadata.ownerReferences.append(controller_reference(found))
+        built.metadata.ownerReferences.append(controller_reference(endpoints))
     return slices
 
 
 def plan(
     wanted: Sequence[discovery.EndpointSlice], existing: Sequence[discovery.EndpointSlice]
 ) -> SlicesPlan:
-    """The writes that turn the existing mirrors into the wanted ones."""
-    left = {(each.metadata.name, each.addressType): each for each in existing}
+    """Returns the writes that turn the existing mirrored slices into the wanted ones."""
+    unmatched = {(each.metadata.name, each.addressType): each for each in existing}
     create = []
     update = []
-    for made in wanted:
-        found = left.pop((made.metadata.name, made.addressType), None)
-        if found is None:
-            create.append(made)
+    for built in wanted:
+        current = unmatched.pop((built.metadata.name, built.addressType), None)
+        if current is None:
+            create.append(built)
             continue
-        changed = copy_of(made)
-        changed.metadata.CopyFrom(found.metadata)
+        changed = copy_of(built)
+        changed.metadata.CopyFrom(current.metadata)
         changed.metadata.labels.clear()
-        changed.metadata.labels.update(made.metadata.labels)
-        if changed != found:
+        changed.metadata.labels.update(built.metadata.labels)
+        if changed != current:
             update.append(changed)
-    return SlicesPlan(tuple(create), tuple(update), tuple(left.values()))
+    return SlicesPlan(tuple(create), tuple(update), tuple(unmatched.values()))

@@ -1,4 +1,8 @@
-"""Chooses the addresses of a LoadBalancer Service from the cluster's pool."""
+"""Chooses the IP addresses of a LoadBalancer Service, for the controller in `network.load_balancers`.
+
+These are pure functions. The *pool* is the set of addresses from the masters' flag `--load-balancer-pool`. It
+consists of *spans*, each of which is a pair of a first and a last address.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from ipaddress import ip_address
@@ -14,27 +18,27 @@ class PoolObserved:
     """The pool of addresses and their use, from the point of view of one Service."""
 
     spans: Sequence[Span]
-    # Returns what else uses an address, or "" if nothing does.
-    user_of: Callable[[Address], str]
-    # Tells whether some Service names an address as its loadBalancerIP.
-    is_wished: Callable[[Address], bool]
+    # Describes the other object that uses an address, such as "node a". Returns "" if there is none.
+    other_user_of: Callable[[Address], str]
+    # Returns whether some Service requests an address as its loadBalancerIP.
+    is_requested: Callable[[Address], bool]
     # The address that was assigned last, by IP version.
-    last: dict[int, Address]
+    last_assigned: dict[int, Address]
 
 
-def is_ours(service: core.Service) -> bool:
-    """Whether the Service is to have an address of the pool."""
+def needs_pool_address(service: core.Service) -> bool:
+    """Whether the Service should get an address from the pool: it is a LoadBalancer without a class."""
     return service.spec.type == "LoadBalancer" and not service.spec.loadBalancerClass
 
 
-def parsed(texts: Iterable[str]) -> list[Address]:
+def parse_addresses(texts: Iterable[str]) -> list[Address]:
     """Parses the texts as IP addresses, and skips the invalid ones."""
     return [ip_address(text) for text in texts if text and not ip_problem(text)]
 
 
-def ingress_of(service: core.Service) -> list[Address]:
-    """The addresses in the Service's status."""
-    return parsed(each.ip for each in service.status.loadBalancer.ingress)
+def ingress_addresses(service: core.Service) -> list[Address]:
+    """Returns the IP addresses in the Service's `status.loadBalancer.ingress`."""
+    return parse_addresses(each.ip for each in service.status.loadBalancer.ingress)
 
 
 def is_within(address: Address, spans: Iterable[Span]) -> bool:
@@ -44,23 +48,23 @@ def is_within(address: Address, spans: Iterable[Span]) -> bool:
     )
 
 
-def has_foreign_ingress(service: core.Service, own: Sequence[Span]) -> bool:
-    """Whether another controller has given the Service a host name, or an address that is not in `own`."""
-    addresses = ingress_of(service)
+def has_foreign_ingress(service: core.Service, own_spans: Sequence[Span]) -> bool:
+    """Whether another controller has given the Service a host name, or an address outside `own_spans`."""
+    addresses = ingress_addresses(service)
     if len(addresses) < len(service.status.loadBalancer.ingress):
         return True
-    return not all(is_within(each, own) for each in addresses)
+    return not all(is_within(each, own_spans) for each in addresses)
 
 
 def plan(service: core.Service, pool: PoolObserved) -> tuple[list[Address], str]:
-    """Returns an address for each of the Service's IP families, and the reason if one gets none.
+    """Returns an address for each of the Service's IP families, and the reason if a family gets none.
 
-    The Service keeps the addresses that it has, where it may.
+    The Service keeps a current address if that is still in the pool and no other object has priority for it.
     """
     spec = service.spec
     versions = [6 if family == "IPv6" else 4 for family in spec.ipFamilies]
-    wished = parsed([spec.loadBalancerIP])
-    if spec.loadBalancerIP and not any(each.version in versions for each in wished):
+    requested = parse_addresses([spec.loadBalancerIP])
+    if spec.loadBalancerIP and not any(each.version in versions for each in requested):
         return (
             [],
             f'The loadBalancerIP "{spec.loadBalancerIP[:64]}" is no {" or ".join(spec.ipFamilies)} address',
@@ -69,40 +73,41 @@ def plan(service: core.Service, pool: PoolObserved) -> tuple[list[Address], str]
     why = ""
     for version in versions:
         spans = [span for span in pool.spans if span[0].version == version]
-        if wished and wished[0].version == version:
-            if problem := _problem(wished[0], spans, pool):
-                why = f"The loadBalancerIP {wished[0]} {problem}: name another address, or leave it out"
+        if requested and requested[0].version == version:
+            if problem := _why_unusable(requested[0], spans, pool):
+                why = f"The loadBalancerIP {requested[0]} {problem}: name another address, or leave it out"
             else:
-                chosen += wished
+                chosen += requested
             continue
-        held = (
+        current = (
             each
-            for each in ingress_of(service)
-            if each.version == version and not _problem(each, spans, pool)
+            for each in ingress_addresses(service)
+            if each.version == version and not _why_unusable(each, spans, pool)
         )
         free = (
             each
-            for each in _round(spans, pool.last.get(version))
-            if not pool.user_of(each) and not pool.is_wished(each)
+            for each in _round_robin(spans, pool.last_assigned.get(version))
+            if not pool.other_user_of(each) and not pool.is_requested(each)
         )
-        if address := next(held, None) or next(free, None):
+        if address := next(current, None) or next(free, None):
             chosen.append(address)
         else:
             why = f"The pool has no free IPv{version} address: add some to --load-balancer-pool"
     return chosen, why
 
 
-def _problem(address: Address, spans: Sequence[Span], pool: PoolObserved) -> str:
+def _why_unusable(address: Address, spans: Sequence[Span], pool: PoolObserved) -> str:
+    """Returns why the Service cannot have an address, as the end of a sentence, or "" if it can."""
     if not is_within(address, spans):
         return "is not in the load balancer pool"
-    user = pool.user_of(address)
+    user = pool.other_user_of(address)
     return f"belongs to {user}" if user else ""
 
 
-def _round(spans: Sequence[Span], last: Address | None) -> Iterator[Address]:
-    """Yields all addresses of the pool, beginning after `last`.
+def _round_robin(spans: Sequence[Span], last: Address | None) -> Iterator[Address]:
+    """Yields all addresses of the spans, beginning after `last_assigned` and wrapping around.
 
-    So an address that was just freed, which clients may still call, is reused late.
+    So a freed address, to which clients may still connect, is reused as late as possible.
     """
     start = 0 if last is None else int(last) + 1
     for first, end in sorted(spans):

@@ -1,8 +1,9 @@
 """Topology aware routing: gives each zone a share of a Service's endpoints that fits its share of the CPUs.
 
-The plan of EndpointSlices calls this for a Service with the annotation `service.kubernetes.io/topology-mode:
-Auto`. Each ready endpoint gets a hint for one zone, and the nodes of a zone use only the endpoints with its
-hint. Traffic is assumed to come from each zone in proportion to its CPUs.
+`plans.endpoint_slices` calls these pure functions for a Service whose annotation
+`service.kubernetes.io/topology-mode` is `Auto`. Each ready endpoint gets a hint for one zone, and the nodes
+of a zone use only the endpoints with that zone's hint. Traffic is assumed to come from each zone in
+proportion to its CPUs. A zone with too many endpoints *lends* some: their hints name another zone.
 
 Source: Kubernetes, "Topology Aware Routing", and k8s.io/endpointslice/topologycache.
 """
@@ -21,12 +22,12 @@ from orchestra.pb import core, discovery
 # No endpoint may be expected to get more than this multiple of an even share of the traffic.
 _OVERLOAD_MAX: Final = 1.2
 _CONTROL_PLANE_LABELS: Final = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
-# One step of a plan sets this many hints.
+# `add_hints` yields to its caller after setting this many hints.
 _STEP_ENDPOINTS: Final = 500
 
 
 def capacity_of(node: core.Node | None) -> tuple[str, int] | None:
-    """Returns a node's zone and its allocatable millicores, or None if it is no source of traffic."""
+    """Returns a node's zone and allocatable millicores, or None for an unready or control plane node."""
     if node is None or not is_ready(node):
         return None
     labels = node.metadata.labels
@@ -38,7 +39,7 @@ def capacity_of(node: core.Node | None) -> tuple[str, int] | None:
 
 
 def cpu_by_zone(capacities: Iterable[tuple[str, int]]) -> dict[str, int] | None:
-    """Adds up the nodes' `capacity_of`. Returns None if a node has no zone or no CPU."""
+    """Sums the results of `capacity_of` by zone. Returns None if a node has no zone or no CPU."""
     totals: dict[str, int] = {}
     for zone, cpu in capacities:
         if not zone or not cpu:
@@ -48,9 +49,9 @@ def cpu_by_zone(capacities: Iterable[tuple[str, int]]) -> dict[str, int] | None:
 
 
 def add_hints(endpoints: Sequence[discovery.Endpoint], zone_cpus: Mapping[str, int] | None) -> Steps[str]:
-    """Sets the hints of the ready ones among a Service's endpoints of one IP family, in place.
+    """Sets the zone hints of the ready endpoints in place. All endpoints have one Service and IP family.
 
-    Returns "", or the reason why they get no hints, so that every node uses all of them.
+    Returns "", or the reason why no hints can be set. Without hints, every node uses all endpoints.
     """
     ready = [each for each in endpoints if each.conditions.ready]
     if not zone_cpus:
@@ -80,9 +81,10 @@ def add_hints(endpoints: Sequence[discovery.Endpoint], zone_cpus: Mapping[str, i
 def _loans(
     present: Mapping[str, int], shares: Mapping[str, float], minimums: Mapping[str, int]
 ) -> dict[str, list[str]]:
-    """Returns for each zone with too many endpoints the other zones that get one of them, once for each.
+    """Returns, for each zone with too many endpoints, the borrowing zone of each endpoint that it lends.
 
-    present: the endpoints in each zone. shares: how many a zone should have. minimums: how many it must have.
+    The arguments are numbers of endpoints by zone: how many it has (`present`), how many it would ideally
+    have (`shares`), and how many it needs at least (`minimums`).
     """
     surplus = {zone: present.get(zone, 0) - max(share, minimums[zone]) for zone, share in shares.items()}
     # No node of these zones sends traffic, so their endpoints would be idle.
@@ -93,7 +95,8 @@ def _loans(
         borrower = min(surplus, key=surplus.__getitem__)
         spare = surplus[lender]
         lacking = -surplus[borrower]
-        # A loan crosses zones, so it has to bring both sides clearly nearer to their shares.
+        # A lent endpoint causes traffic between zones, so it must bring both zones clearly nearer their
+        # shares.
         if min(spare, lacking) < 0.5 or max(spare, lacking) < 1:
             return loans
         loans.setdefault(lender, []).append(borrower)

@@ -193,7 +193,7 @@ def planned(pods, *families):
     service = service_with(ipFamilies=families)
     made = endpoint_slices.plan(endpoint_slices.EndpointsObserved(service, pods, [])).create
     by_family = {part.addressType: [each.addresses[0] for each in part.endpoints] for part in made}
-    return by_family, finish(endpoints_mirroring.filling(service, made, None))
+    return by_family, finish(endpoints_mirroring.build_endpoints(service, made, None))
 
 
 def test_each_family_has_its_slices_and_endpoints_have_each_pod_once():

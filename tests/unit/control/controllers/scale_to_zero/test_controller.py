@@ -58,7 +58,7 @@ class Agent:
 @pytest.fixture
 def agents(world: World) -> dict[str, Agent]:
     made = {name: Agent(world, name) for name in ("n1", "n2", "n3")}
-    world.group.service_use.lines = lambda: made
+    world.group.service_use.agent_outboxes = lambda: made
     return made
 
 
@@ -134,7 +134,7 @@ async def test_a_workload_sleeps_and_wakes(world: World, agents: dict[str, Agent
     revision, queries = world.store.revision, len(agents["n1"].queries)
     await asyncio.sleep(10)
     assert (world.store.revision, len(agents["n1"].queries), queries) == (revision, 2, 2)
-    world.group.service_use.want(WEB)
+    world.group.service_use.record_use(WEB)
     await serving(world)
     assert ASLEEP not in now(world, web).metadata.annotations
     assert said(world, "Woke") == ["Scaled to 2 for a connection"]
@@ -174,7 +174,7 @@ async def test_a_held_connection_gets_the_pods_that_still_run(world: World, agen
     pods = listed(world)
     agents["n1"].before_answer = lambda: setattr(agents["n1"], "is_silent", not listed(world))
     await serving(world, 0)
-    world.group.service_use.want(WEB)
+    world.group.service_use.record_use(WEB)
     await asyncio.sleep(0.05)
     assert listed(world) == pods
 
@@ -183,7 +183,7 @@ async def test_many_cycles_leave_nothing_behind(world: World, agents: dict[str, 
     web = await create(world, deployment("web", 1), "100ms")
     for _ in range(20):
         await world.until(DEPLOYMENT, "default", "web", lambda found: bool(waking_replicas(found)))
-        world.group.service_use.want(WEB)
+        world.group.service_use.record_use(WEB)
         await asyncio.sleep(0.05)
         assert len(listed(world)) == 1
     await asleep(world, web)
@@ -261,7 +261,7 @@ async def test_each_service_counts_and_wakes_all_behind_it(world: World, agents:
         await asyncio.sleep(1)
     assert [now(world, each).spec.replicas for each in workloads] == [0, 1]
     await asleep(world, workloads[1])
-    world.group.service_use.want("default/shop")
+    world.group.service_use.record_use("default/shop")
     await serving(world, 3, "default/shop")
 
 
@@ -333,7 +333,7 @@ async def test_a_user_s_replicas_end_its_sleep(world: World, agents, write: Any,
     await write(world, replicas)
     stored = await world.objects.get(DEPLOYMENT, "default", "web")
     assert (stored.spec.replicas, ASLEEP in stored.metadata.annotations) == (replicas, False)
-    world.group.service_use.want(WEB)
+    world.group.service_use.record_use(WEB)
     await asyncio.sleep(1)
     assert (len(listed(world)), wakes(world)) == (replicas, {bool(replicas)})
 
@@ -359,7 +359,7 @@ async def test_an_undo_wakes_it_although_it_replaces_the_annotations(world: Worl
 
 async def test_the_events_of_many_cycles_do_not_pile_up(world: World, agents) -> None:
     recorder = EventRecorder(world.objects, "test")
-    recorder.rate_limit_group = world.group.sleepers.event_subject
+    recorder.rate_limit_group = world.group.scale_to_zero_index.event_rate_limit_group
     web = await create(world, deployment("web", BURST + 5))
     await serving(world, BURST + 5)
     for pod in world.active():
@@ -379,7 +379,7 @@ async def test_an_api_is_unavailable_only_if_its_server_fails_to_wake(world: Wor
     await asleep(world, shop)
     await asyncio.sleep(2 * HOLD_SECONDS)
     world.is_broken = lambda pod: True
-    world.group.service_use.want("default/shop")
+    world.group.service_use.record_use("default/shop")
     await asyncio.sleep(HOLD_SECONDS - 1)
     assert await world.objects.get(API_SERVICE, "", NAME) == available
     await world.until(API_SERVICE, "", NAME, lambda found: not is_available(found))

@@ -176,7 +176,7 @@ def test_a_sidecar_in_the_nodes_network_is_reached_at_the_port_that_it_was_given
     after = core.Pod.FromString(before.SerializeToString())
     after.status.initContainerStatuses.add(name="side").ports.add(containerPort=4180, hostPort=31000)
     assert [plans.resolve_port(after, service(it).spec.ports[0]) for it in ("auth", 4180)] == [31000, 31000]
-    assert plans.pod_matters(before, after)
+    assert plans.pod_change_affects_slices(before, after)
 
 
 def zone_hints(
