@@ -36,7 +36,7 @@ _FIRST_PAUSE_SECONDS: Final = 10
 LONGEST_PAUSE_SECONDS: Final = 600
 
 
-class Stage(NamedTuple):
+class RemovalStage(NamedTuple):
     """How far the removal of a node has come."""
 
     # DRAINING, REMOVING or REMOVED, or "" if the node is not being removed.
@@ -45,7 +45,7 @@ class Stage(NamedTuple):
     since: int
 
 
-_NO_STAGE: Final = Stage("", 0)
+_NO_STAGE: Final = RemovalStage("", 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,11 +120,11 @@ def is_usable(node: core.Node) -> bool:
     return is_ready(node) and all(each.key == UNSCHEDULABLE_TAINT for each in condition_taints)
 
 
-def stage_of(node: core.Node) -> Stage:
+def stage_of(node: core.Node) -> RemovalStage:
     """Returns a node's stage of removal, or ("", 0) if it has no valid annotation."""
     stage, _, since = node.metadata.annotations.get(STAGE_ANNOTATION, "").partition(" since ")
     is_valid = stage in (DRAINING, REMOVING, REMOVED) and since.isdecimal() and len(since) < 20
-    return Stage(stage, int(since)) if is_valid else _NO_STAGE
+    return RemovalStage(stage, int(since)) if is_valid else _NO_STAGE
 
 
 def set_stage(node: core.Node, stage: str, now: int) -> None:
