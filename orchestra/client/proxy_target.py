@@ -16,7 +16,7 @@ from orchestra.objects.network.proxy_targets import (
     declared_port,
     parse_target,
     port_of_pod,
-    ready_places,
+    ready_pod_ports,
 )
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import discovery
@@ -47,7 +47,7 @@ async def keep_awake(client: Client, namespace: str, name: str, stack: AsyncExit
 async def service_endpoint(client: Client, namespace: str, target: Target) -> tuple[str, int]:
     """Returns the name and the port of a random ready pod of the Service. Raises: ApiError."""
     service = await client.get(SERVICE, namespace, target.name)
-    endpoints = ready_places(service, await service_slices(client, namespace, target.name), target)
+    endpoints = ready_pod_ports(service, await service_slices(client, namespace, target.name), target)
     random.shuffle(endpoints)
     for name, number in endpoints:
         try:

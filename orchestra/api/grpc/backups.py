@@ -14,7 +14,7 @@ from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME
-from orchestra.objects.volumes.backups import saved_as
+from orchestra.objects.volumes.backups import backup_entry_for
 from orchestra.objects.volumes.copies import COPY_FOLDER, read_copies
 from orchestra.pb import backups_v1_pb2 as pb
 from orchestra.pb import storage
@@ -92,7 +92,7 @@ class BackupsService:
         return [
             (saved.item, self._export(saved.volume))
             for each in (await self._objects.list(PERSISTENT_VOLUME, "")).items
-            if (saved := saved_as(each))
+            if (saved := backup_entry_for(each))
         ]
 
     async def _export(self, name: str) -> AsyncGenerator[bytes, None]:

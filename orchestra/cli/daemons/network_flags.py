@@ -54,7 +54,7 @@ def requested_ranges(options: Any) -> ranges.ClusterRanges:
         or "",
         pool,
     )
-    if why := ranges.conflict(requested):
+    if why := ranges.range_conflict(requested):
         raise UsageError(why)
     return requested
 

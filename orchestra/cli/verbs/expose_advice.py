@@ -21,7 +21,7 @@ from orchestra.client.waiting.routes import (
 )
 from orchestra.objects.kinds import INGRESS
 from orchestra.objects.network import https
-from orchestra.objects.network.exposing import Route, failed_certificate, issuer_of, port_of
+from orchestra.objects.network.exposing import IngressRoute, failed_certificate, issuer_of, port_of
 from orchestra.objects.network.ingress_classes import class_of
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import networking
@@ -48,7 +48,9 @@ def _describe_dns_target(addresses: Sequence[str], *, is_local: bool, is_public:
     return f"{target} in public DNS"
 
 
-def advice_lines(ingress: networking.Ingress, route: Route, port: int, outcome: RouteCheck) -> Iterator[str]:
+def advice_lines(
+    ingress: networking.Ingress, route: IngressRoute, port: int, outcome: RouteCheck
+) -> Iterator[str]:
     """Yields the route's URL and the advice for it. `port` is the Service's port.
 
     The Ingress must have an address.
@@ -83,7 +85,7 @@ def advice_lines(ingress: networking.Ingress, route: Route, port: int, outcome: 
         yield f"  `{command}` shows whether a network policy blocks it."
 
 
-def problem_line(ingress: networking.Ingress, route: Route, outcome: RouteCheck) -> str:
+def problem_line(ingress: networking.Ingress, route: IngressRoute, outcome: RouteCheck) -> str:
     """Returns an error or a warning for a route that does not work, or "" if there is nothing to report."""
     if outcome.why_not == NO_CERTIFICATE:
         certificate = failed_certificate(ingress, route.host)
@@ -98,7 +100,7 @@ def problem_line(ingress: networking.Ingress, route: Route, outcome: RouteCheck)
 
 
 async def wait_and_advise(
-    session: Session, ingress: networking.Ingress, routes: Sequence[Route], port: int
+    session: Session, ingress: networking.Ingress, routes: Sequence[IngressRoute], port: int
 ) -> int:
     """Waits for the routes, prints their addresses, and returns the command's exit code."""
     client = session.client
@@ -109,7 +111,7 @@ async def wait_and_advise(
     now = asyncio.get_running_loop().time
     deadline = now() + timeout_seconds
 
-    async def probe(route: Route) -> RouteCheck:
+    async def probe(route: IngressRoute) -> RouteCheck:
         # A wildcard host is probed with one name that it matches.
         probe_route = route._replace(host=route.host.replace("*", "www"))
         https_outcome = await wait_for_route(client, ingress, probe_route, timeout_seconds)

@@ -22,13 +22,13 @@ from orchestra.objects import intstr
 from orchestra.objects.kinds import INGRESS, SERVICE, Kind, ObjectT, kind_of
 from orchestra.objects.network import https
 from orchestra.objects.network.exposing import (
-    Route,
+    IngressRoute,
     add_route,
     is_made_by_up,
     is_same_prefix,
     routes_of,
-    secret_for,
     tls_of,
+    tls_secret_name,
     web_ports,
 )
 from orchestra.objects.network.ingress_classes import class_of
@@ -52,11 +52,11 @@ def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[
         host, url_path = host_and_path(text)
         if url_path and path and url_path != parse_path_prefix(path):
             raise UsageError(f"--host has the path {url_path}, and --path says {path}: give one of them")
-        if issuer == https.ACME and https.is_at_home(host):
+        if issuer == https.ACME and https.is_private_host(host):
             raise UsageError(
                 f"no public authority certifies the private name {host}: leave out --certificate"
             )
-        if host.startswith("*") and issuer != https.CLUSTER and not https.is_at_home(host):
+        if host.startswith("*") and issuer != https.CLUSTER and not https.is_private_host(host):
             raise UsageError(
                 f"a public authority certifies {host} only by DNS, which Orchestra cannot write: name each "
                 "host, or add --certificate=cluster"
@@ -89,7 +89,7 @@ def choose_http_port(ports: Sequence[core.ServicePort], wanted: str, owner: str)
 
 def with_routes(
     ingress: networking.Ingress,
-    routes: Sequence[Route],
+    routes: Sequence[IngressRoute],
     port: int,
     issuer: str,
     others: Sequence[networking.Ingress],
@@ -128,7 +128,7 @@ def _add_tls_entry(
     A host has one certificate for all of its paths. So if another Ingress of the namespace has TLS for the
     host, its Secret and its issuer are reused.
     """
-    secret_name = secret_for(host)
+    secret_name = tls_secret_name(host)
     issuer: str | None = https.AUTO
     for other in same_namespace:
         if tls := tls_of(other, host):
@@ -141,7 +141,7 @@ def _add_tls_entry(
         ingress.metadata.annotations.setdefault(https.CERTIFICATE, issuer)
 
 
-def _check_route_is_free(route: Route, namespace: str, other: networking.Ingress) -> None:
+def _check_route_is_free(route: IngressRoute, namespace: str, other: networking.Ingress) -> None:
     """Raises OrchestraError if another Ingress sends the same host and path to a different Service."""
     metadata = other.metadata
     for existing in routes_of(other):
@@ -170,7 +170,7 @@ async def expose_host(
     service, port, is_new = await _find_or_build_service(session, obj, new_service)
     namespace = service.metadata.namespace
     name = service.metadata.name
-    routes = [Route(host, path, name, has_tls=True) for host, path in wanted]
+    routes = [IngressRoute(host, path, name, has_tls=True) for host, path in wanted]
     others = await _list_ingresses(session, namespace)
     # `orchestra up` generates Ingresses for names under localhost. One whose routes are all requested here is
     # deleted, because the older Ingress would otherwise take precedence.

@@ -29,7 +29,7 @@ from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.finding import some
+from orchestra.objects.findings.finding import join_first_names
 
 
 def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
@@ -46,8 +46,8 @@ def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str]
         given = load_inventory(Path(options.filename))
         for groups, names in given.left_out.items():
             session.warn(
-                f"warning: left out, because the group {groups} gives no role: {some(names)}. To take them, "
-                "set orchestra_roles=agent for them, or put them into the group workers."
+                f"warning: left out, because the group {groups} gives no role: {join_first_names(names)}. "
+                "To take them, set orchestra_roles=agent for them, or put them into the group workers."
             )
     else:
         hosts = parse_hosts(words) if words else ()

@@ -3,8 +3,8 @@
 The cluster obtains certificates for Ingresses and Gateways, as cert-manager would. They come from an ACME
 authority, or for private ("home") names such as `web.localhost` from the cluster's own CA. That CA's root
 certificate has name constraints, which list the domains that it is permitted to sign for. The controller
-writes each certificate's status (a `Standing`) into an annotation of the Ingress or Gateway. `certificate.py`
-registers the commands.
+writes each certificate's status (a `CertificateStatus`) into an annotation of the Ingress or Gateway.
+`certificate.py` registers the commands.
 """
 
 import time
@@ -49,7 +49,7 @@ async def list_ingresses_and_gateways(
     return found
 
 
-def _certificate_row(obj: ApiObject, status: https.Standing, now_seconds: int) -> list[str]:
+def _certificate_row(obj: ApiObject, status: https.CertificateStatus, now_seconds: int) -> list[str]:
     """Returns the cells of one certificate: the namespace, and then the columns of _HEADER."""
     # The times are seconds since the epoch, or 0 if there is none. `next` is that of the renewal or the
     # retry.
@@ -86,7 +86,7 @@ async def _list(session: Session) -> int:
     rows = [
         _certificate_row(obj, status, now_seconds)[first_column:]
         for obj in found
-        for status in https.read_standings(obj.metadata.annotations)
+        for status in https.read_certificate_statuses(obj.metadata.annotations)
     ]
     if rows:
         session.write(
@@ -144,7 +144,7 @@ async def _retry(session: Session) -> int:
     }
     for obj in found.objects:
         metadata = obj.metadata
-        if https.STANDINGS not in metadata.annotations:
+        if https.STATUS_ANNOTATION not in metadata.annotations:
             raise OrchestraError(f"{object_name(obj)} asks for no certificate")
         await session.client.patch(kind_of(obj), metadata.namespace, metadata.name, patch, "merge")
         session.print_line(f"{object_name(obj)} is tried again, as soon as the authority's limits allow")

@@ -29,7 +29,7 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.cordon import find_nodes
 from orchestra.objects.kinds import NODE, name_of
 from orchestra.objects.nodes import reboots as stages
-from orchestra.objects.nodes.reboot_conditions import needs_reboot, why_unable
+from orchestra.objects.nodes.reboot_conditions import needs_reboot, why_cannot_reboot
 from orchestra.objects.nodes.reboots import Reboot, reboot_of, write_reboot
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.pb import core
@@ -102,8 +102,8 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
             reboot = Reboot(secrets.token_hex(4), since=session.now_ns() // NS_PER_SECOND)
         return replace(reboot, force=reboot.force or session.options.force, automatic=False)
 
-    if unable := [node for node in nodes if why_unable(node)]:
-        raise Reported([f'error: cannot reboot node "{name_of(n)}": {why_unable(n)}' for n in unable])
+    if unable := [node for node in nodes if why_cannot_reboot(node)]:
+        raise Reported([f'error: cannot reboot node "{name_of(n)}": {why_cannot_reboot(n)}' for n in unable])
     for name in map(name_of, nodes):
         await _update_reboot(session, name, change)
         session.print_line(f"node/{name} reboot requested")
@@ -179,12 +179,12 @@ async def _reboot(session: Session) -> int:
 
 
 def _status_row(node: core.Node, now_ns: int) -> list[str]:
-    if why_unable(node):
+    if why_cannot_reboot(node):
         required = "<unknown>"
     else:
         required = "yes" if needs_reboot(node) else "no"
     if (reboot := reboot_of(node)) is None:
-        return [name_of(node), required, "<none>", "<none>", why_unable(node)]
+        return [name_of(node), required, "<none>", "<none>", why_cannot_reboot(node)]
     return [
         name_of(node),
         required,

@@ -20,7 +20,7 @@ from orchestra.control.controllers.storage.plans.copies.restore_placement import
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.volumes import copies as record
-from orchestra.objects.volumes.backups import VOLUMES, SavedVolume, saved_volume
+from orchestra.objects.volumes.backups import VOLUMES_PREFIX, SavedVolume, parse_volume_item
 from orchestra.objects.volumes.copies import Copies, Copy
 from orchestra.pb import storage
 from orchestra.store.persistence.backup_archive import Annex
@@ -71,8 +71,8 @@ def _volumes_in_backup(session: Session, annex: Annex, claims: Sequence[str]) ->
     Each volume maps to the reason why its data could not be saved, or to "" if the backup has the data.
     """
     found = {}
-    for item in annex.items(VOLUMES):
-        if saved := saved_volume(item.name):
+    for item in annex.items(VOLUMES_PREFIX):
+        if saved := parse_volume_item(item.name):
             found[saved] = item.problem
     if not found:
         raise OrchestraError("this backup holds no volumes: `orchestra snapshot save --volumes` saves them")

@@ -101,13 +101,13 @@ class ClaimedVolume:
 
         return await self.update_record(change)
 
-    async def follow(self, volume: str, task: Task, *, quietly: bool = False) -> record.Ended:
+    async def follow(self, volume: str, task: Task, *, quietly: bool = False) -> record.TaskOutcome:
         """Prints a task's stages until it ends, and returns the result. `quietly` prints only problems."""
         session = self.session
         printed_lines = set()
 
         def has_ended(found: storage.PersistentVolume | None) -> bool:
-            if found is None or volumes.is_to_erase(found):
+            if found is None or volumes.is_marked_for_erasure(found):
                 raise OrchestraError(f'the volume of claim "{self.name}" was deleted')
             current = read_copies(found).task
             if current is None or current.id != task.id:

@@ -16,7 +16,7 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.failover_readiness import (
     claim_of,
     lacks_last_copy,
-    left_uncopied,
+    volumes_due_for_last_copy,
     why_no_last_copy,
 )
 
@@ -67,7 +67,7 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
     pods = (await client.list(POD, "", fields=f"spec.nodeName={node}")).items
     return {
         "/".join(claim_of(each)): why_no_last_copy(each) or node_problem
-        for each in left_uncopied(found, node, pods)
+        for each in volumes_due_for_last_copy(found, node, pods)
     }
 
 

@@ -1,7 +1,7 @@
 """Sends HTTP requests to an Ingress until the application answers, and explains why it does not.
 
-`orchestra expose` and `orchestra up` use it to check a new Ingress. A `Route` is one host and path of an
-Ingress. The proxy is the ingress controller's HAProxy on the nodes.
+`orchestra expose` and `orchestra up` use it to check a new Ingress. An `IngressRoute` is one host and path of
+an Ingress. The proxy is the ingress controller's HAProxy on the nodes.
 """
 
 import asyncio
@@ -17,11 +17,11 @@ from orchestra.base.errors import Forbidden
 from orchestra.base.system.portability import socket_error_message
 from orchestra.objects.kinds import EVENT, INGRESS
 from orchestra.objects.network.exposing import (
-    Route,
+    IngressRoute,
     addresses_of,
     failed_certificate,
     port_of,
-    standing_warnings,
+    unresolved_warnings,
 )
 from orchestra.pb import networking
 
@@ -57,7 +57,7 @@ class RouteCheck(NamedTuple):
 
 
 async def wait_for_route(
-    client: "Client", ingress: networking.Ingress, route: Route, seconds: float, address: str = ""
+    client: "Client", ingress: networking.Ingress, route: IngressRoute, seconds: float, address: str = ""
 ) -> RouteCheck:
     """Requests a route until it answers, until waiting cannot help, or for `seconds`.
 
@@ -96,7 +96,7 @@ async def _warnings_of(client: "Client", ingress: networking.Ingress) -> list[st
     except Forbidden:
         return []
     # An Event with the reason Served cancels all earlier warnings.
-    warnings = {each.reason: each.message for each in standing_warnings(events.items, "Served")}
+    warnings = {each.reason: each.message for each in unresolved_warnings(events.items, "Served")}
     # NotServed means that no node serves any Ingress, which makes the other problems irrelevant.
     return [warnings["NotServed"]] if "NotServed" in warnings else list(warnings.values())
 
@@ -117,7 +117,7 @@ def _connect_error_message(address: str, port: int, error: OSError) -> str:
     return f"this computer does not reach {host_port(address, port)} ({cause})"
 
 
-async def _request(address: str, port: int, route: Route) -> tuple[int, str, bool]:
+async def _request(address: str, port: int, route: IngressRoute) -> tuple[int, str, bool]:
     """Sends a GET request for a route, and returns three values.
 
     They are the HTTP status or 0; why the application has not answered, or "" if it has; and whether a retry

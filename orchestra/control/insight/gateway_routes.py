@@ -9,7 +9,7 @@ from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.inputs import GATEWAY, HTTP_ROUTE
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.network.exposing import Route
+from orchestra.objects.network.exposing import IngressRoute
 from orchestra.store.informer import Informer, Key, latest
 from orchestra.store.objects import ObjectStore
 
@@ -124,7 +124,9 @@ class GatewayRoutes:
             for listener in self._listeners_of(routes[name]):
                 for host in (intersection(listener.hostname, each) for each in routes[name].hostnames):
                     if host is not None and "*" not in host:
-                        yield Route(host or listener.address, path, "", listener.has_tls).url(listener.port)
+                        yield IngressRoute(host or listener.address, path, "", listener.has_tls).url(
+                            listener.port
+                        )
 
     def _listeners_of(self, route: _Routed) -> Iterator[_Listener]:
         for gateway, section, port in route.parents:

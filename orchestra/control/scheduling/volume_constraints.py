@@ -76,13 +76,13 @@ class PodClaims:
         """Returns the volumes whose claimRef names this claim, and that the claim can be bound to."""
         named = self._caches.volumes_for(matching.claim_key(claim))
         with_uid = [volume for volume in named if volume.spec.claimRef.uid == claim.metadata.uid]
-        return with_uid or matching.suitable(claim, named)
+        return with_uid or matching.suitable_volumes(claim, named)
 
     def _add_claim(self, needs: VolumeNeeds, pod: core.Pod, claim: storage.PersistentVolumeClaim) -> str:
         """Adds the constraints of one claim to `needs`. Returns why the claim is unusable, or ""."""
         if claim.metadata.HasField("deletionTimestamp"):
             return "is being deleted"
-        if volumes.is_foreign(claim, pod):
+        if volumes.is_foreign_ephemeral_claim(claim, pod):
             return "was not created for this pod"
         volume = self._caches.volume_of(claim)
         if volume is None:
@@ -143,7 +143,9 @@ class PodClaims:
         """Returns how a claim can get a volume. It may set the obstacle or the message in `needs`."""
         name = claim.metadata.name
         storage_class = self._caches.class_of(claim)
-        matching_volumes = matching.suitable(claim, self._caches.free_volumes(volumes.class_of(claim)))
+        matching_volumes = matching.suitable_volumes(
+            claim, self._caches.free_volumes(volumes.class_of(claim))
+        )
         if storage_class is None:
             return _ClaimOptions(matching_volumes)
         if why := matching.why_not_provisioned(claim, storage_class):
@@ -152,7 +154,7 @@ class PodClaims:
             return _ClaimOptions(matching_volumes)
         if volumes.is_external(storage_class) and not matching_volumes:
             needs.provisioner_message = (
-                f'persistentvolumeclaim "{name}" {matching.awaited_provisioner(storage_class)}'
+                f'persistentvolumeclaim "{name}" {matching.waiting_for_provisioner_message(storage_class)}'
             )
         return _ClaimOptions(
             matching_volumes,

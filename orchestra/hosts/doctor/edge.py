@@ -13,8 +13,8 @@ from typing import Final
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import open_port_remedy
 from orchestra.hosts.doctor.purpose import WEB_PORTS
-from orchestra.objects.findings.finding import Finding, some
-from orchestra.objects.network.exposing import standing_warnings
+from orchestra.objects.findings.finding import Finding, join_first_names
+from orchestra.objects.network.exposing import unresolved_warnings
 from orchestra.objects.pods.network import why_no_policies
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
@@ -50,11 +50,11 @@ def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> 
     for reason, recovery in _RECOVERY_REASONS.items():
         unresolved = {}
         for name in names:
-            if warnings := standing_warnings(by_node[name, reason] + by_node[name, recovery], recovery):
+            if warnings := unresolved_warnings(by_node[name, reason] + by_node[name, recovery], recovery):
                 unresolved[name] = warnings
         if unresolved:
             first, *others = unresolved
-            also = f" (and {some(others)} too)" if others else ""
+            also = f" (and {join_first_names(others)} too)" if others else ""
             yield Finding(
                 unresolved[first][0].message + also, "run `orchestra doctor` as root there", is_fatal=False
             )
@@ -83,8 +83,8 @@ def policy_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     if unable:
         first, why = next(iter(unable.items()))
         yield Finding(
-            f"network policies are not enforced on {some(list(unable))} ({first}: {why}), so pods that a "
-            "policy selects do not go there",
+            f"network policies are not enforced on {join_first_names(list(unable))} ({first}: {why}), "
+            "so pods that a policy selects do not go there",
             "upgrade an old agent, or else run `orchestra doctor` as root there",
             is_fatal=False,
         )

@@ -15,7 +15,7 @@ from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS
 from orchestra.objects.network.exposing import (
     UP_LABELS,
-    Route,
+    IngressRoute,
     add_route,
     guessed_scheme,
     is_made_by_up,
@@ -83,12 +83,12 @@ def _may_speak_http(port: core.ServicePort) -> bool:
     return has_web_name or (guessed_scheme(port) == "http" and (not names or port.port in (80, 8080)))
 
 
-def shown_routes(ingresses: Iterable[networking.Ingress]) -> list[tuple[networking.Ingress, Route]]:
+def shown_routes(ingresses: Iterable[networking.Ingress]) -> list[tuple[networking.Ingress, IngressRoute]]:
     """Returns one route for each host: that with the shortest path. Hosts under localhost come first.
 
     A wildcard or an empty host is replaced by a concrete name, so that each route can be requested.
     """
-    found: dict[str, tuple[networking.Ingress, Route]] = {}
+    found: dict[str, tuple[networking.Ingress, IngressRoute]] = {}
     routes = [(each, route) for each in ingresses for route in routes_of(each)]
     for ingress, route in sorted(routes, key=lambda each: (len(each[1].path), not each[1].has_tls)):
         host = route.host.replace("*", "www") or "localhost"
@@ -152,7 +152,7 @@ class LocalhostIngresses:
             lines.append(f"`orchestra get ingress -A` shows {len(routes) - _SHOWN_MAX} more names")
         return lines
 
-    async def _test_route(self, ingress: networking.Ingress, route: Route) -> str:
+    async def _test_route(self, ingress: networking.Ingress, route: IngressRoute) -> str:
         """Requests a route. Returns a line for the user, or "" if it has deleted the route's Ingress."""
         from orchestra.client.waiting.routes import wait_for_route
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from orchestra.images.registry.backups import records_in
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, PERSISTENT_VOLUME, REGISTRY
-from orchestra.objects.volumes.backups import VOLUMES, saved_as, saved_volume
+from orchestra.objects.volumes.backups import VOLUMES_PREFIX, backup_entry_for, parse_volume_item
 from orchestra.pb import storage
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -49,7 +49,7 @@ def contents_of(file: Path) -> Contents:
     store = store_of(file)
     with closing(Annex(SystemDisk(), file)) as annex:
         pieces = annex.items(BACKUP_ITEM_PREFIX)
-        volumes = annex.items(VOLUMES)
+        volumes = annex.items(VOLUMES_PREFIX)
     records = records_in(store)
     failed = {each.name: each.problem for each in pieces if each.problem}
     held = {each.name for each in pieces} - failed.keys()
@@ -63,7 +63,7 @@ def contents_of(file: Path) -> Contents:
             broken[record.repository] = problem
     problems = [f"a part of the image {name}: {why}" for name, why in broken.items()]
     for item in volumes:
-        saved = saved_volume(item.name) if item.problem else None
+        saved = parse_volume_item(item.name) if item.problem else None
         if saved:
             problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {item.problem}")
     names = _volume_items(store) | {each.name for each in volumes}
@@ -92,7 +92,7 @@ def _volume_items(store: KvStateMachine) -> set[str]:
     prefix = PERSISTENT_VOLUME.prefix.encode()
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs
     volumes = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)
-    return {saved.item for saved in map(saved_as, volumes) if saved}
+    return {saved.item for saved in map(backup_entry_for, volumes) if saved}
 
 
 def _bytes(items: list[AnnexItem]) -> int:

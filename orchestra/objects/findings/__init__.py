@@ -1,1 +1,5 @@
-"""The faults of a cluster with their remedies, which the doctor and the masters both tell. Pure."""
+"""Health checks that turn the state of a cluster into findings, each a fault with its remedy.
+
+The command `orchestra doctor` prints findings, and the masters compute them for the dashboard. The checks do
+no I/O. Start with `finding`, which defines the type.
+"""

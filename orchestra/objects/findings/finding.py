@@ -1,4 +1,4 @@
-"""Defines Finding, in which every check of the doctor reports a fault and how to mend it."""
+"""Defines `Finding`, the result of every health check of `orchestra doctor` and of the dashboard."""
 
 from collections.abc import Iterable, Sequence
 
@@ -18,12 +18,12 @@ class Finding:
     remedy: str
     # Whether the fault keeps the cluster from working.
     is_fatal: bool
-    # An sh script that mends the fault. Root can run it safely, even twice. It is "" if a person has to
-    # decide.
+    # A shell script that repairs the fault. It is safe to run as root, even twice. It is "" if the repair
+    # needs a human decision.
     fix: str = ""
     # Whether the fix takes effect only at the next boot.
     needs_reboot: bool = False
-    # The lines of the chain of causes, for a finding about an application or a site.
+    # For a finding about an application or a website: lines that explain its chain of causes.
     details: tuple[str, ...] = ()
 
     def __str__(self) -> str:
@@ -35,7 +35,7 @@ def worst_first(findings: Iterable[Finding]) -> list[Finding]:
     return sorted(dict.fromkeys(findings), key=lambda finding: not finding.is_fatal)
 
 
-def some(names: Sequence[str]) -> str:
+def join_first_names(names: Sequence[str]) -> str:
     """Joins the first few names for a message, as in `a, b, c, d and 3 more`."""
     more = len(names) - _NAMES_MAX
     return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -1,16 +1,20 @@
-"""The faults of the masters as a group, of their disks, and of the links to them, as pure functions."""
+"""Health checks of the masters' Raft group: leadership, quorum, disks and network links.
+
+Each check yields `Finding` objects: a fault, its remedy, and whether the fault is fatal. The command
+`orchestra doctor` and the masters (for the dashboard) call them with data that they have already fetched.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from orchestra.objects.findings.finding import Finding, some
+from orchestra.objects.findings.finding import Finding, join_first_names
 from orchestra.pb import api_v1_pb2 as api
 
-# The members as each master sees them that has answered for itself, by its id.
+# Maps the id of each master that answered a direct request to the member list that this master reported.
 Views = Mapping[str, Sequence[api.ClusterMember]]
 
-# By ClusterMember.reason.
+# The keys are values of ClusterMember.reason.
 _DISK_REMEDIES: Final = {
     "DiskFull": "make room on the disk of its data directory; it recovers by itself",
     "DiskHangs": "check the disk of its data directory, and `dmesg` there",
@@ -20,22 +24,22 @@ _LINK_REMEDY: Final = "check the firewalls, routes and cables between them"
 
 
 def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Iterator[Finding]:
-    """Yields the faults of the masters. `members` is empty if they keep their data in etcd."""
+    """Yields the faults of the masters. `members` is empty if they store their data in an external etcd."""
     if members and not any(member.leader for member in members):
         remedy = "start more than half of the masters; if they are lost, see docs/masters.md"
         yield Finding("no master leads, so nothing can change", remedy, True)
     for member in members:
         name = member.name or member.id
-        remedy = f"start it, or run `orchestra member remove {name}` if it is gone for good"
+        remedy = f"start it, or run `orchestra member remove {name}` if it is permanently gone"
         is_silent = member.HasField("active") and not member.active
-        # A master knows its own disk best.
-        own = next(
+        # Prefer a master's report about itself, since it knows the state of its disk best.
+        self_report = next(
             (each for each in views.get(member.id, ()) if each.id == member.id and each.reason), member
         )
         if not member.started:
             yield Finding(f"master {name} has never started", remedy, False)
-        elif own.reason in _DISK_REMEDIES:
-            yield Finding(f"master {name}: {own.problem}", _DISK_REMEDIES[own.reason], False)
+        elif self_report.reason in _DISK_REMEDIES:
+            yield Finding(f"master {name}: {self_report.problem}", _DISK_REMEDIES[self_report.reason], False)
         elif is_silent and member.leader:
             problem = f"master {name} leads, but this machine does not reach it at {member.api_address}"
             yield Finding(problem, _LINK_REMEDY, False)
@@ -50,12 +54,12 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
             yield Finding(f"master {name} has a problem: {member.problem}", remedy, False)
     voters = sum(not member.learner for member in members)
     if voters and voters % 2 == 0:
-        problem = f"{voters} masters bear the loss of no more machines than {voters - 1} would"
+        problem = f"{voters} masters tolerate no more failed machines than {voters - 1} would"
         yield Finding(problem, "add a master, or remove one", False)
 
 
 def link_findings(views: Views) -> Iterator[Finding]:
-    """Yields a finding for each master that does not reach others which run."""
+    """Yields a finding for each master that cannot reach other masters, although those are running."""
     for id_, members in views.items():
         name = next((each.name for each in members if each.id == id_), id_)
         missed = [
@@ -64,11 +68,16 @@ def link_findings(views: Views) -> Iterator[Finding]:
             if each.unreached and each.id in views
         ]
         if missed:
-            yield Finding(f"master {name} does not reach {some(missed)}", _LINK_REMEDY, False)
+            yield Finding(f"master {name} does not reach {join_first_names(missed)}", _LINK_REMEDY, False)
 
 
 def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
-    """Yields a finding for each master that runs, and that some nodes do not reach."""
+    """Yields a finding for each running master that some nodes cannot reach.
+
+    A `Detour` lists the masters that one node cannot reach, and names the master that relays the node's
+    connection to the leader, if any does.
+    """
+    # Both are keyed by the API address of the unreachable master.
     nodes: defaultdict[str, list[str]] = defaultdict(list)
     relays: defaultdict[str, set[str]] = defaultdict(set)
     for detour in detours:
@@ -80,9 +89,9 @@ def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.Cluster
         member = by_address.get(address, api.ClusterMember())
         if members and not (member.active or member.leader):
             continue
-        who = f"nodes {some(sorted(names))} do" if len(names) > 1 else f"node {names[0]} does"
+        subject = f"nodes {join_first_names(sorted(names))} do" if len(names) > 1 else f"node {names[0]} does"
         master = f"master {member.name}" if member.name else "the master"
-        problem = f"{who} not reach {master} at {address}"
+        problem = f"{subject} not reach {master} at {address}"
         if member.leader and relays[address]:
-            problem += f", which leads; relayed by {some(sorted(relays[address]))}"
+            problem += f", which leads; relayed by {join_first_names(sorted(relays[address]))}"
         yield Finding(problem, _LINK_REMEDY, False)

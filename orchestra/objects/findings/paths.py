@@ -1,18 +1,24 @@
-"""Puts together what the nodes say about their paths to each other. Pure."""
+"""The health check of the network paths between nodes.
+
+Each node's agent probes its paths to other nodes, and lists the faults in its Node condition PodNetwork. This
+module combines those reports into a few findings (a fault with its remedy) for `findings.cluster`. In the
+messages, "the tunnel" is the VXLAN tunnel that carries pod traffic where the network cannot route it.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from orchestra.objects.findings.finding import Finding, some
+from orchestra.objects.findings.finding import Finding, join_first_names
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, faults_in
 from orchestra.pb import core
 
+# The maximum number of findings for each type of fault.
 _FINDINGS_MAX: Final = 5
 _BETWEEN: Final = "the switches, security groups and firewalls between them"
 _OPEN_TUNNEL: Final = "open UDP port 4789 between the nodes, in their firewalls and in any security group"
-# The problem and the remedy for a node and the others with which it has the trouble.
+# Templates for the problem and the remedy. {node} is the likely cause, and {others} are the affected peers.
 _TEXTS: Final = {
     PathFaultType.PacketsDoNotArrive: (
         "packets from node {node} do not arrive at {others}, although those in the other direction do",
@@ -36,19 +42,25 @@ _TEXTS: Final = {
         "check that node's cable, switch port or Wi-Fi, and whether its link is overloaded",
     ),
 }
+# For packet loss between just two nodes, where either may be the cause.
 _LOSS_OF_A_PAIR: Final = (
     "packets get lost between the nodes {node} and {others}: about {percent} % of probes are lost",
     "check their cables, switch ports or Wi-Fi, and whether a link is overloaded",
 )
 
 
-def deaf_nodes(ready: Sequence[core.Node]) -> list[str]:
-    """Returns the names of the nodes that are not ready, although the ready ones have heard them send."""
-    heard = {fault.peer for _, fault in _said(ready) if fault.trouble is PathFaultType.PacketsDoNotArrive}
-    return sorted(heard - {node.metadata.name for node in ready})
+def send_only_nodes(ready: Sequence[core.Node]) -> list[str]:
+    """Returns the names of the nodes that are not ready, and that can send packets but receive none."""
+    senders = {
+        fault.peer
+        for _, fault in _reported_faults(ready)
+        if fault.trouble is PathFaultType.PacketsDoNotArrive
+    }
+    return sorted(senders - {node.metadata.name for node in ready})
 
 
-def _said(nodes: Sequence[core.Node]) -> Iterator[tuple[str, PathFault]]:
+def _reported_faults(nodes: Sequence[core.Node]) -> Iterator[tuple[str, PathFault]]:
+    """Yields each fault that the nodes report, with the name of the reporting node."""
     for node in nodes:
         for each in node.status.conditions:
             if each.type == POD_NETWORK:
@@ -58,40 +70,48 @@ def _said(nodes: Sequence[core.Node]) -> Iterator[tuple[str, PathFault]]:
 def path_findings(ready: Sequence[core.Node]) -> Iterator[Finding]:
     """Yields the faults between the ready nodes.
 
-    Both ends of a path report it, so the node that has the most broken paths is named as the common cause.
+    Both nodes of a broken path report it. The node with the most broken paths is named as their common cause.
     """
     names = {node.metadata.name for node in ready}
-    said = [(node, fault) for node, fault in _said(ready) if fault.peer in names]
+    reports = [(node, fault) for node, fault in _reported_faults(ready) if fault.peer in names]
+    # The pairs of nodes that already have a finding. The types of fault are ordered by severity, so each
+    # pair is reported only with its most severe fault.
     explained: set[frozenset[str]] = set()
-    for trouble in PathFaultType:
-        left = [each for each in said if each[1].trouble is trouble and _pair(*each) not in explained]
-        explained.update(_pair(*each) for each in left)
-        yield from _findings(trouble, left)
+    for fault_type in PathFaultType:
+        unexplained = [
+            each for each in reports if each[1].trouble is fault_type and _pair(*each) not in explained
+        ]
+        explained.update(_pair(*each) for each in unexplained)
+        yield from _findings(fault_type, unexplained)
 
 
 def _pair(node: str, fault: PathFault) -> frozenset[str]:
     return frozenset((node, fault.peer))
 
 
-def _findings(trouble: PathFaultType, said: list[tuple[str, PathFault]]) -> Iterator[Finding]:
+def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -> Iterator[Finding]:
+    """Yields findings for one type of fault. Each covers the node with the most remaining broken paths."""
     for _ in range(_FINDINGS_MAX):
         peers: defaultdict[str, set[str]] = defaultdict(set)
-        for node, fault in said:
+        for node, fault in reports:
             peers[node].add(fault.peer)
-            if trouble is not PathFaultType.PacketsDoNotArrive:
+            # All other types of fault affect both directions.
+            if fault_type is not PathFaultType.PacketsDoNotArrive:
                 peers[fault.peer].add(node)
         if not peers:
             return
         worst = max(sorted(peers), key=lambda name: len(peers[name]))
-        own = {
+        covered = {
             (node, fault)
-            for node, fault in said
+            for node, fault in reports
             if worst == node or (worst == fault.peer and node in peers[worst])
         }
-        said = [each for each in said if each not in own]
-        is_pair = trouble is PathFaultType.PacketLoss and len(peers[worst]) == 1
-        problem, remedy = _LOSS_OF_A_PAIR if is_pair else _TEXTS[trouble]
-        percent = round(sum(fault.percent for _, fault in own) / len(own))
+        reports = [each for each in reports if each not in covered]
+        is_pair = fault_type is PathFaultType.PacketLoss and len(peers[worst]) == 1
+        problem, remedy = _LOSS_OF_A_PAIR if is_pair else _TEXTS[fault_type]
+        percent = round(sum(fault.percent for _, fault in covered) / len(covered))
         yield Finding(
-            problem.format(node=worst, others=some(sorted(peers[worst])), percent=percent), remedy, False
+            problem.format(node=worst, others=join_first_names(sorted(peers[worst])), percent=percent),
+            remedy,
+            False,
         )

@@ -1,4 +1,8 @@
-"""The faults of a cluster's volumes, as a pure function of what the masters have noted on them."""
+"""The health check of the PersistentVolumes that Orchestra's built-in provisioner stores on nodes.
+
+It turns the problems that the masters record in a volume's annotations into `Finding` objects (a fault with
+its remedy), for the command `orchestra doctor` and for the dashboard.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,28 +15,33 @@ from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import storage
 
 
-def volume_findings(found: Sequence[storage.PersistentVolume]) -> Iterator[Finding]:
-    """Yields a finding for each volume that is missing, was found, or is less safe than its class says."""
-    for volume in found:
-        if volumes.node_of(volume) and not volumes.is_to_erase(volume):
+def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator[Finding]:
+    """Yields a finding for each volume that is unavailable, or whose replication or failover is broken.
+
+    A volume that was recovered from a node's disk, after the cluster's store was restored from an older
+    backup, also gets a finding.
+    """
+    for volume in all_volumes:
+        if volumes.node_of(volume) and not volumes.is_marked_for_erasure(volume):
             yield from _findings(volume)
 
 
 def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
-    (namespace, name), annotations = claim_of(volume), volume.metadata.annotations
+    namespace, name = claim_of(volume)
+    annotations = volume.metadata.annotations
     claim = f"claim {namespace}/{name}"
-    see = f"see `orchestra describe pvc -n {namespace} {name}`"
+    describe_hint = f"see `orchestra describe pvc -n {namespace} {name}`"
     try:
         copies = read_copies(volume)
     except BadRequest as error:
-        yield Finding(error.message, "take back the change that was made to it", False)
+        yield Finding(error.message, "undo the change to that annotation", False)
         return
     if why := annotations.get(FAILURE):
-        yield Finding(f"node {volumes.node_of(volume)} cannot provide {claim}: {why}", see, False)
-    if found := annotations.get(FOUND):
+        yield Finding(f"node {volumes.node_of(volume)} cannot provide {claim}: {why}", describe_hint, False)
+    if notice := annotations.get(FOUND):
         remedy = f"check its data; then run `orchestra annotate pv {volume.metadata.name} {FOUND}-`"
-        yield Finding(f"{claim}: {found[0].lower()}{found[1:]}", remedy, False)
+        yield Finding(f"{claim}: {notice[0].lower()}{notice[1:]}", remedy, False)
     if copies.problem:
-        yield Finding(f"{claim} is not being copied: {copies.problem}", see, False)
+        yield Finding(f"{claim} is not being copied: {copies.problem}", describe_hint, False)
     if why := annotations.get(NO_FAILOVER):
-        yield Finding(f"{claim} cannot fail over: {why}", see, False)
+        yield Finding(f"{claim} cannot fail over: {why}", describe_hint, False)

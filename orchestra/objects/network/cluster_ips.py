@@ -1,4 +1,8 @@
-"""Which cluster IPs a Service may have, and how an IPAddress records one.
+"""The rules for a Service's cluster IPs and IP families, and the IPAddress objects that record them.
+
+Each allocated cluster IP has an IPAddress object that is named after it and refers to the Service. The
+store's allocator (`store.objects.allocators.cluster_ips`) and the controller that repairs allocations use
+these functions.
 
 Source: Kubernetes, pkg/registry/core/service/storage/alloc.go.
 """
@@ -13,15 +17,17 @@ from orchestra.objects.validation.service_addresses import HEADLESS, PREFER_DUAL
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
 
+# The namespace and name of the Service for the API server.
 API_SERVICE: Final = ("default", KUBERNETES)
 _MANAGED_BY_LABEL: Final = "ipaddress.kubernetes.io/managed-by"
 _MANAGED_BY: Final = "ipallocator.k8s.io"
 
 
 def addresses_of(service: core.Service | None) -> list[str]:
-    """Returns the Service's cluster IPs, spelt as the names of their IPAddress objects.
+    """Returns the Service's cluster IPs in canonical form, which is the name of their IPAddress objects.
 
-    It skips invalid ones and second ones of a family, because version 0.3.0 stored clusterIPs unchecked.
+    Version 0.3.0 stored clusterIPs without validation, so this skips invalid addresses, and keeps only the
+    first address of each IP family.
     """
     if service is None or service.spec.type == "ExternalName" or service.spec.clusterIP == HEADLESS:
         return []
@@ -33,7 +39,7 @@ def addresses_of(service: core.Service | None) -> list[str]:
 
 
 def is_complete(service: core.Service) -> bool:
-    """Whether the Service has its IP families, and the addresses that they ask for."""
+    """Whether the Service has its IP families set, and a cluster IP for each family if it needs any."""
     spec = service.spec
     if spec.type == "ExternalName":
         return True
@@ -46,32 +52,36 @@ def is_complete(service: core.Service) -> bool:
 
 
 def set_families(errors: FieldErrors, service: core.Service, networks: Sequence[Network]) -> None:
-    """Completes ipFamilyPolicy and ipFamilies. Leaves out what the cluster lacks, and reports it."""
+    """Fills in the Service's ipFamilyPolicy and ipFamilies, in place.
+
+    `networks` are the cluster's service ranges. A family without such a range is left out, and is reported
+    to `errors` unless the policy is PreferDualStack.
+    """
     spec = service.spec
-    named = [family_of(address) for address in addresses_of(service)]
-    offered = [*(f"IPv{each.version}" for each in networks), *named]
-    asked = list(dict.fromkeys((*named, *spec.ipFamilies)))
-    # A headless Service without a selector has hand-made endpoints, which may be of any family.
-    is_free = spec.clusterIP == HEADLESS and not spec.selector
-    if is_free:
-        offered += FAMILIES
+    address_families = [family_of(address) for address in addresses_of(service)]
+    available = [*(f"IPv{each.version}" for each in networks), *address_families]
+    requested = list(dict.fromkeys((*address_families, *spec.ipFamilies)))
+    # The user writes the endpoints of a headless Service without a selector, so they may be of any family.
+    allows_any_family = spec.clusterIP == HEADLESS and not spec.selector
+    if allows_any_family:
+        available += FAMILIES
     if not spec.ipFamilyPolicy:
-        spec.ipFamilyPolicy = REQUIRE_DUAL if is_free or len(asked) > 1 else SINGLE
-    lacks = f"this cluster has only an {offered[0]} service range"
-    for index, family in enumerate(asked):
-        if family not in offered and spec.ipFamilyPolicy != PREFER_DUAL:
-            errors.invalid(f"spec.ipFamilies[{index}]", family, f"{lacks}: leave ipFamilies out")
-    families = [family for family in dict.fromkeys((*asked, *offered)) if family in offered]
+        spec.ipFamilyPolicy = REQUIRE_DUAL if allows_any_family or len(requested) > 1 else SINGLE
+    problem = f"this cluster has only an {available[0]} service range"
+    for index, family in enumerate(requested):
+        if family not in available and spec.ipFamilyPolicy != PREFER_DUAL:
+            errors.invalid(f"spec.ipFamilies[{index}]", family, f"{problem}: leave ipFamilies out")
+    families = [family for family in dict.fromkeys((*requested, *available)) if family in available]
     if spec.ipFamilyPolicy == REQUIRE_DUAL and len(families) < 2:
-        errors.invalid("spec.ipFamilyPolicy", REQUIRE_DUAL, f"{lacks}: use {PREFER_DUAL}")
+        errors.invalid("spec.ipFamilyPolicy", REQUIRE_DUAL, f"{problem}: use {PREFER_DUAL}")
     spec.ipFamilies[:] = families[: 1 if spec.ipFamilyPolicy == SINGLE else 2]
 
 
-def refusal(service: core.Service, address: str, ranges: ClusterRanges) -> str:
-    """Why the Service cannot have an address even if it is free, "" if it can."""
+def why_address_forbidden(service: core.Service, address: str, ranges: ClusterRanges) -> str:
+    """Returns why the Service may not have this cluster IP even if it is free, or "" if it may."""
     single = ip_network(address)
-    if what := special_use(single):
-        return f"it is a {what} address"
+    if purpose := special_use(single):
+        return f"it is a {purpose} address"
     for block in ranges.pods:
         if single[0] in block:
             return f"it is in the pod range {block}"
@@ -80,35 +90,38 @@ def refusal(service: core.Service, address: str, ranges: ClusterRanges) -> str:
     return ""
 
 
-def bands(network: Network) -> tuple[range, range]:
-    """Divides a range into two bands of offsets: one to allocate from first, and a reserved one.
+def allocation_bands(network: Network) -> tuple[range, range]:
+    """Divides a service range into its dynamic band and its static band, as offsets from its first address.
 
-    The reserved band is kept for manifests that name an address. Source: Kubernetes KEP-3070.
+    Automatic allocation uses the dynamic band first, so that the static band stays free for manifests that
+    specify a cluster IP. The sizes are from Kubernetes KEP-3070.
     """
     size = network.num_addresses
-    kept = min(max(16, size // 16), 256) if size > 16 else 0
-    return range(kept + 1, size - (network.version == 4)), range(1, kept + 1)
+    static_size = min(max(16, size // 16), 256) if size > 16 else 0
+    # The last address of an IPv4 range is its broadcast address.
+    end = size - 1 if network.version == 4 else size
+    return range(static_size + 1, end), range(1, static_size + 1)
 
 
-def record_of(service: core.Service, address: str) -> networking.IPAddress:
-    """The IPAddress that says that the Service has an address."""
-    made = networking.IPAddress()
-    made.metadata.name = address
-    made.metadata.labels[_MANAGED_BY_LABEL] = _MANAGED_BY
-    made.metadata.labels["ipaddress.kubernetes.io/ip-family"] = family_of(address)
-    parent = made.spec.parentRef
+def build_ip_address(service: core.Service, address: str) -> networking.IPAddress:
+    """Builds the IPAddress object which records that `address` is allocated to the Service."""
+    ip_object = networking.IPAddress()
+    ip_object.metadata.name = address
+    ip_object.metadata.labels[_MANAGED_BY_LABEL] = _MANAGED_BY
+    ip_object.metadata.labels["ipaddress.kubernetes.io/ip-family"] = family_of(address)
+    parent = ip_object.spec.parentRef
     parent.resource = "services"
     parent.namespace = service.metadata.namespace
     parent.name = service.metadata.name
-    return made
+    return ip_object
 
 
-def holder_of(record: networking.IPAddress) -> tuple[str, str] | None:
-    """Namespace and name of the Service that has the address; None if something else has it."""
+def owning_service(record: networking.IPAddress) -> tuple[str, str] | None:
+    """Returns the namespace and name of the Service that owns the address, or None for any other owner."""
     parent = record.spec.parentRef
     return (parent.namespace, parent.name) if (parent.group, parent.resource) == ("", "services") else None
 
 
-def is_allocated(record: networking.IPAddress) -> bool:
-    """Whether a master has made the record, and not a user."""
+def is_created_by_allocator(record: networking.IPAddress) -> bool:
+    """Whether a master's allocator created the IPAddress object, as opposed to a user."""
     return record.metadata.labels.get(_MANAGED_BY_LABEL) == _MANAGED_BY

@@ -1,6 +1,7 @@
-"""The Service kube-dns, by whose name and address programs find the cluster's DNS, as under kubeadm.
+"""Defines the Service kube-system/kube-dns, through which programs find the cluster's DNS, as with kubeadm.
 
-It has no endpoints: each node leads its address to the node's own DNS server.
+A controller on the leading master creates the Service. It has no selector and no endpoints: every node's
+agent runs a DNS server, and redirects the Service's cluster IP to that local server.
 """
 
 from typing import Final
@@ -17,15 +18,18 @@ _LABELS: Final = {
 
 
 def dns_service(version: int, address: str) -> core.Service:
-    """Builds the Service for an IP version. If `address` is "", it gets any free one."""
-    made = core.Service(spec=core.ServiceSpec(clusterIP=address, ipFamilies=[f"IPv{version}"]))
-    made.metadata.namespace, made.metadata.name = DNS_SERVICE
-    made.metadata.labels.update(_LABELS)
+    """Builds the Service for IP version 4 or 6. If `address` is "", the store allocates a cluster IP."""
+    service = core.Service(spec=core.ServiceSpec(clusterIP=address, ipFamilies=[f"IPv{version}"]))
+    service.metadata.namespace, service.metadata.name = DNS_SERVICE
+    service.metadata.labels.update(_LABELS)
     for name, protocol in (("dns", "UDP"), ("dns-tcp", "TCP")):
-        made.spec.ports.add(name=name, protocol=protocol, port=53, targetPort=intstr.of(53))
-    return made
+        service.spec.ports.add(name=name, protocol=protocol, port=53, targetPort=intstr.of(53))
+    return service
 
 
 def is_served_by_nodes(service: core.Service) -> bool:
-    """Whether a Service is the masters' own kube-dns. A user may have pointed it at other servers."""
+    """Whether the nodes' own DNS servers answer for this kube-dns Service.
+
+    They do not if a user has pointed it at other servers, by adding a selector or changing our labels.
+    """
     return not service.spec.selector and _LABELS.items() <= dict(service.metadata.labels).items()

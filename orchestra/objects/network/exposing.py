@@ -1,4 +1,9 @@
-"""Builds the Ingresses that give a Service a name, and reads where an Ingress is served."""
+"""Helpers to publish a Service under a host name through an Ingress, and to find an Ingress's URLs.
+
+The commands `orchestra expose` and `orchestra up` (which runs a cluster on one machine) build Ingresses with
+these functions. They, `orchestra doctor` and the dashboard also read an Ingress's routes, addresses,
+certificate problems and warning Events with them.
+"""
 
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
@@ -10,15 +15,16 @@ from orchestra.pb import core, networking
 if TYPE_CHECKING:
     from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
 
-# The labels of the Ingresses that `orchestra up` makes by itself.
+# The labels of the Ingresses that the command `orchestra up` creates automatically.
 UP_LABELS: Final = {"app.kubernetes.io/managed-by": "orchestra-up"}
+# The longest name of a Secret.
 _NAME_MAX: Final = 253
 
 
-class Route(NamedTuple):
-    """One path of an Ingress."""
+class IngressRoute(NamedTuple):
+    """One host and path of an Ingress, and the name of the Service that gets its requests."""
 
-    # "" stands for all names.
+    # "" matches every host.
     host: str
     path: str
     service: str
@@ -29,12 +35,15 @@ class Route(NamedTuple):
         return "https" if self.has_tls else "http"
 
     def url(self, port: int) -> str:
-        """Returns the address for a browser, if the route is served at this port."""
-        is_usual = port == (443 if self.has_tls else 80)
-        return f"{self.scheme}://{self.host}{f':{port}' * (not is_usual)}{self.path * (self.path != '/')}"
+        """Returns the route's URL if it is served at `port`. A default port and the path "/" are omitted."""
+        default_port = 443 if self.has_tls else 80
+        port_suffix = "" if port == default_port else f":{port}"
+        path = "" if self.path == "/" else self.path
+        return f"{self.scheme}://{self.host}{port_suffix}{path}"
 
 
 def is_made_by_up(ingress: networking.Ingress) -> bool:
+    """Whether the command `orchestra up` created this Ingress."""
     return UP_LABELS.items() <= dict(ingress.metadata.labels).items()
 
 
@@ -45,36 +54,42 @@ def tls_of(ingress: networking.Ingress, host: str) -> networking.IngressTLS | No
 
 
 def issuer_of(ingress: networking.Ingress, host: str) -> str:
-    """Returns ACME or CLUSTER, or "" if the user brings the host's certificate."""
-    asked = ingress.metadata.annotations.get(https.CERTIFICATE, "")
-    if asked == https.AUTO:
-        return https.CLUSTER if https.is_at_home(host) else https.ACME
-    return asked
+    """Returns the issuer of a host's certificate, or "" if the user supplies the certificate.
+
+    The issuer is `https.ACME`, or `https.CLUSTER` for the cluster's own certificate authority.
+    """
+    requested = ingress.metadata.annotations.get(https.CERTIFICATE, "")
+    if requested == https.AUTO:
+        return https.CLUSTER if https.is_private_host(host) else https.ACME
+    return requested
 
 
-def failed_certificate(ingress: networking.Ingress, host: str) -> https.Standing | None:
-    """Returns how a host's certificate stands if it has a problem with the issuer that is asked for now."""
+def failed_certificate(ingress: networking.Ingress, host: str) -> https.CertificateStatus | None:
+    """Returns the status of a host's certificate if it reports a problem, and otherwise None.
+
+    A problem with an issuer that the Ingress no longer requests is ignored.
+    """
     tls = tls_of(ingress, host)
-    is_at_home = issuer_of(ingress, host) == https.CLUSTER
-    for each in https.read_standings(ingress.metadata.annotations):
+    wants_cluster_ca = issuer_of(ingress, host) == https.CLUSTER
+    for each in https.read_certificate_statuses(ingress.metadata.annotations):
         if (
             tls
             and each.secret == tls.secretName
             and each.problem
-            and is_at_home == (each.issuer == https.CLUSTER)
+            and wants_cluster_ca == (each.issuer == https.CLUSTER)
         ):
             return each
     return None
 
 
-def routes_of(ingress: networking.Ingress) -> Iterator[Route]:
+def routes_of(ingress: networking.Ingress) -> Iterator[IngressRoute]:
     """Yields the paths of an Ingress's rules, and then its default backend."""
     for rule in ingress.spec.rules:
         has_tls = tls_of(ingress, rule.host) is not None
         for each in rule.ingressRuleValue.http.paths:
-            yield Route(rule.host, each.path or "/", each.backend.service.name, has_tls)
+            yield IngressRoute(rule.host, each.path or "/", each.backend.service.name, has_tls)
     if ingress.spec.HasField("defaultBackend"):
-        yield Route("", "/", ingress.spec.defaultBackend.service.name, False)
+        yield IngressRoute("", "/", ingress.spec.defaultBackend.service.name, False)
 
 
 def paths_of(
@@ -88,7 +103,7 @@ def paths_of(
 
 
 def add_route(ingress: networking.Ingress, host: str, path: str, service: str, port: int) -> None:
-    """Leads a host's paths below `path` to a Service's port, in place of what had that prefix."""
+    """Routes a host's path prefix to a Service's port, replacing any backend that the prefix had."""
     paths = paths_of(ingress, host)
     same = (each for each in paths if each.pathType != "Exact" and is_same_prefix(each.path, path))
     route = next(same, None)
@@ -103,24 +118,24 @@ def is_same_prefix(one: str, other: str) -> bool:
     return one.rstrip("/") == other.rstrip("/")
 
 
-def secret_for(host: str) -> str:
+def tls_secret_name(host: str) -> str:
     """Returns the name of the Secret for a host's certificate. Ingresses of one host share it."""
     name = f"{host.replace('*', 'wildcard')}-tls"
     return name if len(name) <= _NAME_MAX else f"{hashlib.sha256(host.encode()).hexdigest()[:32]}-tls"
 
 
 def guessed_scheme(port: core.ServicePort) -> str:
-    """Returns the scheme of a port's URL. It is a guess: most node ports are for browsers."""
+    """Guesses the URL scheme of a Service port. A node port is assumed to be for browsers, as most are."""
     if port.protocol not in ("", "TCP"):
         return port.protocol.lower()
-    said = port.appProtocol or port.name.partition("-")[0]
-    if said == "https" or port.port == 443:
+    protocol_hint = port.appProtocol or port.name.partition("-")[0]
+    if protocol_hint == "https" or port.port == 443:
         return "https"
-    return "http" if said == "http" or port.port in (80, 8080) or port.nodePort else "tcp"
+    return "http" if protocol_hint == "http" or port.port in (80, 8080) or port.nodePort else "tcp"
 
 
 def web_ports(ports: Sequence[core.ServicePort]) -> list[core.ServicePort]:
-    """Returns those of the TCP ports that most likely speak HTTP. Several mean that a person must choose."""
+    """Returns the TCP ports that most likely speak HTTP. If there are several, the user has to choose."""
 
     def likelihood(port: core.ServicePort) -> tuple[bool, ...]:
         return port.name in ("http", "web"), port.port == 80, port.appProtocol == "http", port.port == 8080
@@ -130,7 +145,7 @@ def web_ports(ports: Sequence[core.ServicePort]) -> list[core.ServicePort]:
 
 
 def addresses_of(ingress: networking.Ingress) -> list[str]:
-    """Returns the addresses and names in an Ingress's status."""
+    """Returns the IP addresses and host names in an Ingress's status.loadBalancer."""
     return [
         each.ip or each.hostname for each in ingress.status.loadBalancer.ingress if each.ip or each.hostname
     ]
@@ -139,19 +154,23 @@ def addresses_of(ingress: networking.Ingress) -> list[str]:
 def port_of(ingress: networking.Ingress, *, has_tls: bool) -> int:
     """Returns the port for HTTP or HTTPS at the first address of an Ingress's status.
 
-    A status lists ports without their purpose. A substitute for 80 is lower than one for 443.
+    The status does not tell which port has which protocol. So port 443, or else the highest port, is taken
+    for HTTPS: where other ports stand in for 80 and 443, the one for HTTP is the lower.
     """
     listed = [port.port for each in ingress.status.loadBalancer.ingress[:1] for port in each.ports]
     ports = sorted(listed or (80, 443), key=lambda port: (port == 443, port))
     return ports[-1 if has_tls else 0]
 
 
-def standing_warnings(events: Iterable[core.Event], all_clear: str) -> list[core.Event]:
-    """Returns an object's newest warning of each reason, since its last event of the reason `all_clear`."""
-    standing: dict[str, core.Event] = {}
+def unresolved_warnings(events: Iterable[core.Event], recovery_reason: str) -> list[core.Event]:
+    """Returns the newest Warning of each reason among one object's Events.
+
+    An Event with `recovery_reason` marks all earlier warnings as resolved, so those are left out.
+    """
+    by_reason: dict[str, core.Event] = {}
     for each in sorted(events, key=lambda event: int(event.metadata.resourceVersion)):
-        if each.reason == all_clear:
-            standing.clear()
+        if each.reason == recovery_reason:
+            by_reason.clear()
         elif each.type == "Warning":
-            standing[each.reason] = each
-    return list(standing.values())
+            by_reason[each.reason] = each
+    return list(by_reason.values())

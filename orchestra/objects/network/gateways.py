@@ -1,13 +1,16 @@
-"""The names of the Gateway API, and of Orchestra as its controller."""
+"""Constants for the Kubernetes Gateway API, which the Gateway controller and the command line share."""
 
 from typing import Final
 
 GROUP: Final = "gateway.networking.k8s.io"
+# The name of Orchestra's GatewayClass, and its spec.controllerName.
 CLASS: Final = "orchestra"
 CONTROLLER: Final = "orchestra.dev/gateway"
-# On a GatewayClass: the ports of the nodes that its Gateways may have in a cluster without a pool.
+# In a cluster without a pool of load balancer addresses, Gateways listen on the nodes' own addresses. This
+# annotation of a GatewayClass lists the ports that its Gateways may use there, such as "80,443,8081".
 NODE_PORTS_ANNOTATION: Final = "orchestra.dev/node-ports"
-# Installs the definitions of the release whose conformance suite `./scripts/conformance --gateway` runs.
+# The command that installs the Gateway API's CustomResourceDefinitions. It names the release whose
+# conformance suite `./scripts/conformance --gateway` runs.
 INSTALL_COMMAND: Final = (
     "orchestra apply --server-side -f "
     "https://github.com/kubernetes-sigs/gateway-api/releases/download/v1.6.1/standard-install.yaml"

@@ -1,4 +1,10 @@
-"""How an Ingress or a Gateway asks for certificates, which authority a host gets, and how they stand."""
+"""The annotations and settings of automatic TLS certificates for Ingresses and Gateways.
+
+A user requests certificates with an annotation. They come from an ACME server such as Let's Encrypt, or from
+the cluster's own certificate authority (CA), which can also certify private host names. The leading master
+issues them (`control.edge.certificates`), and reports their status in another annotation, which the command
+line and the dashboard read.
+"""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -7,22 +13,24 @@ from typing import Final, NamedTuple
 
 from orchestra.base.records import dataclass
 
-# On an Ingress or a Gateway. Its value names the issuer.
+# This annotation of an Ingress or a Gateway requests certificates. Its value is one of the issuers below, or
+# "none".
 CERTIFICATE: Final = "orchestra.dev/certificate"
-# CLUSTER for names at home, and ACME for all others.
+# AUTO means CLUSTER (the cluster's CA) for private host names, and ACME for all others.
 AUTO: Final = "auto"
 ACME: Final = "acme"
 CLUSTER: Final = "cluster"
-# On the same object. A new value ends the wait after a failure.
+# Changing the value of this annotation ends the back-off after a failed attempt to get a certificate.
 RETRY: Final = "orchestra.dev/certificate-retry"
-# On the same object. The leader writes the `Standing` of its certificates there, and decides nothing by it.
-STANDINGS: Final = "orchestra.dev/certificate-status"
-# The Secret in kube-system that holds the cluster's authority, as `tls.crt` and `tls.key`.
+# In this annotation, the leading master writes a JSON list with the `CertificateStatus` of each of the
+# object's certificates. It is only for display: the master bases no decision on it.
+STATUS_ANNOTATION: Final = "orchestra.dev/certificate-status"
+# The Secret in kube-system that holds the cluster's CA for these certificates, as `tls.crt` and `tls.key`.
 AUTHORITY_SECRET: Final = "orchestra-home-authority"
 
 # No public authority certifies a name in these domains. Sources: RFC 6761, 6762 and 8375, and ICANN, which
 # has reserved "internal" and does not delegate "home" and "corp". Routers use "lan" and "localdomain".
-HOME_DOMAINS: Final = (
+PRIVATE_DOMAINS: Final = (
     "localhost",
     "local",
     "localdomain",
@@ -41,8 +49,11 @@ def is_for_cert_manager(annotations: Iterable[str]) -> bool:
     return any(key.startswith(("cert-manager.io/", "acme.cert-manager.io/")) for key in annotations)
 
 
-def asked_issuer(annotations: Mapping[str, str]) -> str:
-    """The issuer that an object asks for, which may be none that exists. It is "" if it asks for nothing."""
+def requested_issuer(annotations: Mapping[str, str]) -> str:
+    """Returns the issuer that an object's annotations request, or "" if Orchestra should issue nothing.
+
+    The value is not validated, so it may name an unknown issuer.
+    """
     value = annotations.get(CERTIFICATE) or (
         AUTO if annotations.get("kubernetes.io/tls-acme") == "true" else ""
     )
@@ -54,54 +65,64 @@ def is_in_domain(host: str, domain: str) -> bool:
     return host == domain or host.endswith(f".{domain}")
 
 
-def is_at_home(host: str) -> bool:
-    """Whether a host name in lower case is private: it is in one of HOME_DOMAINS, or has a single label."""
-    return "." not in host or any(is_in_domain(host, domain) for domain in HOME_DOMAINS)
+def is_private_host(host: str) -> bool:
+    """Whether a lower-case host name is private: it is in one of PRIVATE_DOMAINS, or has a single label."""
+    return "." not in host or any(is_in_domain(host, domain) for domain in PRIVATE_DOMAINS)
 
 
 @dataclass(frozen=True, slots=True)
 class AcmeSettings:
-    """The masters' settings for an ACME authority."""
+    """The masters' settings for the ACME server from which they order certificates."""
 
+    # The URL of the server's ACME directory.
     directory: str
-    # The authorities of its own TLS. With "" they are the public ones.
+    # A file of CA certificates with which to verify the server's own TLS. With "", the public CAs are used.
     ca_file: str = ""
     email: str = ""
-    # The external account (RFC 8555, §7.3.4), if the authority needs one.
+    # The external account binding (RFC 8555, §7.3.4), if the server requires one.
     eab_id: str = ""
     eab_key: str = field(default="", repr=False)
-    # Whether Let's Encrypt's limits of orders and certificates hold.
+    # Whether to stay within Let's Encrypt's rate limits for orders and certificates.
     is_limited: bool = True
 
 
-class Standing(NamedTuple):
-    """How one certificate stands. Times are Unix times, and 0 if there is none."""
+class CertificateStatus(NamedTuple):
+    """The status of one certificate. Field names are the keys of the JSON in the status annotation.
 
-    # It is "" for a mistake in the object that belongs to no Secret.
+    Times are in seconds since the epoch, or 0 if they do not apply.
+    """
+
+    # The name of the certificate's Secret. It is "" for a mistake in the object that concerns no Secret.
     secret: str
-    # The hosts that the Secret's certificate is for, or without one the wanted hosts.
+    # The hosts that the certificate covers, or the requested hosts if there is no certificate yet.
     hosts: tuple[str, ...] = ()
-    # CLUSTER, the URL of an ACME directory, or "" for a Secret that Orchestra has not made.
+    # CLUSTER, the URL of an ACME directory, or "" for a Secret that Orchestra did not create.
     issuer: str = ""
+    # The certificate's validity period (notBefore and notAfter).
     begins: int = 0
     expires: int = 0
-    # When it is renewed, or tried again.
+    # The time of the next renewal, or of the next attempt after a failure.
     next: int = 0
+    # A message for the user, or "" if all is well.
     problem: str = ""
 
 
-def standings_text(standings: Iterable[Standing]) -> str:
-    """The value of the annotation STANDINGS."""
-    rows = [{name: value for name, value in each._asdict().items() if value} for each in standings]
+def encode_certificate_statuses(statuses: Iterable[CertificateStatus]) -> str:
+    """Returns the value of STATUS_ANNOTATION. Empty fields are omitted."""
+    rows = [{name: value for name, value in each._asdict().items() if value} for each in statuses]
     return json.dumps(rows, separators=(",", ":"))
 
 
-def read_standings(annotations: Mapping[str, str]) -> list[Standing]:
-    """What the annotation STANDINGS says. Any user may have written it, and a wrong one says nothing."""
+def read_certificate_statuses(annotations: Mapping[str, str]) -> list[CertificateStatus]:
+    """Parses STATUS_ANNOTATION. Users can write that annotation too, so a malformed value gives []."""
     try:
-        found = [Standing(**{"secret": "", **row}) for row in json.loads(annotations.get(STANDINGS, "[]"))]
+        found = [
+            CertificateStatus(**{"secret": "", **row})
+            for row in json.loads(annotations.get(STATUS_ANNOTATION, "[]"))
+        ]
         found = [each._replace(hosts=tuple(map(str, each.hosts))) for each in found]
     except (ValueError, TypeError, RecursionError):
         return []
-    types = list(map(type, Standing("")))
+    # Each field must have the same type as its default.
+    types = list(map(type, CertificateStatus("")))
     return found if all(list(map(type, each)) == types for each in found) else []

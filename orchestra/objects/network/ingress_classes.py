@@ -1,20 +1,24 @@
-"""The names by which users choose Orchestra's own ingress controller."""
+"""Decides by IngressClass which Ingresses Orchestra's built-in ingress controller serves.
+
+The controller, admission and the command line all use these rules.
+"""
 
 from typing import Final
 
 from orchestra.pb import networking
 
+# The name of the built-in IngressClass, and its spec.controller.
 OWN_CLASS: Final = "orchestra"
 CONTROLLER: Final = "orchestra.dev/ingress"
 DEFAULT_ANNOTATION: Final = "ingressclass.kubernetes.io/is-default-class"
-# With "true" on a class, Orchestra serves none of its Ingresses.
+# If this annotation of an IngressClass is "true", Orchestra serves none of the class's Ingresses.
 DISABLED_ANNOTATION: Final = "orchestra.dev/disabled"
-# Named an Ingress's class before spec.ingressClassName did.
+# The deprecated annotation that named an Ingress's class before spec.ingressClassName existed.
 CLASS_ANNOTATION: Final = "kubernetes.io/ingress.class"
 
 
 def is_default(ingress_class: networking.IngressClass) -> bool:
-    """Whether a class is for the Ingresses that name none."""
+    """Whether an IngressClass is marked as the default for Ingresses that name no class."""
     return ingress_class.metadata.annotations.get(DEFAULT_ANNOTATION) == "true"
 
 
@@ -25,12 +29,16 @@ def is_served(ingress_class: networking.IngressClass) -> bool:
 
 
 def class_of(ingress: networking.Ingress) -> str:
-    """The name of an Ingress's class, "" if it has none. The old annotation comes first."""
+    """Returns the name of an Ingress's class, or "". The deprecated annotation takes precedence."""
     return ingress.metadata.annotations.get(CLASS_ANNOTATION) or ingress.spec.ingressClassName
 
 
 def served_names(classes: list[networking.IngressClass]) -> frozenset[str]:
-    """The values of `class_of` that make an Ingress Orchestra's own."""
+    """Returns the class names for which Orchestra serves an Ingress.
+
+    The result includes "", for Ingresses without a class, if there is a default class and Orchestra serves
+    every default class.
+    """
     names = {each.metadata.name for each in classes if is_served(each)}
     defaults = [each for each in classes if is_default(each)]
     return frozenset(names | {""} if defaults and all(map(is_served, defaults)) else names)

@@ -1,4 +1,8 @@
-"""Divides the cluster's pod range among nodes."""
+"""Divides the cluster's pod CIDR into one range for each node (Node.spec.podCIDRs).
+
+This is the address arithmetic for the allocator in `control.agents.nodes.pod_cidrs`. A parameter named
+`cluster` is the cluster's whole pod range for one IP family.
+"""
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable
@@ -15,21 +19,21 @@ def node_prefix(cluster: Network) -> int:
 
 
 class TakenRanges:
-    """The ranges that nodes have, sorted so that a question about one range reads no others.
+    """The ranges that are assigned to nodes, sorted so that an overlap check is a binary search.
 
-    A range may be taken several times, and one that was set by hand may have any size.
+    It is a multiset: several nodes may have the same range. A range that a user has set may have any size.
     """
 
     def __init__(self, blocks: Iterable[Network] = ()) -> None:
-        # The first addresses of the ranges, by their IP version and their size.
+        # Maps (IP version, number of addresses) to the sorted first addresses of all such ranges.
         self._starts: dict[tuple[int, int], list[int]] = {}
-        # The pod ranges in which a search has found nothing since a range was last freed.
+        # The cluster ranges in which `next_free` has found nothing since a node range was last freed.
         self._full: set[Network] = set()
         for block in blocks:
             self.add(block)
 
     def add(self, block: Network) -> None:
-        """Takes a range once more."""
+        """Records that one more node has this range."""
         insort(self._starts.setdefault((block.version, block.num_addresses), []), int(block[0]))
 
     def remove(self, block: Network) -> None:
@@ -49,15 +53,18 @@ class TakenRanges:
             if version == block.version
         )
 
-    def wished(self, cluster: Network, wished: Iterable[Network]) -> Network | None:
-        """Returns the first range of `wished` that is a free node range within `cluster`, or None."""
-        fitting = (each for each in wished if each[0] in cluster and each.prefixlen == node_prefix(cluster))
+    def first_free_of(self, cluster: Network, candidates: Iterable[Network]) -> Network | None:
+        """Returns the first candidate that is within `cluster`, free and of a node range's size, or None."""
+        fitting = (
+            each for each in candidates if each[0] in cluster and each.prefixlen == node_prefix(cluster)
+        )
         return next((each for each in fitting if not self.count(each)), None)
 
     def next_free(self, cluster: Network, last: Iterable[Network]) -> Network | None:
-        """Returns the first free range after the one that was given last, or None if all are taken.
+        """Returns the next free node range in `cluster`, or None if all are taken.
 
-        Going round reuses a range as late as possible: a deleted node's pods may still run.
+        `last` holds the most recently assigned range of each IP family. The search begins after that range
+        and wraps around. This reuses a range as late as possible, since a deleted node's pods may still run.
         """
         if cluster in self._full:
             return None
@@ -68,22 +75,29 @@ class TakenRanges:
         after = next((int(each[0]) // size * size + size for each in last if each[0] in cluster), base)
         for start in (after, base):
             while start <= end:
-                if (taken_until := self._taken_until(cluster.version, start, start + size - 1)) < start:
+                taken_until = self._taken_until(cluster.version, start, start + size - 1)
+                if taken_until < start:
                     return type(cluster)((start, prefix))
                 start = taken_until // size * size + size
         self._full.add(cluster)
         return None
 
     def _taken_until(self, version: int, first: int, last: int) -> int:
-        """Returns the highest address of the taken ranges that begin at or below `last`, or `first - 1`."""
+        """Returns the highest address of the taken ranges that overlap the addresses `first` to `last`.
+
+        The result is `first - 1` if no range overlaps them.
+        """
         until = first - 1
         for (family, size), starts in self._starts.items():
-            if family == version and (at := bisect_right(starts, last)):
-                until = max(until, starts[at - 1] + size - 1)
+            if family != version:
+                continue
+            index = bisect_right(starts, last)
+            if index:
+                until = max(until, starts[index - 1] + size - 1)
         return until
 
 
-def doubled(cluster: Network, limits: Iterable[Network]) -> Network | None:
-    """Returns the range of twice the size that holds `cluster`, or None if it would pass its limit."""
+def doubled_range(cluster: Network, limits: Iterable[Network]) -> Network | None:
+    """Returns the supernet of twice the size of `cluster`, or None if it fits into none of `limits`."""
     has_room = any(cluster[0] in limit and limit.prefixlen < cluster.prefixlen for limit in limits)
     return cluster.supernet() if has_room else None

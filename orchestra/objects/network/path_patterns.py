@@ -1,20 +1,25 @@
-"""Finds the paths that a route's regular expression may match, without compiling it.
+"""Finds the literal prefix of a regular expression for URL paths, without compiling the expression.
 
-A rule whose pattern cannot be served must not pass its requests on to the next rule. The leader (for patterns
-that RE2 rejects) and the agents (for those that HAProxy rejects) answer with an error for every path that
-begins like the pattern. Such a rule is called widened, and `serving_order` keeps it from hiding the rules of
-other namespaces. The diagnosis uses the same prefix to find the rules for a URL.
+Rules of Ingresses and HTTPRoutes can match paths by such a pattern. If a pattern is invalid, the requests
+that were meant for its rule must not fall through to the next rule, and so to another backend. The rule is
+therefore *widened*: it returns an error for every path that begins with the pattern's literal prefix. The
+leading master widens the rules whose patterns RE2 rejects, and the nodes' agents those that HAProxy rejects.
+`serving_order` keeps a widened rule from hiding the rules of other namespaces.
+
+The route checks (`control.insight.route_checks`) use the same prefix to find the rules for a URL.
 """
 
 import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-# A longer prefix is cut, so that it stays within every limit of the proxy.
+# A longer prefix is truncated, so that it stays within all of HAProxy's limits.
 PREFIX_CHARS_MAX: Final = 256
 
+# The syntax at the start of a pattern that matches no text: `(?i)`, `(?:` and `^`.
 _OPENING: Final = re.compile(r"(?:\(\?i\)|\(\?:|\^)*")
 _LITERAL_START: Final = re.compile(_OPENING.pattern + r"([^\\.\[\](){}*+?|^$]*)")
+# A run of literal text without control characters.
 _PLAIN: Final = re.compile(r"[^\\.\[\](){}*+?|^$\x00-\x1f\x7f]*")
 _METACHARACTER: Final = re.compile(r"[\\.\[\](){}*+?|^$]")
 # An escape, a character class, or one of the characters that give a pattern its structure.
@@ -22,7 +27,7 @@ _TOKEN: Final = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*+\]?|[()|]", re.DOTALL)
 
 
 def literal_start(pattern: str) -> str:
-    """Returns the text before a pattern's first metacharacter, by which the pattern is ranked."""
+    """Returns the text before a pattern's first metacharacter, which determines its rule's precedence."""
     start = _LITERAL_START.match(pattern)
     assert start is not None
     return start[1]
@@ -38,7 +43,7 @@ def literal_prefix(pattern: str) -> str:
     if pattern[plain.end() : plain.end() + 1] in ("*", "?", "{"):
         # The quantifier may leave out the last character.
         prefix = prefix[:-1]
-    # How many groups are open that began after the prefix.
+    # The number of open groups that began after the prefix.
     depth = 0
     for token in _TOKEN.finditer(pattern, plain.end()):
         if token[0] == "(":
@@ -55,48 +60,53 @@ def literal_prefix(pattern: str) -> str:
 
 
 def printable_prefix(path: str) -> str:
-    """Returns the beginning of a plain path, up to its first control character."""
+    """Returns the beginning of a literal path, up to its first control character."""
     prefix = path[:PREFIX_CHARS_MAX]
     return next((prefix[:index] for index, each in enumerate(prefix) if not each.isprintable()), prefix)
 
 
 def pattern_for_prefix(prefix: str) -> str:
-    """Returns the pattern for all paths that begin with a text, in any case."""
+    """Returns a case-insensitive pattern that matches all paths that begin with `prefix`."""
     escaped = _METACHARACTER.sub(r"\\\g<0>", prefix)
     return f"(?i){escaped}.*"
 
 
 class RuleOutline(NamedTuple):
-    """What `serving_order` needs to know of a rule."""
+    """The properties of a routing rule that `serving_order` needs."""
 
-    # KIND/NAMESPACE/NAME, as in Rule.source.
+    # The object that defines the rule, as KIND/NAMESPACE/NAME.
     source: str
-    # A plain path, or the literal text with which a pattern begins.
+    # The rule's literal path, or the literal text with which its pattern begins.
     start: str
-    # It answers with an error in place of an invalid match, and matches more than that one may have.
+    # Whether the rule replaces an invalid one, and returns an error for all paths that begin with `start`.
     is_widened: bool = False
 
 
 def serving_order(rules: Sequence[RuleOutline]) -> list[int]:
-    """Returns the indexes of a host's rules, which are sorted by precedence, in the order of serving.
+    """Returns the indexes of one host's rules in the order in which the proxy should try them.
+
+    `rules` must be sorted by precedence.
 
     A widened rule moves behind the valid rules of other namespaces that it would hide entirely, so that a
     mistake such as `/(` does not take down another namespace's `/`. All other rules keep their order.
     """
     namespaces = [each.source.partition("/")[2].partition("/")[0] for each in rules]
     starts = [each.start.rstrip("/").lower() for each in rules]
-    # By the start of a widened rule: the last valid rules that it would hide, of up to two namespaces.
+    # Maps the start of each widened rule to the indexes of the last valid rules that it would hide, highest
+    # first. Two rules of different namespaces suffice: one of them is not in the widened rule's namespace.
     hidden: dict[str, list[int]] = {starts[index]: [] for index, each in enumerate(rules) if each.is_widened}
     for index in reversed(range(len(rules))):
         if rules[index].is_widened:
             continue
-        # A literal_prefix is the start by which its pattern is ranked, one character shorter, or empty.
+        # These are the starts of the widened rules that would hide this rule. A widened rule starts with its
+        # pattern's `literal_prefix`, which is the `literal_start`, or one character shorter, or empty.
         for start in (starts[index], starts[index][:-1].rstrip("/"), ""):
             last = hidden.get(start)
             if last is not None and len(last) < 2 and (not last or namespaces[last[0]] != namespaces[index]):
                 last.append(index)
 
     def position(index: int) -> tuple[int, bool]:
+        """Returns the sort key. With True, a rule sorts just behind the valid rule at the same index."""
         if not rules[index].is_widened:
             return index, False
         foreign = (each for each in hidden[starts[index]] if namespaces[each] != namespaces[index])

@@ -1,8 +1,13 @@
-"""The address from which a node's proxy connects to pods, so that network policies tell it from the node."""
+"""The source IP address from which a node's ingress proxy connects to pods.
+
+The proxy has an address of its own so that NetworkPolicies can distinguish its traffic from the node's other
+traffic. The agent configures the address, and `objects.traffic.peers` uses it to evaluate policies.
+"""
 
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 
-def proxy_address(own: IPv4Network | IPv6Network) -> IPv4Address | IPv6Address:
-    """Returns the proxy's address on the node whose pod range is `own`: the last one, which no pod gets."""
-    return own.network_address + ((1 << own.max_prefixlen - own.prefixlen) - 1)
+def proxy_address(pod_range: IPv4Network | IPv6Network) -> IPv4Address | IPv6Address:
+    """Returns the proxy's address on a node: the last address of the node's pod range, which no pod gets."""
+    host_bits = pod_range.max_prefixlen - pod_range.prefixlen
+    return pod_range.network_address + ((1 << host_bits) - 1)

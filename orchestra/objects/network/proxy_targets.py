@@ -1,4 +1,8 @@
-"""Finds the pod and the port for `[SCHEME:]NAME[:PORT]`, as Kubernetes' proxy subresource does."""
+"""Resolves a target `[SCHEME:]NAME[:PORT]` to a pod and a port, as Kubernetes' proxy subresource does.
+
+NAME is a pod or a Service. The REST API and the client use this module for proxy requests, and masters use it
+to find the endpoints behind the Services of webhooks and aggregated API servers.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
@@ -26,13 +30,13 @@ class Target(NamedTuple):
         return int(self.port) if is_number else 0
 
 
-class Place(NamedTuple):
-    """Where a server listens."""
+class ServiceEndpoint(NamedTuple):
+    """The address and port of one endpoint of a Service."""
 
     # An IP address or a DNS name.
     address: str
     port: int
-    # The pod, in its Service's namespace, or "" if the endpoint names none.
+    # The name of the pod, which is in the Service's namespace, or "" if the endpoint refers to no such pod.
     pod: str = ""
 
 
@@ -64,15 +68,18 @@ def port_of_pod(pod: core.Pod, target: Target) -> int:
     return 443 if target.scheme == "https" else 80
 
 
-def ready_places(
+def ready_pod_ports(
     service: core.Service, slices: Iterable[discovery.EndpointSlice], target: Target
 ) -> list[tuple[str, int]]:
-    """Returns the Service's ready pods, each with the port on which it listens. Raises: BadRequest."""
+    """Returns (pod name, port number) for each ready pod behind the Service port that `target` names.
+
+    Raises: BadRequest unless the target selects exactly one TCP port of the Service.
+    """
     ports = [port for port in service.spec.ports if port.protocol == "TCP"]
     chosen = [port for port in ports if target.port in ("", port.name, str(port.port))]
     if len(chosen) != 1:
-        known = ", ".join(port.name or str(port.port) for port in ports) or "none"
-        raise BadRequest(f"name a TCP port of the service, as {target.name}:PORT (it has: {known})")
+        port_names = ", ".join(port.name or str(port.port) for port in ports) or "none"
+        raise BadRequest(f"name a TCP port of the service, as {target.name}:PORT (it has: {port_names})")
     return [(each.pod, each.port) for each in ready_endpoints(service, slices, chosen[0].name) if each.pod]
 
 
@@ -81,10 +88,14 @@ def ready_endpoints(
     slices: Iterable[discovery.EndpointSlice],
     port_name: str,
     is_usable: Callable[[discovery.Endpoint], bool] = is_ready,
-) -> list[Place]:
-    """Returns where a port of the Service leads. A pod with addresses of two families stands once."""
+) -> list[ServiceEndpoint]:
+    """Returns the usable endpoints of the Service's port with this name.
+
+    A dual-stack pod is listed only once, with its address of the Service's primary IP family.
+    """
     namespaces = ("", service.metadata.namespace)
-    found = dict[tuple[str, int], Place]()
+    # The key is the pod's name (or else the address) and the port.
+    found = dict[tuple[str, int], ServiceEndpoint]()
     for slice_ in sorted(slices, key=lambda each: [each.addressType] != service.spec.ipFamilies[:1]):
         for port in (each.port for each in slice_.ports if each.name == port_name and each.port):
             for endpoint in slice_.endpoints:
@@ -96,12 +107,16 @@ def ready_endpoints(
                         if reference.kind == "Pod" and reference.namespace in namespaces
                         else ""
                     )
-                    found.setdefault((pod or address, port), Place(address, port, pod))
+                    found.setdefault((pod or address, port), ServiceEndpoint(address, port, pod))
     return list(found.values())
 
 
-def declared_port(pod: core.Pod, listening: int) -> int:
-    """Returns the port that a stream takes, which is the one that the pod declares, for that of a slice."""
+def declared_port(pod: core.Pod, slice_port: int) -> int:
+    """Translates the port number in an EndpointSlice back to the containerPort that the pod declares.
+
+    The two differ if the node has mapped the container's port to a host port, which the slice then lists.
+    A stream to the pod through its node's agent must name the containerPort.
+    """
     statuses = (*pod.status.containerStatuses, *pod.status.initContainerStatuses)
     declared = {port.hostPort: port.containerPort for status in statuses for port in status.ports}
-    return declared.get(listening, listening)
+    return declared.get(slice_port, slice_port)

@@ -1,7 +1,8 @@
-"""The cluster's address ranges and DNS domain.
+"""Parses, validates and stores the cluster's IP address ranges and its DNS domain.
 
-The ServiceCIDR `kubernetes` stores them: the Services' ranges in its spec, the rest in annotations. Parsers
-raise ValueError with a sentence for the user.
+The settings come from the masters' flags, and are stored in the ServiceCIDR object `kubernetes`: the service
+ranges in its spec, and everything else in its annotations. Controllers and admission read them from there.
+The `parse_*` functions raise ValueError with a message for the user.
 """
 
 from collections.abc import Iterable, Sequence
@@ -24,27 +25,29 @@ from orchestra.pb import networking
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
-# The first and the last address.
+# An inclusive range of addresses: the first and the last.
 Span = tuple[Address, Address]
 
 # The name of the default ServiceCIDR, and of the masters' own Service in the namespace `default`.
 KUBERNETES: Final = "kubernetes"
+# Annotations of the default ServiceCIDR. `ClusterRanges` describes the values of the first four.
 POD_CIDRS: Final = "orchestra.dev/pod-cidrs"
 POD_CIDR_LIMITS: Final = "orchestra.dev/pod-cidr-limits"
 DOMAIN: Final = "orchestra.dev/cluster-domain"
 POOL: Final = "orchestra.dev/load-balancer-pool"
-# What the pool was before its last changes. It is there until every Service has left those addresses, and so
-# tells them from the addresses that another controller has assigned.
+# The addresses that the load balancer pool had before it was changed. They stay here until no Service uses
+# them, so that they can be distinguished from addresses that another load balancer controller has assigned.
 FORMER_POOL: Final = "orchestra.dev/former-load-balancer-pool"
 
-# The shortest and the longest prefix, by IP version.
+# The shortest and the longest allowed prefix length, by IP version.
 _POD_PREFIXES: Final = {4: (8, 26), 6: (32, 112)}
 _SERVICE_PREFIXES: Final = {4: (8, 29), 6: (32, 125)}
 # Leaves room for SERVICE.NAMESPACE.svc in a DNS name.
 _DOMAIN_CHARS_MAX: Final = 120
+# Maps each special-purpose address block to its name in messages.
 _SPECIAL: Final = {
-    ip_network(block): what
-    for what, blocks in {
+    ip_network(block): label
+    for label, blocks in {
         "loopback": "127.0.0.0/8 ::1/128",
         "link-local": "169.254.0.0/16 fe80::/10",
         "multicast": "224.0.0.0/4 ff00::/8",
@@ -58,17 +61,17 @@ _SPECIAL: Final = {
 class ClusterRanges:
     """The cluster's address ranges and DNS domain.
 
-    It holds either what all masters have agreed on, or what one master's flags ask for. In the second case,
-    an empty field accepts any value.
+    It holds either the stored settings, which all masters share, or the settings that one master's flags
+    request. In the second case, an empty field means that the master accepts any value.
     """
 
     # The pods and the Services each have one range for each IP family, the primary family first.
     pods: tuple[Network, ...] = ()
     services: tuple[Network, ...] = ()
     domain: str = ""
-    # The addresses for LoadBalancer Services, as `parse_pool` reads them.
+    # The addresses for LoadBalancer Services, in the syntax of `parse_pool`.
     pool: str = ""
-    # The ranges within which the pod ranges double when they are full.
+    # A full pod range doubles in size, for as long as it stays within one of these ranges.
     pod_limits: tuple[Network, ...] = ()
 
     @property
@@ -78,31 +81,31 @@ class ClusterRanges:
 
     def service_cidr(self) -> networking.ServiceCIDR:
         """Builds the ServiceCIDR `kubernetes` that stores these ranges."""
-        made = networking.ServiceCIDR()
-        made.metadata.name = KUBERNETES
-        made.metadata.annotations.update({POD_CIDRS: joined(self.pods), DOMAIN: self.domain})
+        cidr = networking.ServiceCIDR()
+        cidr.metadata.name = KUBERNETES
+        cidr.metadata.annotations.update({POD_CIDRS: joined(self.pods), DOMAIN: self.domain})
         if self.pool:
-            made.metadata.annotations[POOL] = self.pool
+            cidr.metadata.annotations[POOL] = self.pool
         if self.pod_limits:
-            made.metadata.annotations[POD_CIDR_LIMITS] = joined(self.pod_limits)
-        made.spec.cidrs.extend(map(str, self.services))
-        return made
+            cidr.metadata.annotations[POD_CIDR_LIMITS] = joined(self.pod_limits)
+        cidr.spec.cidrs.extend(map(str, self.services))
+        return cidr
 
 
 def ranges_of(default: networking.ServiceCIDR) -> ClusterRanges:
     """Reads the cluster's ranges from the ServiceCIDR `kubernetes`."""
-    notes = default.metadata.annotations
+    annotations = default.metadata.annotations
     return ClusterRanges(
-        tuple(map(ip_network, split(notes.get(POD_CIDRS, "")))),
+        tuple(map(ip_network, split(annotations.get(POD_CIDRS, "")))),
         tuple(map(ip_network, default.spec.cidrs)),
-        notes.get(DOMAIN, ""),
-        notes.get(POOL, ""),
-        tuple(map(ip_network, split(notes.get(POD_CIDR_LIMITS, "")))),
+        annotations.get(DOMAIN, ""),
+        annotations.get(POOL, ""),
+        tuple(map(ip_network, split(annotations.get(POD_CIDR_LIMITS, "")))),
     )
 
 
 def service_networks(cidrs: Iterable[networking.ServiceCIDR]) -> list[Network]:
-    """The ranges of all ServiceCIDRs, the default one's first."""
+    """Returns the ranges of all ServiceCIDRs, beginning with those of the default ServiceCIDR."""
     ordered = sorted(cidrs, key=lambda each: (each.metadata.name != KUBERNETES, each.metadata.name))
     return list(dict.fromkeys(ip_network(block) for each in ordered for block in each.spec.cidrs))
 
@@ -113,39 +116,40 @@ def split(text: str) -> list[str]:
 
 
 def joined(networks: Iterable[Network]) -> str:
-    """Joins ranges with commas, the form in which a flag takes them."""
+    """Joins ranges with commas, as flags and annotations spell them."""
     return ",".join(map(str, networks))
 
 
 def special_use(network: Network) -> str:
     """Returns the kind of special addresses that a range overlaps, such as "loopback", or ""."""
-    return next((what for block, what in _SPECIAL.items() if block.overlaps(network)), "")
+    return next((label for block, label in _SPECIAL.items() if block.overlaps(network)), "")
 
 
 def parse_pod_cidrs(words: Sequence[str]) -> tuple[Network, ...]:
     """Parses the cluster's pod ranges: one range, or one of each IP family."""
-    return _one_of_each_family(words, _POD_PREFIXES)
+    return _parse_cidrs(words, _POD_PREFIXES)
 
 
 def parse_service_cidrs(words: Sequence[str]) -> tuple[Network, ...]:
     """Parses the ranges of one ServiceCIDR: one range, or one of each IP family."""
-    return _one_of_each_family(words, _SERVICE_PREFIXES)
+    return _parse_cidrs(words, _SERVICE_PREFIXES)
 
 
-def _one_of_each_family(words: Sequence[str], prefixes: dict[int, tuple[int, int]]) -> tuple[Network, ...]:
-    found = tuple(map(_network, words))
+def _parse_cidrs(words: Sequence[str], prefixes: dict[int, tuple[int, int]]) -> tuple[Network, ...]:
+    """Parses one CIDR, or one of each IP family. `prefixes` has the allowed prefix lengths by IP version."""
+    found = tuple(map(_parse_cidr, words))
     if not found or len({each.version for each in found}) < len(found):
         raise ValueError("must be one range, or an IPv4 and an IPv6 range")
     for each in found:
         shortest, longest = prefixes[each.version]
         if not shortest <= each.prefixlen <= longest:
             raise ValueError(f"{each} must have a prefix from /{shortest} to /{longest}")
-        if what := special_use(each):
-            raise ValueError(f"{each} has {what} addresses: use a private range")
+        if label := special_use(each):
+            raise ValueError(f"{each} has {label} addresses: use a private range")
     return found
 
 
-def _network(word: str) -> Network:
+def _parse_cidr(word: str) -> Network:
     if "%" in word or cidr_problem(word):
         raise ValueError(f'"{word[:64]}" is not a range such as 10.244.0.0/16 or fd00:10:244::/56')
     found = ip_network(word, strict=False)
@@ -166,16 +170,16 @@ def parse_domain(text: str) -> str:
 
 def parse_pool(text: str) -> list[Span]:
     """Parses the load balancer pool: CIDRs, ranges FIRST-LAST and single addresses, separated by commas."""
-    return [_span(word) for word in split(text)]
+    return [_parse_span(word) for word in split(text)]
 
 
-def _span(word: str) -> Span:
+def _parse_span(word: str) -> Span:
     if "/" in word:
-        block = _network(word)
+        block = _parse_cidr(word)
         first = block[0]
         last = block[-1]
-        # The CIDR is only a part of a LAN. So an end of it is left out only if it looks like the LAN's
-        # network or broadcast address.
+        # The CIDR is only a part of a LAN, so its first and last address are normally usable. They are left
+        # out only if they look like the LAN's network address or broadcast address.
         if block.num_addresses > 2 and first.packed[-1] == 0 and (block.version == 4 or not first.packed[-2]):
             first += 1
         if block.num_addresses > 2 and last.packed[-1] == 0xFF and block.version == 4:
@@ -191,28 +195,29 @@ def _span(word: str) -> Span:
     if first.version != last.version or int(first) > int(last):
         raise ValueError(f"{word} must go from a lower to a higher address of one IP family")
     for part in summarize_address_range(first, last):
-        # Loopback addresses serve a cluster on one machine.
-        what = special_use(part)
-        if what and not part.is_loopback:
-            raise ValueError(f"{word} has {what} addresses: use free addresses of the nodes' network")
+        # Loopback addresses are allowed, for a cluster that runs on a single machine.
+        label = special_use(part)
+        if label and not part.is_loopback:
+            raise ValueError(f"{word} has {label} addresses: use free addresses of the nodes' network")
     return first, last
 
 
 def pool_networks(text: str) -> list[Network]:
-    """The addresses of a pool as ranges."""
+    """Parses a load balancer pool, and returns CIDRs that cover exactly its addresses."""
     return [part for span in parse_pool(text) for part in summarize_address_range(*span)]
 
 
-def conflict(ranges: ClusterRanges) -> str:
-    """Why the ranges do not go together, "" if they do."""
+def range_conflict(ranges: ClusterRanges) -> str:
+    """Returns a message if the ranges overlap or a service range lacks a pod range of its family, else ""."""
     pods = ("pod range", ranges.pods)
     services = ("service range", ranges.services)
     pool = ("load balancer pool", pool_networks(ranges.pool))
-    for (what, blocks), (other, others) in ((services, pods), (pool, pods), (pool, services)):
+    for (label, blocks), (other, others) in ((services, pods), (pool, pods), (pool, services)):
         for block in others:
             if any(block.overlaps(each) for each in blocks):
-                return f"the {what} overlaps the {other} {block}: choose ranges that are apart"
-    for block in ranges.services if ranges.pods else ():
-        if all(each.version != block.version for each in ranges.pods):
-            return f"the service range {block} needs an IPv{block.version} pod range too"
+                return f"the {label} overlaps the {other} {block}: choose ranges that are apart"
+    if ranges.pods:
+        for block in ranges.services:
+            if all(each.version != block.version for each in ranges.pods):
+                return f"the service range {block} needs an IPv{block.version} pod range too"
     return ""

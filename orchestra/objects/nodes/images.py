@@ -1,13 +1,18 @@
-"""Limits how much a node reports about its images. Source: the kubelet's nodeStatusMaxImages."""
+"""Limits the size of a node's reports about its container images, as the kubelet's nodeStatusMaxImages does.
+
+The agent applies the limits before it reports, and the master applies them again to the report it receives.
+"""
 
 from collections.abc import Iterable
 from typing import Final
 
 from orchestra.pb import core
 
-# The most images that a node offers to other nodes.
+# The maximum number of images that a node offers for other nodes to download from it.
 SHARED_MAX: Final = 200
+# Longer image names are left out of reports.
 NAME_CHARS_MAX: Final = 700
+# The maximum number of images in Node.status.images, and of names for each image.
 _IMAGES_MAX: Final = 50
 _NAMES_MAX: Final = 5
 
@@ -15,7 +20,7 @@ _NAMES_MAX: Final = 5
 def largest_images(images: Iterable[core.ContainerImage]) -> list[core.ContainerImage]:
     """Returns the largest images, for Node.status.images.
 
-    The same images in another order give the same list, and so cause no write.
+    The result does not depend on the order of `images`, so an unchanged set causes no write to the Node.
     """
     ordered = sorted(images, key=lambda each: (-each.sizeBytes, each.names[:1]))
     return [

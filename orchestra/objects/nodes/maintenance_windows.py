@@ -1,4 +1,7 @@
-"""Parses weekly time windows for maintenance, such as `sat,sun 02:00-05:00 Europe/Berlin`."""
+"""Parses weekly time windows for maintenance, such as `sat,sun 02:00-05:00 Europe/Berlin`.
+
+A flag of the masters sets such a window, and automatic reboots of nodes begin only while it is open.
+"""
 
 import re
 
@@ -12,7 +15,7 @@ _DAY_MINUTES = 24 * 60
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """A recurring period that opens at each time of a schedule, and stays open for `seconds`."""
+    """A recurring period that opens at each time of the cron schedule `opens`, and lasts for `seconds`."""
 
     opens: Schedule
     seconds: int
@@ -29,5 +32,6 @@ def parse_window(text: str) -> Window:
     if found is None:
         raise ValueError('expected [DAYS] HH:MM-HH:MM [ZONE], such as "sat,sun 02:00-05:00 Europe/Berlin"')
     hour, minute, end_hour, end_minute = map(int, found.group(2, 3, 4, 5))
+    # A window may span midnight. Equal start and end times mean a whole day.
     minutes = ((end_hour - hour) * 60 + end_minute - minute) % _DAY_MINUTES or _DAY_MINUTES
     return Window(parse_schedule(f"{minute} {hour} * * {found[1] or '*'}", found[6] or ""), minutes * 60)

@@ -1,4 +1,8 @@
-"""The conditions in which an agent reports about reboots. An agent that may not reboot reports neither."""
+"""The Node conditions CanReboot and RebootRequired, for node reboots that the leading master coordinates.
+
+The node's agent writes the conditions, and the reboot controller and the command line read them. An agent
+that is not allowed to reboot its machine reports neither condition.
+"""
 
 from typing import Final
 
@@ -10,8 +14,8 @@ REBOOT_REQUIRED: Final = "RebootRequired"
 REBOOT_CONDITIONS: Final = (CAN_REBOOT, REBOOT_REQUIRED)
 
 
-def why_unable(node: core.Node) -> str:
-    """Why the node's agent takes no order to reboot; "" if it does."""
+def why_cannot_reboot(node: core.Node) -> str:
+    """Returns why the node's agent cannot be told to reboot, or "" if it can."""
     if any(each.type == CAN_REBOOT for each in node.status.conditions):
         return ""
     return "its agent may not reboot the machine: run it as systemd's unit, or with --reboot-command"
@@ -23,12 +27,12 @@ def needs_reboot(node: core.Node) -> bool:
 
 
 def failure_message(reboot_id: str, why: str) -> str:
-    """Builds the message of the condition CanReboot for a failed reboot, which `failure_of` reads back."""
+    """Builds the message of the condition CanReboot for a failed reboot. `reboot_failure` parses it."""
     return f"reboot {reboot_id}: {why}"
 
 
-def failure_of(node: core.Node, reboot_id: str) -> str:
-    """How the agent's command failed for this reboot; "" if it did not."""
+def reboot_failure(node: core.Node, reboot_id: str) -> str:
+    """Returns why the agent's reboot command failed for the reboot with this id, or "" if it did not fail."""
     prefix = failure_message(reboot_id, "")
     messages = (each.message for each in node.status.conditions if each.type == CAN_REBOOT)
     return next((each.removeprefix(prefix) for each in messages if each.startswith(prefix)), "")

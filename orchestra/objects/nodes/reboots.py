@@ -1,4 +1,8 @@
-"""A node's latest reboot, kept in an annotation of the Node so that any master can go on with it."""
+"""The record of a node's latest coordinated reboot, stored as JSON in an annotation of the Node.
+
+A user's command or an automatic trigger creates the record, and the reboot controller on the leading master
+takes it through its stages. Because the state is on the Node, a new leader can continue the reboot.
+"""
 
 import json
 from dataclasses import asdict, field, replace
@@ -8,10 +12,16 @@ from orchestra.base.records import dataclass
 from orchestra.pb import core
 
 ANNOTATION: Final = "orchestra.dev/reboot"
+
+# The stages, in order. Waits until no other node reboots, all masters run, and the node is ready.
 WAITING = "Waiting"
+# The node is cordoned, and its pods are being evicted.
 DRAINING = "Draining"
+# Waits until the node is ready with a new boot id.
 REBOOTING = "Rebooting"
+# Waits until the node's workloads have as many ready pods as before, and all masters run.
 RETURNING = "Returning"
+# The three final stages.
 DONE = "Done"
 FAILED = "Failed"
 CANCELLED = "Cancelled"
@@ -21,7 +31,7 @@ ENDED: Final = (DONE, FAILED, CANCELLED)
 
 @dataclass(frozen=True, slots=True)
 class Reboot:
-    """The record of one reboot of a node."""
+    """The record of one reboot of a node. The field names are the keys of the annotation's JSON."""
 
     id: str
     stage: str = WAITING
@@ -29,7 +39,9 @@ class Reboot:
     since: int = 0
     # What the reboot waits for, or why it ended.
     message: str = ""
+    # Whether the drain may also evict pods that have no controller.
     force: bool = False
+    # Whether the masters started the reboot by themselves, and not at a user's command.
     automatic: bool = False
     # Whether the reboot has cordoned the node. A cordon that a user has set does not count.
     cordoned: bool = False
@@ -42,7 +54,7 @@ class Reboot:
     ready: dict[str, int] = field(default_factory=dict)
 
     def at(self, stage: str, now: int, message: str = "") -> "Reboot":
-        """The same reboot in its next stage."""
+        """Returns a copy that has entered `stage` at `now`, without the state that this stage cannot use."""
         cordoned = self.cordoned and stage in (DRAINING, REBOOTING)
         ready = {} if stage in ENDED else self.ready
         return replace(self, stage=stage, since=now, message=message, cordoned=cordoned, ready=ready)
@@ -51,7 +63,7 @@ class Reboot:
 def reboot_of(node: core.Node) -> Reboot | None:
     """Returns the node's latest reboot, or None if it has had none.
 
-    A damaged record reads as a failed reboot, so that a person looks at it.
+    A malformed record is returned as a failed reboot, so that an administrator looks at it.
     """
     if ANNOTATION not in node.metadata.annotations:
         return None
@@ -70,7 +82,7 @@ def reboot_of(node: core.Node) -> Reboot | None:
 
 
 def write_reboot(node: core.Node, reboot: Reboot) -> None:
-    """Records a reboot, and sets or lifts its cordon in the same write."""
+    """Stores the record in the Node, and cordons or uncordons the Node if `reboot.cordoned` has changed."""
     before = reboot_of(node)
     if reboot.cordoned != (before is not None and before.cordoned):
         node.spec.ClearField("unschedulable")

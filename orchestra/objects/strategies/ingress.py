@@ -103,9 +103,9 @@ class IngressStrategy(Strategy[networking.Ingress]):
         # OWN_CLASS is the IngressClass of Orchestra's built-in controller. That controller ignores some
         # annotations with a warning, and refuses to serve an Ingress that has certain others.
         if class_of(new) == OWN_CLASS:
-            from orchestra.objects.network.ingress_annotations import settings_of
+            from orchestra.objects.network.ingress_annotations import parse_ingress_settings
 
-            settings = settings_of(new.metadata.annotations)
+            settings = parse_ingress_settings(new.metadata.annotations)
             yield from (Violation("", f"This Ingress is not served. {why}") for why in settings.refusals)
             yield from (Violation("", why) for why in settings.warnings)
 

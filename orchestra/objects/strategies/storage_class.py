@@ -21,7 +21,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import (
     FOLDER_PARAMETER,
     PROVISIONER,
-    SPACE,
+    SPACE_ANNOTATION,
     SPACE_RULES,
     is_default,
     space_rule,
@@ -72,7 +72,9 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
         # This annotation selects how the size of a claim is checked against the free space on a node's disk.
-        errors.one_of(f"metadata.annotations[{SPACE}]", space_rule(obj), SPACE_RULES, optional=False)
+        errors.one_of(
+            f"metadata.annotations[{SPACE_ANNOTATION}]", space_rule(obj), SPACE_RULES, optional=False
+        )
         errors.one_of("reclaimPolicy", obj.reclaimPolicy, ("Delete", "Retain"))
         errors.one_of("volumeBindingMode", obj.volumeBindingMode, _BINDING_MODES, optional=False)
         _validate_topologies(errors, obj)

@@ -1,15 +1,19 @@
-"""Which volumes a backup holds, and the names that they have in it."""
+"""Decides which PersistentVolumes a cluster backup includes, and names their data in its archive.
+
+An archive consists of named items. A volume's item is `volumes/NAMESPACE/CLAIM/VOLUME`. Masters use this
+module when they write a backup, and the command line when it reads volumes from one.
+"""
 
 from typing import Final, NamedTuple
 
 from orchestra.objects import volumes
 from orchestra.pb import storage
 
-VOLUMES: Final = "volumes/"
+VOLUMES_PREFIX: Final = "volumes/"
 
 
 class SavedVolume(NamedTuple):
-    """A volume in a backup, with the claim that it had."""
+    """A volume in a backup: the namespace and name of the claim that it had, and its own name."""
 
     namespace: str
     claim: str
@@ -17,21 +21,23 @@ class SavedVolume(NamedTuple):
 
     @property
     def item(self) -> str:
-        """The name of its data in the backup."""
-        return VOLUMES + "/".join(self)
+        """The name of the archive item that holds the volume's data."""
+        return VOLUMES_PREFIX + "/".join(self)
 
 
-def saved_as(volume: storage.PersistentVolume) -> SavedVolume | None:
-    """Names a volume for a backup. It returns None for one whose data Orchestra does not keep."""
-    is_made = volumes.node_of(volume) and volumes.PROVIDED in volume.metadata.annotations
-    if not is_made or volumes.is_to_erase(volume):
+def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:
+    """Returns a volume's entry for a backup, or None if Orchestra does not store the volume's data."""
+    exists_on_node = volumes.node_of(volume) and volumes.PROVIDED in volume.metadata.annotations
+    if not exists_on_node or volumes.is_marked_for_erasure(volume):
         return None
     return SavedVolume(volume.spec.claimRef.namespace, volume.spec.claimRef.name, volume.metadata.name)
 
 
-def saved_volume(item: str) -> SavedVolume | None:
-    """Returns the volume that an item of a backup holds, or None if it holds something else."""
-    words = item.removeprefix(VOLUMES).split("/")
+def parse_volume_item(item: str) -> SavedVolume | None:
+    """Parses the name of an archive item. Returns None if the item is not a volume."""
+    words = item.removeprefix(VOLUMES_PREFIX).split("/")
     return (
-        SavedVolume(*words) if item.startswith(VOLUMES) and len(words) == len(SavedVolume._fields) else None
+        SavedVolume(*words)
+        if item.startswith(VOLUMES_PREFIX) and len(words) == len(SavedVolume._fields)
+        else None
     )

@@ -1,6 +1,15 @@
-"""The record of a volume's copies, and of what is being done with them.
+"""The record of a volume's snapshots and replica, and of the operation that is running on the volume.
 
-It is one annotation of the PersistentVolume. So it changes in the same write as the volume's node and hold.
+Orchestra's built-in provisioner stores a PersistentVolume in a *home folder* on one node. The volume can be
+moved to another node, and can have snapshots. A replicated volume also has a *replica*: a periodic copy on
+another node, to which the volume fails over if its node is lost.
+
+The command line requests an operation by writing a `Task` into the record, and the leading master's
+controller (`control.controllers.storage.volume_copies`) carries it out. During the last stages of a task the
+volume is *on hold*, which means that no pod may start with it.
+
+The record is one JSON annotation of the PersistentVolume, so it changes atomically with the volume's node and
+its hold. The field names of the dataclasses here are the keys of that JSON.
 """
 
 import json
@@ -16,32 +25,41 @@ T = TypeVar("T")
 
 COPIES: Final = "orchestra.dev/copies"
 REPLICATED_CLASS: Final = "replicated"
-# These are parameters of a StorageClass. A class with COPY_SECONDS has replicated volumes.
+# Parameters of a StorageClass: the interval between copies to the replica, and how long the volume's node
+# must be lost before a failover. A class with COPY_SECONDS has replicated volumes.
 COPY_SECONDS: Final = "copySeconds"
 FAILOVER_SECONDS: Final = "failoverSeconds"
 REPLICATED_PARAMETERS: Final = {COPY_SECONDS: "180", FAILOVER_SECONDS: "120"}
-# What commands call the copy of a replicated volume, in the place of a snapshot's name.
+# The name by which commands refer to the replica, in place of a snapshot's name.
 REPLICA: Final = "replica"
-# This begins the name of a snapshot that keeps the data of a node that a restored store was wrong about.
+# After the cluster's store is restored from a backup, a node may have data that the store does not expect
+# there. That data is set aside as a snapshot whose name has this prefix.
 SET_ASIDE: Final = "set-aside-"
 SNAPSHOTS_MAX: Final = 64
-# A node that lacks the room for a copy says this.
+# The controller recognizes by this text in an agent's error that the node lacks the disk space for a copy.
 NO_ROOM: Final = "the copy does not fit"
 
-# These folders lie in a volume's HOME, beside its data. They hold the last whole copy of the data, the copy
-# of a snapshot that is being restored, and the snapshots.
+# Subfolders of a volume's home folder, beside its data. They hold the last complete copy of the data, the
+# copy of a snapshot that is being restored, and the snapshots.
 COPY_FOLDER: Final = "copy"
 RESTORED_FOLDER: Final = "restored"
 SNAPSHOTS_FOLDER: Final = "snapshots"
 
+# The values of Task.verb. REMOVE deletes a snapshot.
 MOVE = "move"
 SNAPSHOT = "snapshot"
 RESTORE = "restore"
 REMOVE = "removal"
 FAILOVER = "failover"
+
+# The values of Task.stage, in order. A task skips the stages that it does not need.
+# The task has been requested, but has not begun.
 ASKED = "asked"
+# Data is being copied while pods still run.
 COPYING = "copying"
+# The volume is on hold, and its pods are being stopped.
 STOPPING = "stopping"
+# The volume is on hold, and the copy replaces its data.
 INSTALLING = "installing"
 
 
@@ -51,11 +69,13 @@ class Copy:
 
     name: str
     node: str
+    # The path of the copy, relative to the volume's home folder.
     folder: str
     # When the copy was made, in seconds since the epoch.
     time: int
+    # In bytes.
     size: int = 0
-    # This is empty for data that was set aside and not copied.
+    # This is empty for data that was only set aside (renamed), and not copied.
     checksum: str = ""
 
 
@@ -74,33 +94,36 @@ class Task:
     force: bool = False
     stage: str = ASKED
     cancelled: bool = False
-    # The uids of the pods that had the volume when the hold began.
+    # The uids of the pods that were using the volume when the hold began.
     pods: list[str] = field(default_factory=list)
     # Why the last attempt failed.
     problem: str = ""
-    # What was copied, for the message at the end.
+    # A description of the copied data, for the final message.
     summary: str = ""
-    # The stage whose copy is done, while a move waits for the other claims of its pods.
+    # A move also moves the other claims of the volume's pods, in step. While it waits for those, this is the
+    # stage whose copying it has finished.
     ready: str = ""
 
 
 @dataclass(slots=True)
-class Chore:
-    """The clean-up that a node has yet to do: keep its outdated data as `keep`, or remove folders.
+class Cleanup:
+    """A clean-up that a node still has to do: remove folders, or keep its outdated data as the copy `keep`.
 
-    If a chore has both, `keep` is the data that an interrupted install may have set aside.
+    If both `remove` and `keep` are set, `keep` describes data that an interrupted INSTALLING stage may have
+    set aside. It is recorded as a snapshot if it exists.
     """
 
     node: str
-    # Describes the data, for the event.
+    # A description of the data for the Event, such as "snapshot daily".
     what: str
+    # Folders to delete, relative to the volume's home folder.
     remove: list[str] = field(default_factory=list)
     keep: Copy | None = None
 
 
 @dataclass(slots=True)
-class Ended:
-    """How the last task ended."""
+class TaskOutcome:
+    """The outcome of the last task."""
 
     id: str
     failed: bool
@@ -109,77 +132,79 @@ class Ended:
 
 @dataclass(slots=True)
 class Copies:
-    """The whole record of one volume: its copies, its present task, and the chores of its nodes."""
+    """The whole record of one volume: its copies, its current task, and its nodes' pending clean-ups."""
 
     task: Task | None = None
-    ended: Ended | None = None
+    ended: TaskOutcome | None = None
     snapshots: list[Copy] = field(default_factory=list)
     replica: Copy | None = None
     # The node to which the next replica is copied.
     replica_node: str = ""
-    # Why the last replica failed.
+    # Why the last attempt to update the replica failed, or "".
     problem: str = ""
-    chores: list[Chore] = field(default_factory=list)
+    chores: list[Cleanup] = field(default_factory=list)
 
     def all(self) -> list[Copy]:
-        """Everything that can be restored."""
+        """Returns all copies that can be restored: the replica and the snapshots."""
         return [self.replica, *self.snapshots] if self.replica else list(self.snapshots)
 
     def named(self, name: str) -> Copy | None:
-        """A snapshot, or the replica."""
+        """Returns the snapshot with this name, the replica for the name REPLICA, or None."""
         return next((each for each in self.all() if each.name == name), None)
 
     def drop_snapshot(self, name: str) -> None:
-        """Forgets a snapshot, if there is one of this name, and has its node delete it."""
-        for doomed in [each for each in self.snapshots if each.name == name]:
-            self.snapshots.remove(doomed)
-            self.chores.append(Chore(doomed.node, f"snapshot {name}", [doomed.folder]))
+        """Removes the snapshot with this name from the record, and adds a clean-up that deletes its files."""
+        for snapshot in [each for each in self.snapshots if each.name == name]:
+            self.snapshots.remove(snapshot)
+            self.chores.append(Cleanup(snapshot.node, f"snapshot {name}", [snapshot.folder]))
 
     def nodes(self) -> set[str]:
-        """The nodes that may have files of the volume."""
+        """Returns the nodes that may have files of the volume."""
         nodes = {each.node for each in self.all()} | {chore.node for chore in self.chores}
         if self.task and self.task.stage != ASKED:
             nodes.add(self.task.node)
         return (nodes | {self.replica_node}) - {""}
 
 
-_PARTS: Final[dict[str, type]] = {
-    "task": Task, "ended": Ended, "snapshots": Copy, "replica": Copy, "chores": Chore, "keep": Copy,
+# The dataclass of each field that holds a nested object, or a list of them.
+_NESTED_CLASSES: Final[dict[str, type]] = {
+    "task": Task, "ended": TaskOutcome, "snapshots": Copy, "replica": Copy, "chores": Cleanup, "keep": Copy,
 }  # fmt: skip
 
 
-def _build(kind: type[T], fields: dict[str, Any]) -> T:
-    for name in fields.keys() & _PARTS.keys():
-        part = _PARTS[name]
+def _from_json(kind: type[T], fields: dict[str, Any]) -> T:
+    """Builds a dataclass and those nested in it from parsed JSON. It modifies `fields`."""
+    for name in fields.keys() & _NESTED_CLASSES.keys():
+        part = _NESTED_CLASSES[name]
         value = fields[name]
         if isinstance(value, list):
-            fields[name] = [_build(part, each) for each in value]
+            fields[name] = [_from_json(part, each) for each in value]
         elif value is not None:
-            fields[name] = _build(part, value)
+            fields[name] = _from_json(part, value)
     return kind(**fields)
 
 
 def read_copies(volume: storage.PersistentVolume) -> Copies:
     """Returns the volume's record, which the caller may change. Raises: BadRequest if it is damaged."""
     try:
-        return _build(Copies, json.loads(volume.metadata.annotations.get(COPIES, "{}")))
+        return _from_json(Copies, json.loads(volume.metadata.annotations.get(COPIES, "{}")))
     except (ValueError, TypeError, AttributeError, RecursionError) as error:
         name = volume.metadata.name
         raise BadRequest(f'persistentvolume "{name}" has a damaged annotation {COPIES}: {error}') from None
 
 
 def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
-    """Stores the record in the volume, and derives from it the hold and the list of nodes with copies."""
+    """Stores the record in the volume, and updates the annotations HOLD and COPY_NODES to match it."""
     annotations = volume.metadata.annotations
-    was_held = _hold(read_copies(volume).task)
+    was_held = _hold_reason(read_copies(volume).task)
     fields = {name: value for name, value in asdict(copies).items() if value}
     if copies.task and not copies.task.ready:
-        # Programs of 0.4.0 refuse a field that they do not know.
+        # Version 0.4.0 has no field `ready`, and rejects a record with an unknown field.
         del fields["task"]["ready"]
     annotations[COPIES] = json.dumps(fields)
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
-    if was_held or _hold(copies.task):
-        values[volumes.HOLD] = _hold(copies.task)
+    if was_held or _hold_reason(copies.task):
+        values[volumes.HOLD] = _hold_reason(copies.task)
     for name, value in values.items():
         if value:
             annotations[name] = value
@@ -187,7 +212,8 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
             annotations.pop(name, None)
 
 
-def _hold(task: Task | None) -> str:
+def _hold_reason(task: Task | None) -> str:
+    """Returns the reason for which the task puts the volume on hold, or "" if it does not."""
     if task is None or task.stage not in (STOPPING, INSTALLING):
         return ""
     return f"it is being restored from {task.name}" if task.verb == RESTORE else f"it moves to {task.node}"

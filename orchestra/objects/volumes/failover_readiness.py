@@ -1,7 +1,11 @@
-"""What a failover of a replicated volume would lose, and what keeps it from one.
+"""Reports whether the replica of a replicated volume is up to date, and why the volume cannot fail over.
 
-The leading master keeps both in annotations of the volume. They are not in the record of copies, because
-programs of 0.4.0 refuse a record with fields that they do not know.
+The replica is a periodic copy of a PersistentVolume on another node. When the volume's pods have stopped, one
+*last copy* makes the replica complete. Drains, reboots and node shutdowns use this module to wait for that
+copy.
+
+The leading master writes both facts into annotations of the volume. They are not in the JSON record of
+`volumes.copies`, because version 0.4.0 rejects a record with unknown fields.
 """
 
 from collections.abc import Iterable
@@ -13,25 +17,27 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.pb import core, storage
 
-# The value of this annotation is one of the three below.
-STANDING: Final = "orchestra.dev/replica"
-# Pods run, so a crash of the node loses what they have written since the last copy.
+# This annotation has the state of the replica, which is one of the three values below.
+REPLICA_STATE: Final = "orchestra.dev/replica"
+# Pods are running, so a crash of the node would lose their writes since the most recent copy.
 AGEING: Final = "ageing"
-# Pods or their node have stopped in good order, and no copy has been made since. There is no failover.
+# The pods or their node have stopped cleanly, and the last copy is still due. The volume does not fail over.
 OWED: Final = "owed"
-# No pod has run since the last copy began.
+# The replica is complete: no pod has run since the most recent copy began.
 WHOLE: Final = "whole"
-# Why the volume does not fail over, or would not.
+# This annotation explains why the volume does not fail over, or would not if its node were lost.
 NO_FAILOVER: Final = "orchestra.dev/no-failover"
 
 
 def lacks_last_copy(volume: storage.PersistentVolume) -> bool:
-    """Whether a replicated volume may have data that its replica has not."""
-    return volume.metadata.annotations.get(STANDING, WHOLE) != WHOLE and not volumes.is_to_erase(volume)
+    """Whether a replicated volume may have data that is missing from its replica."""
+    return volume.metadata.annotations.get(
+        REPLICA_STATE, WHOLE
+    ) != WHOLE and not volumes.is_marked_for_erasure(volume)
 
 
 def why_no_last_copy(volume: storage.PersistentVolume) -> str:
-    """Why it is useless to wait for a volume's last copy; "" if it is not."""
+    """Returns why it is useless to wait for a volume's last copy, or "" if the copy can be expected."""
     try:
         copies = read_copies(volume)
     except BadRequest as error:
@@ -40,22 +46,28 @@ def why_no_last_copy(volume: storage.PersistentVolume) -> str:
 
 
 def claim_of(volume: storage.PersistentVolume) -> tuple[str, str]:
-    """The namespace and the name of a volume's claim."""
+    """Returns the namespace and the name of a volume's claim."""
     return volume.spec.claimRef.namespace, volume.spec.claimRef.name
 
 
-def left_uncopied(
-    found: Iterable[storage.PersistentVolume], node: str, pods: Iterable[core.Pod]
+def volumes_due_for_last_copy(
+    all_volumes: Iterable[storage.PersistentVolume], node: str, pods: Iterable[core.Pod]
 ) -> list[storage.PersistentVolume]:
-    """The volumes on a node that lack their last copy, and that none of the node's `pods` uses any more."""
+    """Returns the volumes on `node` that lack their last copy, and that none of its `pods` uses any more."""
     running = [pod for pod in pods if pod.status.phase not in FINISHED]
     used = {(pod.metadata.namespace, name) for pod in running for name in volumes.claim_names(pod)}
-    here = [volume for volume in found if volumes.node_of(volume) == node and claim_of(volume) not in used]
-    return list(filter(lacks_last_copy, here))
+    unused = [
+        volume for volume in all_volumes if volumes.node_of(volume) == node and claim_of(volume) not in used
+    ]
+    return list(filter(lacks_last_copy, unused))
 
 
 def awaited_copies(
-    found: Iterable[storage.PersistentVolume], node: str, pods: Iterable[core.Pod]
+    all_volumes: Iterable[storage.PersistentVolume], node: str, pods: Iterable[core.Pod]
 ) -> list[storage.PersistentVolume]:
-    """Those of `left_uncopied` for which the node should stay on."""
-    return [volume for volume in left_uncopied(found, node, pods) if not why_no_last_copy(volume)]
+    """Returns the volumes whose last copy is due and can succeed. The node should stay up for these."""
+    return [
+        volume
+        for volume in volumes_due_for_last_copy(all_volumes, node, pods)
+        if not why_no_last_copy(volume)
+    ]

@@ -1,4 +1,8 @@
-"""Decides which volumes suit a claim, and on which nodes. The scheduler and the binder must agree on it."""
+"""Decides which PersistentVolumes can be bound to a PersistentVolumeClaim, and which nodes can use them.
+
+The scheduler and the binder (the controller that binds claims to volumes) must agree, so both use these
+functions. So does admission, to assign the default StorageClass.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -10,30 +14,33 @@ from orchestra.objects.selectors import selector_from
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, storage
 
-# The index value of volumes that no claim has, and of claims that have no volume.
+# The key under which cache indexes list volumes without a claim, and claims without a volume.
 UNBOUND: Final = "/"
 
 
 def claim_key(claim: storage.PersistentVolumeClaim) -> str:
-    """Returns `namespace/name`, under which indexes file a claim."""
+    """Returns `namespace/name`, the key of a claim in cache indexes."""
     return f"{claim.metadata.namespace}/{claim.metadata.name}"
 
 
 def claim_keys(pod: core.Pod) -> list[str]:
-    """Returns the keys of the claims that a pod uses. A mirror pod gets none: its node writes it itself."""
+    """Returns the keys of the claims that a pod uses.
+
+    A mirror pod has none: its node writes that pod, and must not gain access to claims in this way.
+    """
     return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored_hash(pod)]
 
 
 def reservation_key(volume: storage.PersistentVolume) -> str:
-    """Returns the key of the claim that a volume names, or UNBOUND."""
+    """Returns the key of the claim in a volume's spec.claimRef, or UNBOUND."""
     reference = volume.spec.claimRef
     return f"{reference.namespace}/{reference.name}" if reference.name else UNBOUND
 
 
 def default_class(classes: Iterable[storage.StorageClass]) -> str:
-    """Returns the name of the default class, or "" if there is none.
+    """Returns the name of the default StorageClass, or "" if there is none.
 
-    Of several, the newest wins, but any other one wins over the built-in class.
+    If several are marked as the default, the newest wins, but the built-in class `local` comes last.
     """
     ranks = (
         (
@@ -48,12 +55,15 @@ def default_class(classes: Iterable[storage.StorageClass]) -> str:
 
 
 def lacks_class(claim: storage.PersistentVolumeClaim) -> bool:
-    """Whether a claim gets the default class. One that names its volume takes that volume's."""
+    """Whether a claim should get the default class. A claim that names its volume takes that one's class."""
     return not volumes.names_class(claim) and not claim.spec.volumeName
 
 
 def waits_for_pod(storage_class: storage.StorageClass | None) -> bool:
-    """Whether claims of this class are bound only once a pod has a node, as Orchestra's own always are."""
+    """Whether claims of this class are bound only after the scheduler has chosen a node for their pod.
+
+    This always holds for the classes of Orchestra's built-in provisioner.
+    """
     return storage_class is not None and (
         storage_class.volumeBindingMode == "WaitForFirstConsumer"
         or storage_class.provisioner == volumes.PROVISIONER
@@ -61,7 +71,7 @@ def waits_for_pod(storage_class: storage.StorageClass | None) -> bool:
 
 
 def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVolume) -> str:
-    """Why a volume cannot be bound to a claim; "" if it can."""
+    """Returns why a volume cannot be bound to a claim, or "" if it can."""
     wanted = claim.spec
     offered = volume.spec
     reference = volume.spec.claimRef
@@ -71,8 +81,9 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return "has the data of an earlier claim: remove its spec.claimRef.uid to use that"
     if volume.metadata.HasField("deletionTimestamp") or volumes.ERASE in volume.metadata.annotations:
         return "is being deleted"
-    is_chosen = wanted.volumeName and not volumes.names_class(claim)
-    if volumes.class_of(volume) != volumes.class_of(claim) and not (is_chosen or reference.name):
+    # The classes may differ if the volume names the claim, or if the claim names a volume but no class.
+    takes_volume_class = wanted.volumeName and not volumes.names_class(claim)
+    if volumes.class_of(volume) != volumes.class_of(claim) and not (takes_volume_class or reference.name):
         return f'has the class "{volumes.class_of(volume)}"'
     if offered.volumeMode != wanted.volumeMode:
         return f"has the volumeMode {offered.volumeMode}"
@@ -85,10 +96,10 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
     return ""
 
 
-def suitable(
+def suitable_volumes(
     claim: storage.PersistentVolumeClaim, offered: Iterable[storage.PersistentVolume]
 ) -> list[storage.PersistentVolume]:
-    """The volumes that can be bound to a claim, the smallest first."""
+    """Returns the volumes that can be bound to a claim, the smallest first."""
     return sorted(
         (volume for volume in offered if not mismatch(claim, volume)),
         key=lambda volume: (volumes.storage_bytes(volume.spec.capacity), volume.metadata.name),
@@ -96,13 +107,13 @@ def suitable(
 
 
 def is_reachable(volume: storage.PersistentVolume, node: LabelledNode) -> bool:
-    """Whether a node can use a volume."""
+    """Whether a node satisfies a volume's node affinity."""
     terms = volume.spec.nodeAffinity.required.nodeSelectorTerms
     return not terms or any(term_matches(term, node) for term in terms)
 
 
 def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: storage.StorageClass) -> str:
-    """Why no volume is made for a claim; "" if Orchestra makes one, or asks the class's provisioner."""
+    """Returns why no volume can be provisioned for a claim, or "" if Orchestra or another provisioner can."""
     if volumes.is_external(storage_class):
         return ""
     if storage_class.provisioner != volumes.PROVISIONER:
@@ -115,13 +126,13 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
     return ""
 
 
-def awaited_provisioner(storage_class: storage.StorageClass) -> str:
-    """Says that a claim of another provisioner's class waits for a program that may not exist."""
+def waiting_for_provisioner_message(storage_class: storage.StorageClass) -> str:
+    """Returns the message for a claim that waits for an external provisioner, which may not be installed."""
     return f'waits for the provisioner "{storage_class.provisioner}", which is not part of Orchestra'
 
 
 def is_in_topology(storage_class: storage.StorageClass, labels: Mapping[str, str]) -> bool:
-    """Whether a class may make volumes on a node with these labels."""
+    """Whether a class's allowedTopologies permit volumes on a node with these labels."""
     return not storage_class.allowedTopologies or any(
         all(labels.get(each.key) in list(each.values) for each in term.matchLabelExpressions)
         for term in storage_class.allowedTopologies

@@ -1,7 +1,10 @@
-"""Tells which of two accounts of a volume is the newer: that of the store, or that on a node's disk.
+"""Version counters that show whether the store's PersistentVolume or a node's saved copy of it is newer.
 
-A store that was restored from a backup goes back in time, and so do its revisions. So each volume counts its
-own changes, and its nodes keep the last account that they have heard.
+When the cluster's store is restored from a backup, it goes back in time, and so do its resourceVersions. The
+volumes' data on the nodes does not. Each volume therefore counts its own changes in an annotation, and its
+nodes save the newest PersistentVolume object that they have received.
+`control.agents.reports.volume_recovery` compares the two versions, and repairs the store from a node's newer
+object.
 """
 
 import re
@@ -10,22 +13,22 @@ from typing import Final, NamedTuple
 from orchestra.objects import volumes
 from orchestra.pb import storage
 
-# These are annotations of a volume. This one is GENERATION.SERIAL.
+# These are annotations of a volume. VERSION has the form GENERATION.SERIAL; see `Version`.
 VERSION: Final = "orchestra.dev/version"
-# What the masters have learnt from a node's disk, until a user removes the annotation.
+# A notice for the user about what was recovered from a node's disk. It stays until a user removes it.
 FOUND: Final = "orchestra.dev/found"
-# Why the volume's node cannot provide it.
+# Why the volume's node cannot make the volume available.
 FAILURE: Final = "orchestra.dev/failure"
 
 
 class Version(NamedTuple):
-    """How far a volume has come. The greater one is the newer."""
+    """The version of a volume. Versions compare as tuples, and the greater is the newer."""
 
-    # How often the volume has got other data, or another node.
+    # How often the volume's data was replaced, or moved to another node.
     generation: int
-    # How often its record of copies has changed.
+    # How often the record of its snapshots and replica (`volumes.copies`) has changed.
     serial: int
-    # A volume only grows.
+    # The capacity in bytes. A volume never shrinks, so a larger size is newer.
     size: int
 
 
@@ -39,6 +42,10 @@ def version_of(volume: storage.PersistentVolume) -> Version:
 def advance(
     volume: storage.PersistentVolume, *, new_data: bool = False, beyond: Version | None = None
 ) -> None:
-    """Counts a change of a volume, in place. The volume then is also newer than `beyond`."""
+    """Increments a volume's version in place, so that it is also newer than `beyond`.
+
+    `new_data` means that the volume's data was replaced or moved, which begins a new generation.
+    """
     last = max(version_of(volume), beyond or version_of(volume))
-    volume.metadata.annotations[VERSION] = f"{last.generation + new_data}.{last.serial + 1}"
+    generation = last.generation + 1 if new_data else last.generation
+    volume.metadata.annotations[VERSION] = f"{generation}.{last.serial + 1}"

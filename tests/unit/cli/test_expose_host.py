@@ -13,8 +13,13 @@ from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, RouteChec
 from orchestra.hosts.local.localhost_ingresses import local_ingresses, shown_routes
 from orchestra.objects import names
 from orchestra.objects.codec import to_json
-from orchestra.objects.network.exposing import Route, port_of, routes_of, secret_for
-from orchestra.objects.network.https import CERTIFICATE, STANDINGS, Standing, standings_text
+from orchestra.objects.network.exposing import IngressRoute, port_of, routes_of, tls_secret_name
+from orchestra.objects.network.https import (
+    CERTIFICATE,
+    STATUS_ANNOTATION,
+    CertificateStatus,
+    encode_certificate_statuses,
+)
 from orchestra.pb import core, networking
 
 
@@ -79,7 +84,7 @@ def test_whatever_is_typed_gives_a_valid_name_or_a_refusal():
         except UsageError:
             continue
         accepted += 1
-        assert not names.dns_subdomain(secret_for(host))
+        assert not names.dns_subdomain(tls_secret_name(host))
         assert host_and_path(host + path) == (host, path)
     assert accepted > 100
 
@@ -115,7 +120,10 @@ def stored(name, *rules):
 
 
 def test_a_host_keeps_the_certificate_that_its_user_has_brought():
-    theirs, routes = stored("web", "a.org/*=web:80,tls=bought"), [Route("a.org", "/api", "api", has_tls=True)]
+    theirs, routes = (
+        stored("web", "a.org/*=web:80,tls=bought"),
+        [IngressRoute("a.org", "/api", "api", has_tls=True)],
+    )
     made = with_routes(networking.Ingress(metadata={"namespace": "default"}), routes, 80, "", [theirs])
     assert (made.spec.tls[0].secretName, dict(made.metadata.annotations)) == ("bought", {})
     assert with_routes(theirs, routes, 80, "", [theirs]).metadata == theirs.metadata
@@ -149,24 +157,36 @@ def test_what_is_left_to_do(host, address, why_not, words):
     [
         (
             "nas",
-            Standing("a", issuer="cluster", problem="no"),
+            CertificateStatus("a", issuer="cluster", problem="no"),
             "answers at  http://nas",
             "error: nas gets no",
         ),
         (
             "a.org",
-            Standing("a", issuer="https://ca", next=1, problem="no"),
+            CertificateStatus("a", issuer="https://ca", next=1, problem="no"),
             "answers at  http://a.org",
             "warning:",
         ),
         # These are the problems of an earlier issuer and of another Secret.
-        ("a.lan", Standing("a", issuer="https://ca", problem="no"), "will answer at  https://a.lan", ""),
-        ("a.lan", Standing("b", issuer="cluster", problem="no"), "will answer at  https://a.lan", ""),
+        (
+            "a.lan",
+            CertificateStatus("a", issuer="https://ca", problem="no"),
+            "will answer at  https://a.lan",
+            "",
+        ),
+        (
+            "a.lan",
+            CertificateStatus("b", issuer="cluster", problem="no"),
+            "will answer at  https://a.lan",
+            "",
+        ),
     ],
 )
 def test_a_certificate_that_has_failed_is_not_promised(host, standing, first, said):
     made, outcome = stored("web", f"{host}/*=web:80,tls=a"), RouteCheck(["192.0.2.1"], 443, NO_CERTIFICATE)
-    made.metadata.annotations.update({CERTIFICATE: "auto", STANDINGS: standings_text([standing])})
+    made.metadata.annotations.update(
+        {CERTIFICATE: "auto", STATUS_ANNOTATION: encode_certificate_statuses([standing])}
+    )
     route = next(routes_of(made))
     assert next(advice_lines(made, route, 80, outcome)) == f"web {first}"
     found = problem_line(made, route, outcome)

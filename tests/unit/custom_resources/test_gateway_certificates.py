@@ -3,9 +3,15 @@
 import yaml
 
 from orchestra.cli.verbs.https_certificates import list_ingresses_and_gateways
-from orchestra.objects.findings.certificates import standing_finding
+from orchestra.objects.findings.certificates import certificate_finding
 from orchestra.objects.network.gateways import GROUP
-from orchestra.objects.network.https import RETRY, STANDINGS, Standing, read_standings, standings_text
+from orchestra.objects.network.https import (
+    RETRY,
+    STATUS_ANNOTATION,
+    CertificateStatus,
+    encode_certificate_statuses,
+    read_certificate_statuses,
+)
 
 DEFINITION = f"""
 apiVersion: apiextensions.k8s.io/v1
@@ -20,7 +26,11 @@ spec:
 
 
 async def test_list_retry_and_the_doctor(shell):
-    noted = {STANDINGS: standings_text([Standing("tls", ("nas",), "cluster", problem="refused")])}
+    noted = {
+        STATUS_ANNOTATION: encode_certificate_statuses(
+            [CertificateStatus("tls", ("nas",), "cluster", problem="refused")]
+        )
+    }
     gateway = {
         "apiVersion": f"{GROUP}/v1",
         "kind": "Gateway",
@@ -34,5 +44,5 @@ async def test_list_retry_and_the_doctor(shell):
     assert "is tried again" in await shell.good("certificate retry gateway/g")
     assert RETRY in await shell.good("get gateway g -o yaml")
     [found] = await list_ingresses_and_gateways(shell.client, "", print)
-    finding = standing_finding(found, *read_standings(found.metadata.annotations), 0)
+    finding = certificate_finding(found, *read_certificate_statuses(found.metadata.annotations), 0)
     assert finding.problem == "the certificate of gateway default/g has a problem: refused"

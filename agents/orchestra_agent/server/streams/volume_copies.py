@@ -38,7 +38,11 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     volume = catalog.volumes.get(command.volume)
     if volume is None or not catalog.is_current or int(volume.metadata.resourceVersion) < command.revision:
         return "the node has not heard of the volume's last change"
-    if volume.metadata.uid != command.uid or not volumes.node_of(volume) or volumes.is_to_erase(volume):
+    if (
+        volume.metadata.uid != command.uid
+        or not volumes.node_of(volume)
+        or volumes.is_marked_for_erasure(volume)
+    ):
         return "the volume was deleted"
     if catalog.is_outdated(command.volume):
         return OUTDATED_MESSAGE

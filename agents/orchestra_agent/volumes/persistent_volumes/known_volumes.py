@@ -39,7 +39,7 @@ def _significant_fields(volume: storage.PersistentVolume) -> object:
     return (
         metadata.uid,
         metadata.HasField("deletionTimestamp"),
-        volumes.is_to_erase(volume),
+        volumes.is_marked_for_erasure(volume),
         version_of(volume),
         volume.spec,
     )
@@ -92,7 +92,7 @@ class KnownVolumes:
         if self._catalog_volumes is not catalog.volumes:
             self._catalog_volumes = catalog.volumes
             for name in sorted(catalog.last_known.keys() - catalog.volumes.keys()):
-                if not volumes.is_to_erase(catalog.last_known[name]):
+                if not volumes.is_marked_for_erasure(catalog.last_known[name]):
                     self._report_known_version(name)
         before, self._seen = self._seen, dict(catalog.volumes)
         for name, volume in self._seen.items():
@@ -104,7 +104,7 @@ class KnownVolumes:
         catalog = self._catalog
         known = self._catalog.last_known.get(name)
         catalog.erased.discard(name)
-        if known and volumes.is_to_erase(known):
+        if known and volumes.is_marked_for_erasure(known):
             if known.metadata.uid == volume.metadata.uid and not self._has_data(known):
                 catalog.erased.add(name)
                 return

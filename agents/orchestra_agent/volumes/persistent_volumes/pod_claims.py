@@ -45,7 +45,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     title = f'persistentvolumeclaim "{name}"'
     if claim is None:
         raise VolumeFailure(f"{title} not found")
-    if volumes.is_foreign(claim, pod):
+    if volumes.is_foreign_ephemeral_claim(claim, pod):
         raise VolumeFailure(f"{title} was not created for this pod")
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:

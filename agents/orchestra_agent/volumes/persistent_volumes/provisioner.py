@@ -97,7 +97,7 @@ class VolumeProvisioner:
             return None
         if self._catalog.is_outdated(name):
             return None
-        if volumes.is_to_erase(volume):
+        if volumes.is_marked_for_erasure(volume):
             is_due = self._node in volumes.holders(volume) and not self._catalog.users(name)
         else:
             is_due = self._node == volumes.node_of(volume) and not volumes.why_held(volume)
@@ -128,7 +128,7 @@ class VolumeProvisioner:
 
     async def _provision_or_erase(self, volume: storage.PersistentVolume) -> None:
         report = wire.VolumeReport(name=volume.metadata.name, uid=volume.metadata.uid)
-        if volumes.is_to_erase(volume):
+        if volumes.is_marked_for_erasure(volume):
             await self._folders.erase(volume)
             report.erased = True
         elif why := self._catalog.why_erased(volume.metadata.name):

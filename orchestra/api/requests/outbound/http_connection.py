@@ -15,7 +15,7 @@ from orchestra.aio.memory import release_memory_soon
 from orchestra.api.requests.http_responses import ZLIB_WBITS_BY_ENCODING, headers_of, next_event
 from orchestra.api.requests.outbound.dialer import BackgroundConnection
 from orchestra.api.requests.tunnel import TlsTunnel
-from orchestra.objects.network.proxy_targets import Place
+from orchestra.objects.network.proxy_targets import ServiceEndpoint
 from orchestra.store.objects.extension_client import FailureCause, Headers, RemoteError
 
 _HEAD_BYTES_MAX: Final = 256 << 10
@@ -46,7 +46,7 @@ class HttpConnection:
     `endpoint` is the server's address and port, and `tls` is the TLS session on top of `transport`.
     """
 
-    def __init__(self, endpoint: Place, transport: BackgroundConnection, tls: TlsTunnel) -> None:
+    def __init__(self, endpoint: ServiceEndpoint, transport: BackgroundConnection, tls: TlsTunnel) -> None:
         self.endpoint = endpoint
         self.transport = transport
         self.tls = tls

@@ -1,7 +1,8 @@
 """The connection pools for a master's calls to webhooks and aggregated API servers.
 
-There is one pool for each server. It resolves the server to its endpoints (each a `Place`: address, port and
-pod), balances requests over them round-robin, retries where that is safe, and keeps idle connections.
+There is one pool for each server. It resolves the server to its endpoints (each a `ServiceEndpoint`: address,
+port and pod), balances requests over them round-robin, retries where that is safe, and keeps idle
+connections.
 
 A connection to a pod is a tunnel through the leading master and the agent of the pod's node. A server's pods
 may be asleep, which means scaled to zero while idle. A call then wakes them and waits, unless it is routine
@@ -34,7 +35,7 @@ from orchestra.api.requests.service_wakeup import keep_service_awake
 from orchestra.api.requests.tunnel import tunnel_to
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unavailable
-from orchestra.objects.network.proxy_targets import Place
+from orchestra.objects.network.proxy_targets import ServiceEndpoint
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import (
     IS_ROUTINE,
@@ -290,7 +291,7 @@ class ConnectionPools:
             return connection
         failures: list[RemoteError] = []
 
-        async def attempt(endpoint: Place) -> HttpConnection:
+        async def attempt(endpoint: ServiceEndpoint) -> HttpConnection:
             try:
                 return pool.take(endpoint, idle_seconds) or await self._connect(pool, endpoint)
             except BaseException as error:
@@ -326,7 +327,7 @@ class ConnectionPools:
         except ApiError as error:
             raise _TransientError(FailureCause.NO_AGENT, f"the service cannot be read: {error}") from None
 
-    async def _connect(self, pool: "_Pool", endpoint: Place) -> HttpConnection:
+    async def _connect(self, pool: "_Pool", endpoint: ServiceEndpoint) -> HttpConnection:
         try:
             if (tunnel_request := await tunnel_request_for(self._objects, pool.server, endpoint)) is None:
                 return await self._secure(
@@ -349,7 +350,7 @@ class ConnectionPools:
             raise _to_remote_error(error, endpoint, "dial tcp") from None
 
     async def _secure(
-        self, pool: "_Pool", endpoint: Place, transport: BackgroundConnection
+        self, pool: "_Pool", endpoint: ServiceEndpoint, transport: BackgroundConnection
     ) -> HttpConnection:
         self._transports.add(transport)
         transport.task.add_done_callback(lambda _: self._transports.discard(transport))
@@ -374,7 +375,7 @@ class _Pool:
         self.streams = asyncio.Semaphore(STREAMS_MAX)
         # The number of calls that use the pool or wait for it.
         self.active_calls = 0
-        self.endpoints: list[Place] = []
+        self.endpoints: list[ServiceEndpoint] = []
         # Whether the server's pods can be scaled to zero.
         self.may_sleep = False
         # The idle connections, the newest last, each with the timer that closes it.
@@ -386,7 +387,7 @@ class _Pool:
         # The round-robin counter.
         self._round_robin = -1
         # The endpoints that failed recently, each with the time until which it is tried last.
-        self._failed_until: dict[Place, float] = {}
+        self._failed_until: dict[ServiceEndpoint, float] = {}
 
     def has_fresh_endpoints(self) -> bool:
         """Whether `endpoints` is recent enough. If not, the caller must resolve the server again.
@@ -398,14 +399,14 @@ class _Pool:
         self._resolved_at = self._loop.time()
         return False
 
-    def set_endpoints(self, endpoints: list[Place]) -> None:
+    def set_endpoints(self, endpoints: list[ServiceEndpoint]) -> None:
         self.endpoints = endpoints
         known_endpoints = set(endpoints)
         self._failed_until = {each: at for each, at in self._failed_until.items() if each in known_endpoints}
         for connection in [each for each in self.idle if each.endpoint not in known_endpoints]:
             self.drop(connection)
 
-    def next_endpoints(self) -> list[Place]:
+    def next_endpoints(self) -> list[ServiceEndpoint]:
         """Returns the endpoints in the order in which the next call tries them."""
         now = self._loop.time()
         self._round_robin = self._round_robin + 1
@@ -414,13 +415,13 @@ class _Pool:
         at = self._round_robin % (len(good) or 1)
         return [*good[at:], *good[:at], *failed][:_ENDPOINTS_TRIED_MAX]
 
-    def mark_failed(self, endpoint: Place) -> None:
+    def mark_failed(self, endpoint: ServiceEndpoint) -> None:
         if endpoint in self.endpoints:
             # Reinsert it, so that the most recently failed endpoint is tried last.
             self._failed_until.pop(endpoint, None)
             self._failed_until[endpoint] = self._loop.time() + _FAILED_SECONDS
 
-    def take(self, endpoint: Place, idle_seconds: float) -> HttpConnection | None:
+    def take(self, endpoint: ServiceEndpoint, idle_seconds: float) -> HttpConnection | None:
         """Takes a connection to an endpoint that has been idle for less than this time, if there is one."""
         since = self._loop.time() - idle_seconds
         for connection in reversed(self.idle):
@@ -461,7 +462,7 @@ def _asleep_error(server: ExtensionServer) -> RemoteError:
     )
 
 
-def _to_remote_error(error: Exception, endpoint: Place, operation: str = "read tcp") -> RemoteError:
+def _to_remote_error(error: Exception, endpoint: ServiceEndpoint, operation: str = "read tcp") -> RemoteError:
     """Returns the error for a broken connection or response, worded like the errors of Go's HTTP client."""
     where = f"{operation} {host_port(endpoint.address, endpoint.port)}"
     match error:

@@ -1,15 +1,20 @@
 """Resolves a webhook or an aggregated server to its endpoints, and finds the node through which to reach one.
 
-`pools.py` calls it. A `Place` is one endpoint: an address, a port and possibly a pod. A master may have no
-route to the pod network, so it reaches a pod through a tunnel that the agent of the pod's node opens. A
-Service's pods may sleep, which means that they are scaled to zero while idle and started again on demand.
+`pools.py` calls it. A `ServiceEndpoint` is one endpoint: an address, a port and possibly a pod. A master may
+have no route to the pod network, so it reaches a pod through a tunnel that the agent of the pod's node opens.
+A Service's pods may sleep, which means that they are scaled to zero while idle and started again on demand.
 """
 
 from orchestra.base.errors import NotFound
 from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from orchestra.objects.network.endpoint_conditions import is_last_resort
-from orchestra.objects.network.proxy_targets import SERVICE_NAME, Place, declared_port, ready_endpoints
+from orchestra.objects.network.proxy_targets import (
+    SERVICE_NAME,
+    ServiceEndpoint,
+    declared_port,
+    ready_endpoints,
+)
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import selector_from_map
@@ -20,20 +25,22 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 
 
-async def resolve_endpoints(objects: ObjectStore, server: ExtensionServer) -> tuple[list[Place], bool]:
+async def resolve_endpoints(
+    objects: ObjectStore, server: ExtensionServer
+) -> tuple[list[ServiceEndpoint], bool]:
     """Returns a server's ready endpoints, and whether its pods may sleep. Only then can the list be empty.
 
     Raises: RemoteError, ApiError.
     """
     if server.service is None:
-        return [Place(server.host, server.port)], False
+        return [ServiceEndpoint(server.host, server.port)], False
     namespace, name = server.service
     try:
         service = await objects.get(SERVICE, namespace, name)
     except NotFound:
         raise RemoteError(FailureCause.NO_SERVICE, f'service "{name}" not found') from None
     if service.spec.type == "ExternalName":
-        return [Place(service.spec.externalName, server.port)], False
+        return [ServiceEndpoint(service.spec.externalName, server.port)], False
     ports = [each for each in service.spec.ports if each.port == server.port and each.protocol == "TCP"]
     if not ports:
         raise RemoteError(
@@ -51,7 +58,7 @@ async def resolve_endpoints(objects: ObjectStore, server: ExtensionServer) -> tu
 
 
 async def tunnel_request_for(
-    objects: ObjectStore, server: ExtensionServer, endpoint: Place
+    objects: ObjectStore, server: ExtensionServer, endpoint: ServiceEndpoint
 ) -> streams.StreamRequest | None:
     """Returns the request for a tunnel to an endpoint, or None to connect directly. Raises: ApiError."""
     if server.service is None:

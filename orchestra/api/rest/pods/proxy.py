@@ -23,7 +23,7 @@ from orchestra.objects.network.proxy_targets import (
     declared_port,
     parse_target,
     port_of_pod,
-    ready_places,
+    ready_pod_ports,
 )
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, are_connections_held, service_may_sleep
@@ -42,7 +42,7 @@ def _places(
     call: Call, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]
 ) -> list[tuple[str, int]]:
     try:
-        return ready_places(service, slices, target)
+        return ready_pod_ports(service, slices, target)
     except BadRequest as error:
         no_port = f'no service port {target.number} found for service "{target.name}"'
         raise Unavailable(no_port if target.number else f"{_none(call)}: {error}") from None

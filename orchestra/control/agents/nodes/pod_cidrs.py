@@ -17,7 +17,7 @@ from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.errors import Forbidden
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
-from orchestra.objects.network.node_ranges import TakenRanges, doubled, node_prefix
+from orchestra.objects.network.node_ranges import TakenRanges, doubled_range, node_prefix
 from orchestra.objects.network.ranges import KUBERNETES, POD_CIDRS, Network, joined, ranges_of, split
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS, VXLAN
@@ -181,7 +181,7 @@ class PodCidrAllocator:
                 )
             ranges = ranges_of(default)
             for cluster_range in ranges.pods:
-                if (block := self._taken.wished(cluster_range, preferred)) is None:
+                if (block := self._taken.first_free_of(cluster_range, preferred)) is None:
                     if (block := self._taken.next_free(cluster_range, self._last.values())) is None:
                         break
                     self._last[cluster_range.version] = block
@@ -190,7 +190,7 @@ class PodCidrAllocator:
             else:
                 return ""
             # The loop has stopped at a cluster range that is full.
-            wider = doubled(cluster_range, ranges.pod_limits)
+            wider = doubled_range(cluster_range, ranges.pod_limits)
             obstacle = ""
             if wider is not None:
                 obstacle = await self._widen(cluster_range, wider)

@@ -20,13 +20,13 @@ from orchestra.objects.volumes.copies import (
     REPLICA,
     SET_ASIDE,
     SNAPSHOTS_FOLDER,
-    Chore,
+    Cleanup,
     Copies,
     Copy,
     read_copies,
     write_copies,
 )
-from orchestra.objects.volumes.failover_readiness import STANDING
+from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
 from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance, version_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
@@ -38,7 +38,7 @@ TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
 # provisioning.
 _RECORD_ANNOTATIONS: Final = (
     COPIES,
-    STANDING,
+    REPLICA_STATE,
     VERSION,
     volumes.COPY_NODES,
     volumes.HOLD,
@@ -73,7 +73,7 @@ def recreated_volume(
     volume is reserved for a claim with the name of its former claim. Raises: BadRequest for a damaged record.
     """
     record = report.held
-    is_deleted = record.metadata.HasField("deletionTimestamp") or volumes.is_to_erase(record)
+    is_deleted = record.metadata.HasField("deletionTimestamp") or volumes.is_marked_for_erasure(record)
     if (
         is_deleted
         or not report.has_data
@@ -173,6 +173,6 @@ def _set_aside(volume: storage.PersistentVolume, copies: Copies, node: str, now_
     version = version_of(volume)
     name = f"{SET_ASIDE}{version.generation}-{version.serial}"
     kept = Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name}", now_ns // NS_PER_SECOND)
-    copies.chores.insert(0, Chore(node, "its own data of the volume", keep=kept))
+    copies.chores.insert(0, Cleanup(node, "its own data of the volume", keep=kept))
     write_copies(volume, copies)
     return name

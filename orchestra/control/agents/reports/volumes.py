@@ -40,7 +40,7 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
     Returns False and changes nothing if the report is outdated, or if this node has no right to make it.
     """
     annotations = volume.metadata.annotations
-    if report.erased and volumes.is_to_erase(volume) and node in volumes.holders(volume):
+    if report.erased and volumes.is_marked_for_erasure(volume) and node in volumes.holders(volume):
         annotations[volumes.ERASED_ON] = ",".join(
             sorted({node, *volumes.listed_nodes(volume, volumes.ERASED_ON)})
         )
@@ -50,7 +50,7 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
         annotations[volumes.QUOTA] = "enforced" if report.has_quota else "none"
         annotations.pop(FAILURE, None)
         return True
-    if node == volumes.node_of(volume) and report.failure and not volumes.is_to_erase(volume):
+    if node == volumes.node_of(volume) and report.failure and not volumes.is_marked_for_erasure(volume):
         annotations[FAILURE] = report.failure[:_FAILURE_CHARS_MAX]
         return True
     return False

@@ -17,7 +17,12 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR
-from orchestra.objects.network.cluster_ips import addresses_of, holder_of, is_allocated, is_complete
+from orchestra.objects.network.cluster_ips import (
+    addresses_of,
+    is_complete,
+    is_created_by_allocator,
+    owning_service,
+)
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import networking
 from orchestra.store.informer import latest
@@ -29,7 +34,7 @@ _ALLOCATION_RETRY_NS = 60 * NS_PER_SECOND
 
 
 def _holder(record: networking.IPAddress) -> list[str]:
-    key = holder_of(record)
+    key = owning_service(record)
     return ["/".join(key)] if key is not None else []
 
 
@@ -54,7 +59,7 @@ class ClusterIpsReconciler:
         return [key_of(service) for service in self._services.list()]
 
     def _record_changed(self, old: networking.IPAddress | None, new: networking.IPAddress | None) -> None:
-        key = holder_of(latest(old, new))
+        key = owning_service(latest(old, new))
         # A parentRef that a user wrote may lack the namespace or the name.
         if key is not None and all(key):
             self.queue.add(key)
@@ -85,7 +90,7 @@ class ClusterIpsReconciler:
         ips_after = addresses_of(repaired)
         for record in records:
             # A record that a user has created is never deleted.
-            if is_allocated(record) and record.metadata.name not in ips_after:
+            if is_created_by_allocator(record) and record.metadata.name not in ips_after:
                 await unless_gone(
                     self._objects.delete(IP_ADDRESS, "", record.metadata.name, delete_options(record))
                 )

@@ -16,7 +16,7 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.objects.kinds import IP_ADDRESS, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
-from orchestra.objects.network.cluster_ips import addresses_of, holder_of
+from orchestra.objects.network.cluster_ips import addresses_of, owning_service
 from orchestra.objects.network.dns_service import DNS_SERVICE, dns_service, is_served_by_nodes
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.store.informer import latest
@@ -78,6 +78,6 @@ class DnsServiceReconciler:
             str(network[_CONVENTIONAL_OFFSET]) if network.num_addresses > _CONVENTIONAL_OFFSET + 1 else ""
         )
         allocation = addresses.get("", conventional_ip)
-        is_free = allocation is None or holder_of(allocation) == key
+        is_free = allocation is None or owning_service(allocation) == key
         await self._writes.create(key, dns_service(network.version, conventional_ip if is_free else ""))
         return DONE

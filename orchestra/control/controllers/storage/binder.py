@@ -89,7 +89,9 @@ class VolumesReconciler:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            self._add([volume for volume in self._caches.volumes.list() if volumes.is_to_erase(volume)])
+            self._add(
+                [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
+            )
         elif old is None or old.metadata.labels != new.metadata.labels:
             self._add(self._caches.claims_for(UNBOUND))
 

@@ -31,7 +31,7 @@ from orchestra.control.controllers.storage.volume_copy_inputs import Memory, Vol
 from orchestra.objects import volumes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
-from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, STANDING
+from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
@@ -52,7 +52,7 @@ RunCommands = Callable[[Commands], Awaitable[CopyResult]]
 
 def _basis(volume: storage.PersistentVolume | None) -> object:
     """Returns the parts of a volume that a planned step depends on. If they change, the step is void."""
-    if volume is None or volumes.is_to_erase(volume):
+    if volume is None or volumes.is_marked_for_erasure(volume):
         return None
     annotations = volume.metadata.annotations
     return volume.metadata.uid, volumes.node_of(volume), annotations.get(COPIES), volumes.HOLD in annotations
@@ -124,7 +124,7 @@ class VolumeCopiesReconciler:
     async def _stand(self, key: str, seen: Seen) -> ReconcileResult:
         """Writes the volume's standing, and why it does not fail over."""
         why = failovers.why_none(seen) if seen.is_replicated else ""
-        wanted = {STANDING: replicas.standing(seen), NO_FAILOVER: why}
+        wanted = {REPLICA_STATE: replicas.standing(seen), NO_FAILOVER: why}
         stored = seen.volume.metadata.annotations
 
         def change(live: storage.PersistentVolume) -> None:

@@ -87,7 +87,7 @@ class VolumeSights:
 
     def see(self, volume: storage.PersistentVolume | None) -> Seen | None:
         """Returns None for a volume that can have no copies."""
-        if volume is None or not volumes.node_of(volume) or volumes.is_to_erase(volume):
+        if volume is None or not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
             return None
         found = self.caches.classes.get("", volume.spec.storageClassName)
         memory = self.memories.get(volume.metadata.name) or Memory()

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import AlreadyExists, BadRequest, NotFound
 from orchestra.objects.kinds import SECRET
-from orchestra.objects.network.https import AUTHORITY_SECRET, HOME_DOMAINS
+from orchestra.objects.network.https import AUTHORITY_SECRET, PRIVATE_DOMAINS
 from orchestra.pb import core, meta
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 from orchestra.security.pki import local_ca
@@ -58,7 +58,7 @@ async def home_authority(objects: ObjectStore) -> HomeAuthority:
 
     def make() -> dict[str, bytes]:
         key = new_key()
-        return {"tls.crt": local_ca.root_certificate(key, HOME_DOMAINS), "tls.key": key}
+        return {"tls.crt": local_ca.root_certificate(key, PRIVATE_DOMAINS), "tls.key": key}
 
     data = (await _get_or_create(objects, AUTHORITY_SECRET, make)).data
     root = data.get("tls.crt", b"")

@@ -54,7 +54,7 @@ def _initial_result(
 ) -> DesiredCertificates:
     """Returns a result with the named hosts and the issuer, and still without Secrets."""
     desired = DesiredCertificates(set(islice(named, _NAMED_MAX)) - {""})
-    value = https.asked_issuer(annotations) if is_served_by_orchestra else ""
+    value = https.requested_issuer(annotations) if is_served_by_orchestra else ""
     if value in (https.AUTO, https.ACME, https.CLUSTER):
         desired.issuer = value
     elif value:
@@ -132,7 +132,7 @@ def resolve_issuer(asked: str, hosts: Iterable[str]) -> str:
     """Resolves AUTO: to CLUSTER if all hosts are private names, and otherwise to ACME."""
     if asked != https.AUTO:
         return asked
-    return https.CLUSTER if all(map(https.is_at_home, hosts)) else https.ACME
+    return https.CLUSTER if all(map(https.is_private_host, hosts)) else https.ACME
 
 
 def why_not_issuable(host: str, domains: Sequence[str] | None) -> str:

@@ -5,7 +5,7 @@ under .lan), or starts an ACME order in `acme_orders.py`. `controllers.py` runs 
 
 Each host name is owned by one namespace, and only that namespace gets a certificate for it (see
 `requesters.py`). A Secret is "managed" if Orchestra has created it and no user has replaced its certificate.
-A `Standing` is the status of one Secret's certificate, which `status.py` shows to users.
+A `CertificateStatus` is the status of one Secret's certificate, which `status.py` shows to users.
 """
 
 import asyncio
@@ -36,7 +36,14 @@ from orchestra.control.edge.certificates.ca_secrets import HomeAuthority, home_a
 from orchestra.control.edge.certificates.plan import CurrentCertificate, WantedCertificate
 from orchestra.control.edge.certificates.requesters import RequesterIndex, SecretKey
 from orchestra.control.edge.context import Edge
-from orchestra.objects.network.https import ACME, AUTHORITY_SECRET, AUTO, CLUSTER, Standing, is_at_home
+from orchestra.objects.network.https import (
+    ACME,
+    AUTHORITY_SECRET,
+    AUTO,
+    CLUSTER,
+    CertificateStatus,
+    is_private_host,
+)
 from orchestra.pb import core
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 from orchestra.security.pki import local_ca
@@ -82,7 +89,7 @@ class CertificateIssuer:
         self._retried: set[SecretKey] = set()
         # The Secrets that need a certificate from the ACME server.
         self.wanted: dict[SecretKey, WantedCertificate] = {}
-        self.standings: dict[SecretKey, Standing] = {}
+        self.standings: dict[SecretKey, CertificateStatus] = {}
         self.standing_changed: Callable[[SecretKey], None] = lambda key: None
 
     async def start(self) -> None:
@@ -168,7 +175,7 @@ class CertificateIssuer:
             is_managed,
         )
 
-    async def _reconcile_secret(self, key: SecretKey) -> tuple[Standing | None, int | None]:
+    async def _reconcile_secret(self, key: SecretKey) -> tuple[CertificateStatus | None, int | None]:
         """Returns the Secret's standing (or None), and the Unix time of its next reconcile (or None)."""
         secret_requesters = self._requesters.requesters_of(key)
         now = self._owners.now()
@@ -179,10 +186,10 @@ class CertificateIssuer:
         await self._assign_owners(key[0], hosts, lambda host: False)
         secret, current, is_managed = self._read(key)
         named = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
-        standing = Standing(key[1], named, issuer=self._issuer_name(issuer) if is_managed else "")
+        standing = CertificateStatus(key[1], named, issuer=self._issuer_name(issuer) if is_managed else "")
         if current is not None:
             covered = tuple(sorted(current.hosts.intersection(named))) if is_managed else named
-            standing = Standing(key[1], covered, current.issuer, current.begins, current.expires)
+            standing = CertificateStatus(key[1], covered, current.issuer, current.begins, current.expires)
         if problem := self._secret_problem(key, secret, is_managed, issuer, len(hosts)):
             self.wanted.pop(key, None)
             return standing._replace(problem=problem), None
@@ -272,7 +279,7 @@ class CertificateIssuer:
             if host.startswith("*"):
                 return f"{host}, or a host that it covers, belongs to another namespace: name each host"
             return f"{host} belongs to another namespace, which has named it or a wildcard for it first"
-        if authority is None and requested_issuer == AUTO and is_at_home(host):
+        if authority is None and requested_issuer == AUTO and is_private_host(host):
             return f"{host} is a private name, which needs another Secret than the public names"
         return desired_certificates.why_not_issuable(host, None if authority is None else authority.domains)
 

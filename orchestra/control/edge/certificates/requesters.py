@@ -21,7 +21,7 @@ from orchestra.control.edge.certificates.rate_limits import (
 )
 from orchestra.control.edge.route_table import RouteTable, parent_wildcard
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.network.https import RETRY, STANDINGS
+from orchestra.objects.network.https import RETRY, STATUS_ANNOTATION
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 
 # The record of a host's owner never expires. It is deleted when no object names the host.
@@ -80,7 +80,7 @@ class RequesterIndex:
         if requester is not None:
             self.objects[ref] = requester
             metadata = requester.obj.metadata
-            if new.issuer or new.problems or STANDINGS in metadata.annotations:
+            if new.issuer or new.problems or STATUS_ANNOTATION in metadata.annotations:
                 self.object_changed(ref)
             retry = metadata.annotations.get(RETRY, "")
             if before and retry and retry != before.obj.metadata.annotations.get(RETRY):

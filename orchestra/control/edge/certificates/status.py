@@ -1,8 +1,8 @@
 """The reconciler that reports the status of TLS certificates on the Ingresses and Gateways that request them.
 
-`issuer.py` computes a `Standing` for each Secret: the certificate's hosts, issuer and validity, the time of
-the next attempt, and any problem. This module writes the standings into the annotation STANDINGS of each
-object, and records an Event for each change. `controllers.py` runs it on the leader.
+`issuer.py` computes a `CertificateStatus` for each Secret: the certificate's hosts, issuer and validity, the
+time of the next attempt, and any problem. This module writes the standings into the annotation STANDINGS of
+each object, and records an Event for each change. `controllers.py` runs it on the leader.
 """
 
 import json
@@ -15,13 +15,21 @@ from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.edge.certificates.desired_certificates import summarize
 from orchestra.control.edge.certificates.requesters import RequesterIndex, RequesterRef, SecretKey
 from orchestra.objects.kinds import kind_of
-from orchestra.objects.network.https import CLUSTER, STANDINGS, Standing, read_standings, standings_text
+from orchestra.objects.network.https import (
+    CLUSTER,
+    STATUS_ANNOTATION,
+    CertificateStatus,
+    encode_certificate_statuses,
+    read_certificate_statuses,
+)
 from orchestra.objects.times import format_seconds
 from orchestra.store.events import EventType
 from orchestra.store.informer import Informer
 
 
-def events_for_change(before: Standing | None, after: Standing) -> list[tuple[EventType, str, str]]:
+def events_for_change(
+    before: CertificateStatus | None, after: CertificateStatus
+) -> list[tuple[EventType, str, str]]:
     """Returns (type, reason, message) of the Events for a change of a certificate's standing."""
     events: list[tuple[EventType, str, str]] = []
     secret = f'the Secret "{after.secret}"'
@@ -53,7 +61,10 @@ class CertificateStatusReconciler:
     """Reconciles Ingresses and Gateways. The annotation keeps a new leader from repeating Events."""
 
     def __init__(
-        self, context: ControllerContext, requesters: RequesterIndex, standings: Mapping[SecretKey, Standing]
+        self,
+        context: ControllerContext,
+        requesters: RequesterIndex,
+        standings: Mapping[SecretKey, CertificateStatus],
     ) -> None:
         self.queue: WorkQueue[RequesterRef] = WorkQueue(rng=context.objects.rng)
         self.informers: tuple[Informer, ...] = ()
@@ -63,7 +74,7 @@ class CertificateStatusReconciler:
         self._recorder = context.recorder("certificates")
         # The uid and the last reported standings of each object. The annotation is not enough: the cached
         # object may not show it yet, or the patch may have been refused.
-        self._reported: dict[RequesterRef, tuple[str, list[Standing]]] = {}
+        self._reported: dict[RequesterRef, tuple[str, list[CertificateStatus]]] = {}
 
     def all_keys(self) -> list[RequesterRef]:
         """Returns every Ingress and Gateway."""
@@ -84,9 +95,9 @@ class CertificateStatusReconciler:
         desired = requester.desired
         before = {
             each.secret: each
-            for each in (reported if uid == metadata.uid else read_standings(metadata.annotations))
+            for each in (reported if uid == metadata.uid else read_certificate_statuses(metadata.annotations))
         }
-        standings = [Standing("", problem=summarize(desired.problems))] if desired.problems else []
+        standings = [CertificateStatus("", problem=summarize(desired.problems))] if desired.problems else []
         for name, hosts in sorted(desired.secrets.items()):
             if found := self._standings.get((key.namespace, name)) or before.get(name):
                 # Other objects may have more hosts in the same Secret.
@@ -97,9 +108,11 @@ class CertificateStatusReconciler:
                 self._recorder.record(requester.obj, *event)
         if standings:
             self._reported[key] = metadata.uid, standings
-        text = standings_text(standings) if standings else None
-        if metadata.annotations.get(STANDINGS) != text:
-            patch = json.dumps({"metadata": {"uid": metadata.uid, "annotations": {STANDINGS: text}}}).encode()
+        text = encode_certificate_statuses(standings) if standings else None
+        if metadata.annotations.get(STATUS_ANNOTATION) != text:
+            patch = json.dumps(
+                {"metadata": {"uid": metadata.uid, "annotations": {STATUS_ANNOTATION: text}}}
+            ).encode()
             await unless_gone(
                 self._objects.patch(kind_of(requester.obj), metadata.namespace, metadata.name, "merge", patch)
             )

@@ -27,8 +27,8 @@ from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.copying import copy_of
 from orchestra.objects.network.exposing import is_made_by_up
-from orchestra.objects.network.https import asked_issuer, is_in_domain
-from orchestra.objects.network.ingress_annotations import Settings, settings_of
+from orchestra.objects.network.https import is_in_domain, requested_issuer
+from orchestra.objects.network.ingress_annotations import IngressSettings, parse_ingress_settings
 from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_prefix, printable_prefix
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
@@ -98,7 +98,7 @@ def size_of(ingress: networking.Ingress) -> int:
     return max(paths, sum(len(tls.hosts) for tls in ingress.spec.tls))
 
 
-def is_pattern(path: networking.HTTPIngressPath, settings: Settings) -> bool:
+def is_pattern(path: networking.HTTPIngressPath, settings: IngressSettings) -> bool:
     """Whether a path of an Ingress with these annotations is a regular expression."""
     takes_patterns = bool(settings.use_regex or settings.rewrite_target)
     return takes_patterns and path.pathType != "Exact" and _REGEX_METACHARACTER.search(path.path) is not None
@@ -138,7 +138,7 @@ class _Translator:
         self._spec = ingress.spec
         self._dependencies = dependencies
         self._source = source_of(self._metadata.namespace, self._metadata.name)
-        self._settings: Settings = settings_of(self._metadata.annotations)
+        self._settings: IngressSettings = parse_ingress_settings(self._metadata.annotations)
         # The RE2 instructions of the patterns compiled so far.
         self._instructions = 0
         # The dictionary serves as an ordered set.
@@ -348,7 +348,7 @@ class _Translator:
             checked = self._dependencies.certificates[tls.secretName]
             if isinstance(checked, str):
                 # If Orchestra is asked to issue the certificate, the certificate controller reports on it.
-                if not asked_issuer(self._metadata.annotations):
+                if not requested_issuer(self._metadata.annotations):
                     self._warn("InvalidCertificate", f"{checked}. HTTPS uses the default certificate")
                 continue
             if not tls.hosts and tls.secretName:

@@ -28,11 +28,11 @@ from orchestra.control.insight.route_checks.rules import RouteRule, rules_of_ing
 from orchestra.control.insight.sources import Sources
 from orchestra.objects import kinds
 from orchestra.objects.codec.content import content_of
-from orchestra.objects.findings.certificates import standing_finding
+from orchestra.objects.findings.certificates import certificate_finding
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.network.exposing import addresses_of
 from orchestra.objects.network.gateways import CONTROLLER, GROUP
-from orchestra.objects.network.https import asked_issuer, read_standings
+from orchestra.objects.network.https import read_certificate_statuses, requested_issuer
 from orchestra.objects.network.ingress_classes import OWN_CLASS, class_of, served_names
 from orchestra.objects.printers.ages import time_ns
 from orchestra.pb import insight_v1_pb2 as pb
@@ -174,9 +174,9 @@ class EntryPointChecks:
     def _certificate_problems(self, obj: ApiObject) -> Iterator[Observation]:
         """Yields the problems of the certificates that an object asks Orchestra to issue."""
         now = self._now_ns // NS_PER_SECOND
-        if asked_issuer(obj.metadata.annotations):
-            for standing in read_standings(obj.metadata.annotations)[:_STANDINGS_MAX]:
-                if (finding := standing_finding(obj, standing, now)) is not None:
+        if requested_issuer(obj.metadata.annotations):
+            for standing in read_certificate_statuses(obj.metadata.annotations)[:_STANDINGS_MAX]:
+                if (finding := certificate_finding(obj, standing, now)) is not None:
                     state = pb.BUSY if standing.expires > now else pb.BAD
                     text = sentence(finding.problem[:_MESSAGE_CHARS_MAX])
                     yield Observation(state, text, advice=sentence(finding.remedy))

@@ -15,7 +15,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.control.edge.gateways.plans.hostnames import covers
 from orchestra.control.edge.gateways.plans.inputs import Json
 from orchestra.control.edge.ingress.translation import PATH_LENGTH_MAX, PATHS_MAX, is_pattern
-from orchestra.objects.network.ingress_annotations import settings_of
+from orchestra.objects.network.ingress_annotations import parse_ingress_settings
 from orchestra.objects.network.path_patterns import literal_prefix
 from orchestra.pb import networking
 
@@ -65,7 +65,7 @@ class RouteRule(NamedTuple):
 
 def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
     """Returns an Ingress's rules, up to PATHS_MAX. The ingress controller refuses an Ingress with more."""
-    settings = settings_of(ingress.metadata.annotations)
+    settings = parse_ingress_settings(ingress.metadata.annotations)
 
     def backends(backend: networking.IngressBackend) -> tuple[RuleBackend, ...]:
         if settings.redirect is not None or not backend.HasField("service"):

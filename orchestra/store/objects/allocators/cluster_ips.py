@@ -116,7 +116,7 @@ class ClusterIpAllocator:
                 if address in held:
                     continue
                 hint = f"leave it out, or use an address of {joined(networks)}"
-                if why := rules.refusal(new, address, ranges):
+                if why := rules.why_address_forbidden(new, address, ranges):
                     errors.invalid(address_path(index), address, f"{why}: {hint}")
                 elif strict and not any(ip_address(address) in each for each in networks):
                     why = f"failed to allocate IP {address}: {_OUT_OF_RANGE_MESSAGE}: {hint}"
@@ -144,7 +144,7 @@ class ClusterIpAllocator:
             kv = await self._store.get(_key(address))
             if kv is not None and self._is_held(kv, service):
                 held.append(address)
-            if address in held or (kv is None and not rules.refusal(service, address, ranges)):
+            if address in held or (kv is None and not rules.why_address_forbidden(service, address, ranges)):
                 kept.append(address)
         if spec.clusterIP != HEADLESS:
             spec.ClearField("clusterIP")
@@ -166,7 +166,7 @@ class ClusterIpAllocator:
         ]
 
     def _is_held(self, kv: KeyValue, service: core.Service) -> bool:
-        holder = rules.holder_of(self._decoder.decode(IP_ADDRESS, kv))
+        holder = rules.owning_service(self._decoder.decode(IP_ADDRESS, kv))
         return holder == (service.metadata.namespace, service.metadata.name)
 
     async def _assign_addresses(
@@ -187,7 +187,7 @@ class ClusterIpAllocator:
             )
             spec.clusterIPs.append(address)
             if address not in held:
-                record = encode_for_storage(self._prepare_create(rules.record_of(service, address)))
+                record = encode_for_storage(self._prepare_create(rules.build_ip_address(service, address)))
                 conflict_error = (
                     partial(self._already_allocated_error, service, index) if family in named else None
                 )
@@ -205,7 +205,7 @@ class ClusterIpAllocator:
         for network in self._rng.choices(networks, [each.num_addresses for each in networks], k=PROBES):
             # Each range has two bands (KEP-3070). The first is for dynamic allocation, and the second is kept
             # for Services that name their address, unless the first is full.
-            band = rules.bands(network)[0]
+            band = rules.allocation_bands(network)[0]
             address = str(network[self._rng.randrange(band.start, band.stop)])
             found = await self._store.range(Range(_key(address), count_only=True, serializable=True))
             if not found.count and address != reserved:
@@ -213,7 +213,9 @@ class ClusterIpAllocator:
         found = await self._store.range(Range(_PREFIX, prefix_end(_PREFIX), keys_only=True))
         taken = {_key(reserved), *(kv.key for kv in found.kvs)}
         for band_index in (0, 1):
-            addresses = (str(each[offset]) for each in networks for offset in rules.bands(each)[band_index])
+            addresses = (
+                str(each[offset]) for each in networks for offset in rules.allocation_bands(each)[band_index]
+            )
             if free := list(islice((each for each in addresses if _key(each) not in taken), _CHOICES)):
                 return self._rng.choice(free)
         name = service.metadata.name

@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from orchestra.control.agents.nodes.registration import node_of, update_node_status
-from orchestra.objects.nodes.reboot_conditions import failure_of, needs_reboot, why_unable
+from orchestra.objects.nodes.reboot_conditions import needs_reboot, reboot_failure, why_cannot_reboot
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.node.reboots import Rebooter
 
@@ -19,7 +19,7 @@ async def test_an_order_counts_in_its_own_boot_and_a_failure_is_reported(tmp_pat
         await changed.wait()
         running.cancel()
     node = node_of(wire.Register(name="n1", conditions=rebooter.conditions(0)))
-    assert failure_of(node, "1").startswith("sh ended with status 3")
-    assert (failure_of(node, "2"), needs_reboot(node), why_unable(node)) == ("", True, "")
+    assert reboot_failure(node, "1").startswith("sh ended with status 3")
+    assert (reboot_failure(node, "2"), needs_reboot(node), why_cannot_reboot(node)) == ("", True, "")
     update_node_status(node, wire.Register(conditions=Rebooter((), "this", changed.set).conditions(0)))
-    assert "may not reboot" in why_unable(node)
+    assert "may not reboot" in why_cannot_reboot(node)

@@ -7,7 +7,7 @@ from orchestra.control.controllers.aggregation.apis import NAMESPACED_RESOURCES_
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
 from orchestra.control.edge.certificates import certificate_secrets
 from orchestra.objects import volumes
-from orchestra.objects.network.https import STANDINGS
+from orchestra.objects.network.https import STATUS_ANNOTATION
 from orchestra.objects.pods import isolation
 from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.volumes import copies, failover_readiness, versions
@@ -21,7 +21,7 @@ PODS = "/api/v1/namespaces/shop/pods"
 def test_the_list_has_the_annotations_that_controllers_and_admission_write():
     written = {
         NAMESPACED_RESOURCES_ANNOTATION,
-        STANDINGS,
+        STATUS_ANNOTATION,
         ASLEEP,
         isolation.CONFINED,
         default_tolerations.EXPLICIT_TOLERATION,
@@ -35,7 +35,7 @@ def test_the_list_has_the_annotations_that_controllers_and_admission_write():
         volumes.ERASE,
         volumes.ERASED_ON,
         copies.COPIES,
-        failover_readiness.STANDING,
+        failover_readiness.REPLICA_STATE,
         failover_readiness.NO_FAILOVER,
         versions.VERSION,
         versions.FOUND,

@@ -25,7 +25,9 @@ async def world():
 
 
 def _class(name: str, rule: str, **fields):
-    return storage_class(name, **fields) | {"metadata": {"name": name, "annotations": {volumes.SPACE: rule}}}
+    return storage_class(name, **fields) | {
+        "metadata": {"name": name, "annotations": {volumes.SPACE_ANNOTATION: rule}}
+    }
 
 
 async def ask(world: ScheduledWorld, name: str, of_class: str, *sizes: str) -> None:

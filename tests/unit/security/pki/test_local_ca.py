@@ -7,12 +7,12 @@ from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store, VerificationError
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.network.https import HOME_DOMAINS, STANDINGS, read_standings
+from orchestra.objects.network.https import PRIVATE_DOMAINS, STATUS_ANNOTATION, read_certificate_statuses
 from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 
 KEY, NOW = new_key(), 1_800_000_000
-ROOT = local_ca.root_certificate(KEY, HOME_DOMAINS)
+ROOT = local_ca.root_certificate(KEY, PRIVATE_DOMAINS)
 
 
 def verified(host: str, root: bytes = ROOT) -> x509.Certificate:
@@ -48,4 +48,4 @@ def test_a_root_with_further_domains_has_the_same_key():
     "text", ["", "3", "[3]", '[{"x":1}]', '[{"expires":"a"}]', '[{"hosts":1}]', "[" * 100_000]
 )
 def test_standings_that_a_user_has_spoiled_say_nothing(text):
-    assert read_standings({STANDINGS: text}) == []
+    assert read_certificate_statuses({STATUS_ANNOTATION: text}) == []

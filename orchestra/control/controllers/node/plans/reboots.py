@@ -8,7 +8,7 @@ from orchestra.base.records import dataclass
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.kinds import name_of
 from orchestra.objects.nodes import reboots as stages
-from orchestra.objects.nodes.reboot_conditions import failure_of, needs_reboot, why_unable
+from orchestra.objects.nodes.reboot_conditions import needs_reboot, reboot_failure, why_cannot_reboot
 from orchestra.objects.nodes.reboots import Reboot, reboot_of
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.static_pods import mirrored_hash
@@ -108,7 +108,7 @@ def _obstacle(cluster: Cluster, node: core.Node, reboot: Reboot) -> str:
     for pod in () if reboot.force else _movable(cluster, node):
         if not _uid(pod) and not is_deleting(pod):
             return f"pod {name_of(pod)} has no controller, and would be lost (use --force to override)"
-    return why_unable(node) or _absence(cluster, node, reboot)
+    return why_cannot_reboot(node) or _absence(cluster, node, reboot)
 
 
 def _ready_daemons(cluster: Cluster, node: core.Node) -> set[str]:
@@ -186,7 +186,7 @@ def _reboot(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
     if node.status.nodeInfo.bootID != reboot.boot_id:
         if is_ready(node):
             return Step(node, reboot.at(stages.RETURNING, cluster.now))
-    elif why := failure_of(node, reboot.id) or why_unable(node):
+    elif why := reboot_failure(node, reboot.id) or why_cannot_reboot(node):
         return Step(node, reboot.at(stages.FAILED, cluster.now, why))
     waiting = replace(reboot, message="the machine is not back yet")
     return Step(node, waiting, orders=not _absence(cluster, node, reboot))

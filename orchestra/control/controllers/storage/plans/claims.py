@@ -94,14 +94,14 @@ def _find(claim: Claim, around: Surroundings) -> Step:
 
 
 def _offered(claim: Claim, around: Surroundings) -> list[Volume]:
-    if reserved := matching.suitable(claim, around.reserved):
+    if reserved := matching.suitable_volumes(claim, around.reserved):
         return reserved
     if not matching.waits_for_pod(around.storage_class):
-        return matching.suitable(claim, around.free)
+        return matching.suitable_volumes(claim, around.free)
     if around.node is None:
         return []
     node = around.node.metadata
-    return matching.suitable(claim, (v for v in around.free if matching.is_reachable(v, node)))
+    return matching.suitable_volumes(claim, (v for v in around.free if matching.is_reachable(v, node)))
 
 
 def _provision(claim: Claim, around: Surroundings) -> Step:
@@ -134,10 +134,12 @@ def _provision(claim: Claim, around: Surroundings) -> Step:
 def _ask_provisioner(claim: Claim, storage_class: storage.StorageClass) -> Step:
     """Marks a claim as external provisioners expect it. Such a program then makes a volume that names it."""
     changed = with_finalizer(claim, volumes.CLAIM_PROTECTION)
-    changed.metadata.annotations.update(dict.fromkeys(volumes.ASKED_PROVISIONER, storage_class.provisioner))
+    changed.metadata.annotations.update(
+        dict.fromkeys(volumes.PROVISIONER_ANNOTATIONS, storage_class.provisioner)
+    )
     if changed != claim:
         return Step("update", changed)
-    message = f"the claim {matching.awaited_provisioner(storage_class)}"
+    message = f"the claim {matching.waiting_for_provisioner_message(storage_class)}"
     return Step(event=("Normal", "ExternalProvisioning", message))
 
 

@@ -102,7 +102,7 @@ def _place(volume: storage.PersistentVolume) -> str:
 def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int) -> Step:
     metadata = volume.metadata
     is_deleted = metadata.HasField("deletionTimestamp")
-    if not volumes.is_to_erase(volume):
+    if not volumes.is_marked_for_erasure(volume):
         asked = with_annotation(without_annotations(volume, volumes.ERASED_ON), volumes.ERASE, metadata.uid)
         cause = (
             "the volume"

@@ -22,7 +22,7 @@ from orchestra.control.edge.gateways.plans.inputs import (
 )
 from orchestra.objects.codec import decode
 from orchestra.objects.network.gateways import GROUP
-from orchestra.objects.network.https import asked_issuer
+from orchestra.objects.network.https import requested_issuer
 from orchestra.objects.selectors import NOTHING, Selector, selector_from
 from orchestra.pb import meta
 
@@ -180,7 +180,7 @@ def _resolve_certificates(
                     "InvalidCertificateRef", f"A certificate is a Secret, not a {secret.kind}"
                 )
             found = inputs.certificate(secret.namespace, secret.name)
-            is_issued_by_orchestra = bool(asked_issuer(gateway.metadata.annotations))
+            is_issued_by_orchestra = bool(requested_issuer(gateway.metadata.annotations))
             if found is None and is_issued_by_orchestra and secret.namespace == gateway.ref.namespace:
                 reason = "Pending"
                 found = f'The certificate for the Secret "{secret.name}" is not issued yet: see the events'

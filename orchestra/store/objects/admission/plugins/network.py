@@ -16,7 +16,7 @@ from orchestra.objects.network.ingress_classes import (
     is_default,
     is_served,
 )
-from orchestra.objects.network.ranges import KUBERNETES, conflict, ranges_of, service_networks
+from orchestra.objects.network.ranges import KUBERNETES, range_conflict, ranges_of, service_networks
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
 from orchestra.store.objects.admission.lookups import LookupPlugin
 from orchestra.store.objects.allocators.cluster_ips import ClusterIpAllocator
@@ -42,7 +42,7 @@ class ServiceRanges(LookupPlugin["networking.ServiceCIDR"]):
         cidrs = {each.metadata.name: each for each in (*others, request.obj)}
         services = tuple(service_networks(cidrs.values()))
         if KUBERNETES in cidrs:
-            why = conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
+            why = range_conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
             if why:
                 raise request.forbidden(why)
 

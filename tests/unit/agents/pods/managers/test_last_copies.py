@@ -3,7 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 
-from orchestra.objects.volumes.failover_readiness import OWED, STANDING, WHOLE
+from orchestra.objects.volumes.failover_readiness import OWED, REPLICA_STATE, WHOLE
 from orchestra_agent.pods.managers.node_shutdown import wait_for_last_copies
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from tests.unit.control.controllers.storage.plans.copies.test_planner import World
@@ -12,7 +12,7 @@ from tests.unit.control.controllers.storage.plans.copies.test_planner import Wor
 async def test_the_wait_ends_with_the_copy_the_session_or_the_time():
     catalog, loop = VolumeCatalog(), asyncio.get_running_loop()
     notes = catalog.volumes.setdefault("v", World().volume).metadata.annotations
-    notes[STANDING] = OWED
+    notes[REPLICA_STATE] = OWED
 
     async def waited(connected=True):
         began, session = loop.time(), SimpleNamespace(connected=connected)
@@ -20,5 +20,5 @@ async def test_the_wait_ends_with_the_copy_the_session_or_the_time():
         return round(loop.time() - began)
 
     assert [await waited(), await waited(connected=False)] == [50, 0]
-    loop.call_later(7, notes.update, {STANDING: WHOLE})
+    loop.call_later(7, notes.update, {REPLICA_STATE: WHOLE})
     assert await waited() == 7

@@ -22,7 +22,7 @@ from orchestra.objects import volumes
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.volumes.copies import NO_ROOM, Task, read_copies, write_copies
-from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, STANDING, awaited_copies
+from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE, awaited_copies
 from orchestra.pb import core, meta
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.informer import Informers
@@ -223,7 +223,7 @@ async def test_no_failover_follows_a_planned_stop_without_a_last_copy(site, stop
     site.refusals = {}
     site.liveness.connected("n1", "", site.clock.monotonic_ns())
     await asyncio.sleep(LONG)
-    assert (await site.note("a", STANDING), await site.note("a", NO_FAILOVER)) == ("whole", "")
+    assert (await site.note("a", REPLICA_STATE), await site.note("a", NO_FAILOVER)) == ("whole", "")
 
 
 @pytest.mark.parametrize("planned", [False, True])

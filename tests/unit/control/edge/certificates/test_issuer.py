@@ -13,11 +13,17 @@ from orchestra.control.edge.certificates import acme_client, acme_orders
 from orchestra.control.edge.certificates.acme_client import AcmeError
 from orchestra.control.edge.certificates.ca_secrets import home_authority
 from orchestra.control.edge.tls_secrets import check_tls_secret
-from orchestra.objects.findings.certificates import standing_finding
+from orchestra.objects.findings.certificates import certificate_finding
 from orchestra.objects.kinds import INGRESS, RESOURCE_QUOTA, SECRET
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.network import gateways
-from orchestra.objects.network.https import CERTIFICATE, RETRY, STANDINGS, AcmeSettings, read_standings
+from orchestra.objects.network.https import (
+    CERTIFICATE,
+    RETRY,
+    STATUS_ANNOTATION,
+    AcmeSettings,
+    read_certificate_statuses,
+)
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.certificates.authority import DIRECTORY, Authority
@@ -62,7 +68,9 @@ async def stored(leader, *hosts, name="web", namespace="default"):
 async def problem(leader, name="web", namespace="default"):
     async def problems():
         found = await leader.objects.get(INGRESS, namespace, name)
-        return [each.problem for each in read_standings(found.metadata.annotations) if each.problem]
+        return [
+            each.problem for each in read_certificate_statuses(found.metadata.annotations) if each.problem
+        ]
 
     return (await until(problems))[0]
 
@@ -191,8 +199,8 @@ async def test_plain_http_works_while_the_authority_cannot_be_reached(leader, au
     assert await problem(leader) == "cannot use the authority ca.invalid: Network is unreachable"
     assert authority.agent.decide(f"http://{WEB}/") == "web:80"
     found = await leader.objects.get(INGRESS, "default", "web")
-    (standing,) = read_standings(found.metadata.annotations)
-    finding = standing_finding(found, standing, int(time.time()))
+    (standing,) = read_certificate_statuses(found.metadata.annotations)
+    finding = certificate_finding(found, standing, int(time.time()))
     assert "ingress default/web has a problem: cannot use" in finding.problem
     await asyncio.sleep(60)
     assert len(authority.calls) < 10
@@ -237,7 +245,7 @@ async def test_secrets_and_objects_of_others_are_left_alone(leader, authority):
         'CertificateKept: Orchestra has not made the Secret "web", and leaves it as it is'
         in await leader.events("web")
     )
-    assert STANDINGS not in (await leader.objects.get(INGRESS, "default", "m")).metadata.annotations
+    assert STATUS_ANNOTATION not in (await leader.objects.get(INGRESS, "default", "m")).metadata.annotations
     assert not authority.calls
 
 
@@ -441,7 +449,7 @@ async def test_the_https_listeners_of_a_gateway_get_certificates(leader, authori
     await stored(leader, "*.apps.lan", name="home")
     assert await secret_names(leader, "other") == []
     found = await leader.objects.get(kind, "default", "g")
-    assert {each.secret: each.problem for each in read_standings(found.metadata.annotations)} == {
+    assert {each.secret: each.problem for each in read_certificate_statuses(found.metadata.annotations)} == {
         "": 'the listener "far" names a Secret of another namespace, which is never written',
         "address": "192.0.2.1 is an address, and only names get certificates",
         "home": "",

@@ -8,7 +8,7 @@ from functools import partial
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.controllers.storage.plans.copies.model import Event, Run, Seen, Step, Wait, Write
 from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, SET_ASIDE, Chore
+from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, SET_ASIDE, Cleanup
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 
@@ -29,12 +29,12 @@ def plan(seen: Seen) -> Step:
     return Wait(min(times, default=None))
 
 
-def needed(seen: Seen, chore: Chore) -> list[str]:
+def needed(seen: Seen, chore: Cleanup) -> list[str]:
     """The nodes that must be connected for a chore."""
     return _run(seen, chore).nodes
 
 
-def _run(seen: Seen, chore: Chore) -> Run:
+def _run(seen: Seen, chore: Cleanup) -> Run:
     is_elsewhere = chore.node != seen.node
     verb = CopyCommand.RETIRE if chore.keep and not chore.remove else CopyCommand.REMOVE
     commands = [
@@ -50,7 +50,7 @@ def _run(seen: Seen, chore: Chore) -> Run:
     return Run(job_of(chore.node), commands, partial(_done, seen, chore), stranded if is_elsewhere else ())
 
 
-def _done(seen: Seen, chore: Chore, result: CopyResult) -> Write:
+def _done(seen: Seen, chore: Cleanup, result: CopyResult) -> Write:
     copies = seen.copies()
     copies.chores.remove(chore)
     if chore.keep is None or chore.remove:
@@ -70,7 +70,7 @@ def _done(seen: Seen, chore: Chore, result: CopyResult) -> Write:
         copies.replica = chore.keep
         return Write(copies)
     if chore.keep.name == REPLICA:
-        copies.chores.append(Chore(chore.node, chore.what, [COPY_FOLDER]))
+        copies.chores.append(Cleanup(chore.node, chore.what, [COPY_FOLDER]))
         return Write(copies)
     copies.snapshots.append(chore.keep)
     message = f"Node {chore.node} keeps {chore.what} as snapshot {chore.keep.name}"

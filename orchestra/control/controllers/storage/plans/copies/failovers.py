@@ -14,7 +14,7 @@ from orchestra.control.controllers.storage.plans.copies.replicas import standing
 from orchestra.objects.times import format_seconds
 from orchestra.objects.volumes import HOLD
 from orchestra.objects.volumes import copies as record
-from orchestra.objects.volumes.copies import COPY_FOLDER, Chore, Copies, Task
+from orchestra.objects.volumes.copies import COPY_FOLDER, Cleanup, Copies, Task
 from orchestra.objects.volumes.failover_readiness import OWED, WHOLE, claim_of
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
@@ -130,7 +130,7 @@ def _relocate(seen: Seen, copies: Copies, node: str) -> Step:
         each for each in copies.chores if (each.node, each.remove, each.keep) != (node, [COPY_FOLDER], None)
     ]
     if copies.replica_node not in ("", node, copies.replica.node):
-        chores.append(Chore(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
+        chores.append(Cleanup(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
     if (chores, node) != (copies.chores, copies.replica_node):
         return Write(replace(copies, chores=chores, replica_node=node))
     commands = seen.copying(copies.replica.node, COPY_FOLDER, node, COPY_FOLDER)
@@ -141,7 +141,7 @@ def _relocated(copies: Copies, result: CopyResult) -> Write:
     assert copies.replica is not None
     old = copies.replica.node
     node = copies.replica_node
-    copies.chores.append(Chore(old, "an outdated replica", [COPY_FOLDER]))
+    copies.chores.append(Cleanup(old, "an outdated replica", [COPY_FOLDER]))
     copies.replica = replace(copies.replica, node=node, size=result.size, checksum=result.checksum)
     message = f"The replica has gone from node {old} to {node}, where the volume's pods can run"
     return Write(copies, [Event("Normal", "Replicated", message)])

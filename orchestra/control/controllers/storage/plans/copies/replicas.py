@@ -18,8 +18,8 @@ from orchestra.control.controllers.storage.plans.copies.model import (
 )
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
 from orchestra.objects.volumes import copies as record
-from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Chore, Copies, Copy
-from orchestra.objects.volumes.failover_readiness import AGEING, OWED, STANDING, WHOLE
+from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Cleanup, Copies, Copy
+from orchestra.objects.volumes.failover_readiness import AGEING, OWED, REPLICA_STATE, WHOLE
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
@@ -46,7 +46,7 @@ def standing(seen: Seen) -> str:
     annotations = seen.volume.metadata.annotations
     if not seen.is_replicated or PROVIDED not in annotations:
         return ""
-    stored = annotations.get(STANDING, "")
+    stored = annotations.get(REPLICA_STATE, "")
     lost_ns = seen.lost_ns(seen.node)
     ended_ns = seen.ended_ns
     # Pods that end after their node has crashed have not been stopped, but given up.
@@ -154,7 +154,7 @@ def _best(seen: Seen, first: Seen, full: set[str]) -> str:
 
 def _switch(copies: Copies, node: str) -> Step:
     if copies.replica_node not in ("", node, copies.replica.node if copies.replica else ""):
-        copies.chores.append(Chore(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
+        copies.chores.append(Cleanup(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
     copies.replica_node = node
     copies.problem = ""
     return Write(copies)
@@ -168,7 +168,7 @@ def _copied(seen: Seen, copies: Copies, result: CopyResult) -> Write:
     if old is None or old.node != node or copies.problem:
         events.append(Event("Normal", "Replicated", f"The volume has a replica on node {node}"))
     if old and old.node != node:
-        copies.chores.append(Chore(old.node, "an outdated replica", [COPY_FOLDER]))
+        copies.chores.append(Cleanup(old.node, "an outdated replica", [COPY_FOLDER]))
     if old is None or (old.node, old.checksum) != (node, result.checksum):
         copies.replica = Copy(REPLICA, node, COPY_FOLDER, seen.time, result.size, result.checksum)
     copies.problem = ""

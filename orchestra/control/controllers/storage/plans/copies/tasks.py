@@ -29,7 +29,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
 from orchestra.objects import names
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
 from orchestra.objects.volumes import copies as record
-from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Chore, Copies, Copy, Ended, Task
+from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Cleanup, Copies, Copy, Task, TaskOutcome
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
@@ -84,7 +84,7 @@ def _source(seen: Seen, copies: Copies, task: Task) -> Copy:
     return restored or Copy("", seen.node, DATA_FOLDER, seen.time)
 
 
-def _in_the_way(copies: Copies, task: Task) -> list[Chore]:
+def _in_the_way(copies: Copies, task: Task) -> list[Cleanup]:
     """Returns the chores that must run first, because later they would remove the task's new copy."""
     return [chore for chore in copies.chores if chore.node == task.node and task.stage == record.COPYING]
 
@@ -151,7 +151,7 @@ def _admit(seen: Seen, copies: Copies, task: Task) -> Step:
     task.node = task.node or seen.node
     if task.verb == record.MOVE and task.node == seen.node:
         return Write(
-            replace(copies, task=None, ended=Ended(task.id, False, f"is on node {task.node} already"))
+            replace(copies, task=None, ended=TaskOutcome(task.id, False, f"is on node {task.node} already"))
         )
     lost_ns = seen.lost_ns(task.node)
     exists = any(node.metadata.name == task.node for node in seen.nodes())
@@ -169,7 +169,7 @@ def _admit(seen: Seen, copies: Copies, task: Task) -> Step:
         copies.replica_node = ""
     else:
         copies.snapshots.remove(doomed)
-    copies.chores.append(Chore(doomed.node, f"snapshot {doomed.name}", [doomed.folder]))
+    copies.chores.append(Cleanup(doomed.node, f"snapshot {doomed.name}", [doomed.folder]))
     return _succeed(copies, task, "SnapshotRemoved", f"no longer has snapshot {task.name}")
 
 
@@ -270,7 +270,7 @@ def _installed(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Wr
         return replace(
             _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
-    chore = Chore(seen.node, f"the data from before the {record.title(task)}")
+    chore = Cleanup(seen.node, f"the data from before the {record.title(task)}")
     if task.verb != record.MOVE:
         chore.keep = seen.snapshot(f"before-{task.verb}-{task.id}", seen.node, task.id)
     elif record.COPY_SECONDS in seen.parameters and not copies.replica and not copies.replica_node:
@@ -279,14 +279,14 @@ def _installed(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Wr
     else:
         chore.remove = [DATA_FOLDER]
     copies.chores.append(chore)
-    copies.chores.append(Chore(task.node, "what was left of earlier copies", [COPY_FOLDER]))
+    copies.chores.append(Cleanup(task.node, "what was left of earlier copies", [COPY_FOLDER]))
     done = _succeed(copies, task, "VolumeMoved", f"has moved from node {seen.node} to {task.node}")
     return replace(done, node=task.node, new_data=True)
 
 
 def _succeed(copies: Copies, task: Task, reason: str, message: str) -> Write:
     message += f" ({task.summary})" if task.summary else ""
-    copies.task, copies.ended = None, Ended(task.id, False, message)
+    copies.task, copies.ended = None, TaskOutcome(task.id, False, message)
     return Write(copies, [Event("Normal", reason, f"The volume {message}")])
 
 
@@ -297,7 +297,7 @@ def give_up(seen: Seen, why: str) -> Write:
     assert task is not None
     message = f"{record.title(task)} has failed: {why}"
     if task.stage != record.ASKED:
-        chore = Chore(task.node, f"the unfinished copy of the {record.title(task)}")
+        chore = Cleanup(task.node, f"the unfinished copy of the {record.title(task)}")
         if task.verb == record.SNAPSHOT:
             chore.remove = [seen.snapshot(task.name, task.node, task.id).folder]
         elif not copies.replica or copies.replica.node != task.node:
@@ -311,6 +311,6 @@ def give_up(seen: Seen, why: str) -> Write:
     if task.stage == record.INSTALLING and task.node != seen.node:
         # It is unknown whether the data there is the task's copy or older data, so it is kept.
         kept = seen.snapshot(f"unused-{task.id}", task.node, task.id)
-        copies.chores.append(Chore(task.node, f"the data of the failed {record.title(task)}", keep=kept))
-    copies.task, copies.ended = None, Ended(task.id, True, f"the {message}")
+        copies.chores.append(Cleanup(task.node, f"the data of the failed {record.title(task)}", keep=kept))
+    copies.task, copies.ended = None, TaskOutcome(task.id, True, f"the {message}")
     return Write(copies, [Event("Warning", "CopyFailed", f"The {message}")])

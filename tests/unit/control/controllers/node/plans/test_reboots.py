@@ -21,7 +21,7 @@ from orchestra.objects.nodes.reboots import (
     write_reboot,
 )
 from orchestra.objects.volumes import set_node
-from orchestra.objects.volumes.failover_readiness import STANDING
+from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
 from orchestra.objects.workloads.replacements import Workload
 from tests.unit.control.controllers.storage.plans.copies.test_planner import World
 from tests.unit.objects.workloads import node, workload
@@ -124,6 +124,6 @@ def test_windows_on_a_sunday_at_one(window: str, is_open: bool) -> None:
 def test_a_reboot_waits_a_while_for_the_last_copy(standing: str, now: int, stage: str) -> None:
     volume = World().volume
     set_node(volume, "a")
-    volume.metadata.annotations[STANDING] = standing
+    volume.metadata.annotations[REPLICA_STATE] = standing
     (step,) = plan(replace(cluster(DRAINING, "bb"), now=now, volumes=lambda: [volume]))
     assert step.reboot.stage == stage
