@@ -40,18 +40,20 @@ def reservation_key(volume: storage.PersistentVolume) -> str:
 def default_class(classes: Iterable[storage.StorageClass]) -> str:
     """Returns the name of the default StorageClass, or "" if there is none.
 
-    If several are marked as the default, the newest wins, but the built-in class `local` comes last.
+    If several are marked as the default, the newest wins, and of equally new ones the first by name, as in
+    Kubernetes. The built-in class `local` comes last.
     """
     ranks = (
         (
-            each.metadata.name != volumes.LOCAL_CLASS,
-            ns_of(each.metadata.creationTimestamp),
+            each.metadata.name == volumes.LOCAL_CLASS,
+            -ns_of(each.metadata.creationTimestamp),
             each.metadata.name,
         )
         for each in classes
         if volumes.is_default(each)
     )
-    return max(ranks, default=(False, 0, ""))[2]
+    _, _, name = min(ranks, default=(False, 0, ""))
+    return name
 
 
 def lacks_class(claim: storage.PersistentVolumeClaim) -> bool:

@@ -92,6 +92,16 @@ def test_an_owners_default_class_wins() -> None:
     assert [default_class(classes[first:]) for first in range(3)] == ["fast", "local", ""]
 
 
+def test_of_equally_new_default_classes_the_first_name_wins() -> None:
+    classes = [message(storage_class(name)) for name in ("b", "a", "c")]
+    for each in classes:
+        each.metadata.annotations[volumes.DEFAULT_CLASS] = "true"
+        each.metadata.creationTimestamp.seconds = 100
+    assert default_class(classes) == "a"
+    classes[2].metadata.creationTimestamp.seconds = 101
+    assert default_class(classes) == "c"
+
+
 @pytest.mark.parametrize(
     ("found", "erases"),
     [
