@@ -18,7 +18,7 @@ _USAGE_FILE: Final = "use.json"
 _SECRETS_MAX: Final = 100
 
 
-class ImageRecord:
+class LocalImageRecord:
     """One image with its names, its last use and its pull secrets, as read from its folder.
 
     Raises: OSError, ValueError, KeyError or TypeError for a damaged folder.

@@ -35,7 +35,7 @@ from orchestra_agent.images.contract import (
 )
 from orchestra_agent.images.layout import FILES_FOLDER, ImageStoreLayout, list_entries
 from orchestra_agent.images.puller_process import NoSpaceForImage, PullerJob, PullerProcess
-from orchestra_agent.images.records import ImageRecord
+from orchestra_agent.images.records import LocalImageRecord
 from orchestra_agent.node.pressure import EvictionSignal, disk_thresholds
 
 log = get_logger("agent.images")
@@ -49,10 +49,10 @@ _PEERS_TIMEOUT_S: Final = 1.0
 class _Pull:
     """A pull that is under way. Callers that want the same name with the same secrets share it."""
 
-    task: asyncio.Task[ImageRecord]
+    task: asyncio.Task[LocalImageRecord]
 
     def __init__(
-        self, number: int, reference: Reference, secrets: Sequence[bytes], local: ImageRecord | None
+        self, number: int, reference: Reference, secrets: Sequence[bytes], local: LocalImageRecord | None
     ) -> None:
         # The pull's sequence number, from `NodeImages._sequence_numbers`.
         self.number = number
@@ -92,9 +92,9 @@ class NodeImages:
         self.only_pushed_folders = False
         self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))
         # The records by image id, by name, and by holder.
-        self._records: dict[str, ImageRecord] = {}
-        self._by_name: dict[str, ImageRecord] = {}
-        self._by_holder: dict[str, ImageRecord] = {}
+        self._records: dict[str, LocalImageRecord] = {}
+        self._by_name: dict[str, LocalImageRecord] = {}
+        self._by_holder: dict[str, LocalImageRecord] = {}
         self._pulls: list[_Pull] = []
         # Numbers the pulls and the moves of tags, in the order in which they happen.
         self._sequence_numbers = itertools.count(1)
@@ -102,7 +102,7 @@ class NodeImages:
         # lower number is outdated.
         self._tag_moves: dict[str, int] = {}
         self._subscribers: list[Callable[[], None]] = []
-        self._unsaved: set[ImageRecord] = set()
+        self._unsaved: set[LocalImageRecord] = set()
         # Held while records are written.
         self._save_lock = asyncio.Lock()
         # Held while folders are synced, discarded or deleted. Take it before `_save_lock`.
@@ -122,7 +122,7 @@ class NodeImages:
         self._layout.recover()
         for folder in list_entries(self._layout.records):
             try:
-                record = ImageRecord(folder)
+                record = LocalImageRecord(folder)
             except (OSError, ValueError, KeyError, TypeError) as error:
                 log.warning("an image is damaged, and has to be pulled again", folder=folder, error=error)
                 self._layout.discard([folder])
@@ -256,8 +256,12 @@ class NodeImages:
     # Pulls.
 
     async def _join_pull(
-        self, wanted: Reference, secrets: Sequence[bytes], progress: Progress, present: ImageRecord | None
-    ) -> ImageRecord:
+        self,
+        wanted: Reference,
+        secrets: Sequence[bytes],
+        progress: Progress,
+        present: LocalImageRecord | None,
+    ) -> LocalImageRecord:
         """Starts a pull, or joins a running one with the same name and secrets, and waits for the result.
 
         `present` is the local image of a tag that has moved. If it is given, only the masters are asked, and
@@ -282,7 +286,7 @@ class NodeImages:
                 pull.task.cancel()
                 self._pulls.remove(pull)
 
-    async def _pull(self, pull: _Pull, present: ImageRecord | None) -> ImageRecord:
+    async def _pull(self, pull: _Pull, present: LocalImageRecord | None) -> LocalImageRecord:
         while True:
             try:
                 return await self._try_pull(pull, present)
@@ -311,7 +315,7 @@ class NodeImages:
             log.warning("removed an unused image to make room for another", image=image.id)
         return bool(removed)
 
-    async def _try_pull(self, pull: _Pull, present: ImageRecord | None) -> ImageRecord:
+    async def _try_pull(self, pull: _Pull, present: LocalImageRecord | None) -> LocalImageRecord:
         addresses, tls_files = self._masters()
         try:
             self._layout.create()
@@ -336,7 +340,9 @@ class NodeImages:
         finally:
             self._needs_flush.set()
 
-    async def _handle_replies(self, job: PullerJob, pull: _Pull, present: ImageRecord | None) -> ImageRecord:
+    async def _handle_replies(
+        self, job: PullerJob, pull: _Pull, present: LocalImageRecord | None
+    ) -> LocalImageRecord:
         """Handles the puller's messages for one pull, and registers the resulting image."""
         try:
             found = await job.receive()
@@ -362,7 +368,7 @@ class NodeImages:
             while arrived := (await job.receive()).get("progress"):
                 for progress in list(pull.callers):
                     progress(*arrived)
-        record = self._records.get(found["id"]) or ImageRecord(self._layout.records / found["key"])
+        record = self._records.get(found["id"]) or LocalImageRecord(self._layout.records / found["key"])
         self._records[found["id"]] = record
         record.add_accepted_secret(found["secret"])
         if pull.reference.tag:
@@ -383,16 +389,16 @@ class NodeImages:
 
     # Names and holders.
 
-    def _find(self, wanted: Reference) -> ImageRecord | None:
+    def _find(self, wanted: Reference) -> LocalImageRecord | None:
         if wanted.digest:
             return self._records.get(str(wanted)) or self._records.get(str(wanted.qualified()))
         return self._by_name.get(str(wanted))
 
-    def _is_outdated(self, record: ImageRecord, wanted: Reference) -> bool:
+    def _is_outdated(self, record: LocalImageRecord, wanted: Reference) -> bool:
         """Returns whether the tag `wanted` has moved since a pull resolved it to this image."""
         return record.names.get(str(wanted), 0) < self._tag_moves.get(str(wanted), 0)
 
-    def _set_name(self, record: ImageRecord, name: str, number: int) -> None:
+    def _set_name(self, record: LocalImageRecord, name: str, number: int) -> None:
         """Points a name at an image, unless a pull with a higher sequence number has set the name."""
         if former := self._by_name.get(name):
             if former.names[name] > number:
@@ -408,17 +414,17 @@ class NodeImages:
         self._tag_moves.pop(name, None)
         self._unsaved.add(record)
 
-    def _hold(self, record: ImageRecord, holder: str) -> UnpackedImage:
+    def _hold(self, record: LocalImageRecord, holder: str) -> UnpackedImage:
         self.release(holder)
         self._by_holder[holder] = record
         self._touch(record)
         return record.image
 
-    def _touch(self, record: ImageRecord) -> None:
+    def _touch(self, record: LocalImageRecord) -> None:
         record.used_ns = time.time_ns()
         self._unsaved.add(record)
 
-    def _is_needed(self, record: ImageRecord) -> bool:
+    def _is_needed(self, record: LocalImageRecord) -> bool:
         return record in self._by_holder.values() or any(
             record.folder.name in pull.parts for pull in self._pulls
         )
@@ -429,7 +435,7 @@ class NodeImages:
 
     # The disk.
 
-    def _drop(self, record: ImageRecord) -> None:
+    def _drop(self, record: LocalImageRecord) -> None:
         self._layout.discard([record.folder])
         for name in list(record.names):
             self._remove_name(name)
@@ -447,7 +453,7 @@ class NodeImages:
             if list_entries(layout.trash):
                 await in_thread(layout.empty_trash)
 
-    async def _save(self, *only: ImageRecord) -> None:
+    async def _save(self, *only: LocalImageRecord) -> None:
         """Writes the given records to disk. Without arguments, writes all unsaved records."""
         async with self._save_lock:
             for record in only or list(self._unsaved):
@@ -483,6 +489,6 @@ def _parse(reference: str) -> Reference:
     return parsed._replace(tag="") if parsed.digest else parsed
 
 
-def _to_listed_image(record: ImageRecord, is_held: bool) -> ListedImage:
+def _to_listed_image(record: LocalImageRecord, is_held: bool) -> ListedImage:
     names = tuple(sorted(set(map(record.full_name, record.names))))
     return ListedImage(record.image.id, names, record.image.size_bytes, record.used_ns, is_held)

@@ -118,7 +118,7 @@ def test_a_long_sparse_file_takes_no_room(tmp_path):
 
 
 def test_fragments_count_with_the_blocks_that_they_take(tmp_path, monkeypatch):
-    monkeypatch.setattr(limits, "_BYTES_FREE", 0)
+    monkeypatch.setattr(limits, "_BASE_BYTES_ALLOWANCE", 0)
     data = archive(sparse("a", 1 << 30, {at << 12: b"x" for at in range(1000)}, "1.0"))
     with pytest.raises(LayerRejected, match="unpacks to more than"):
         unpacked(tmp_path / "l", data)
