@@ -1,4 +1,8 @@
-"""Finds the addresses at which an application answers. Pure."""
+"""Finds the URLs and addresses of an application, for its card in the dashboard's overview. It does no I/O.
+
+An "application" is a top-level workload, or a pod without one. Its addresses come from the Services that
+select its pods, and from the Ingresses and HTTPRoutes that lead to those Services.
+"""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -10,25 +14,25 @@ from orchestra.pb import core, networking
 
 ADDRESSES_MAX: Final = 6
 
-# Returns the URLs at which Gateways lead to some Services of a namespace.
+# Takes a namespace and names of its Services, and returns the URLs at which Gateways lead to those Services.
 UrlsOf = Callable[[str, Collection[str]], Iterable[str]]
 
 
 class Addresses(NamedTuple):
-    """The addresses of an application. Those of Gateways stand apart, because they need other rights."""
+    """The addresses of an application. Gateway URLs are separate, because they need other permissions."""
 
-    # Its URLs, and then its addresses inside the cluster.
+    # First the URLs of Ingresses and load balancers, then the addresses inside the cluster.
     built_in: list[str]
     of_gateways: list[str]
 
 
 def no_urls(namespace: str, services: Collection[str]) -> Iterable[str]:
-    """The UrlsOf of a cluster whose Gateways are not known."""
+    """Returns no URLs. It is the placeholder until Gateways are being watched."""
     return ()
 
 
 def selects(service: core.Service, labels: Mapping[str, str]) -> bool:
-    """Whether a Service leads to pods with these labels."""
+    """Whether a Service's selector matches these labels. A Service without a selector matches no pod."""
     selector = service.spec.selector
     return bool(selector) and all(labels.get(key) == value for key, value in selector.items())
 
@@ -39,12 +43,12 @@ def addresses_for(
     ingresses: Sequence[networking.Ingress],
     gateway_urls: UrlsOf,
 ) -> Addresses:
-    """Returns the addresses of the pods with these labels. The objects are those of their namespace."""
-    own = [each for each in services if selects(each, labels)]
-    names = {each.metadata.name for each in own}
+    """Returns the addresses of the pods with these labels. All objects must be from the pods' namespace."""
+    selecting = [each for each in services if selects(each, labels)]
+    names = {each.metadata.name for each in selecting}
     return Addresses(
-        _first((*_urls(names, ingresses), *_of_services(own))),
-        _first(gateway_urls(own[0].metadata.namespace, names)) if own else [],
+        _first((*_urls(names, ingresses), *_of_services(selecting))),
+        _first(gateway_urls(selecting[0].metadata.namespace, names)) if selecting else [],
     )
 
 
@@ -53,8 +57,10 @@ def _first(found: Iterable[str]) -> list[str]:
 
 
 def _urls(services: set[str], ingresses: Sequence[networking.Ingress]) -> Iterator[str]:
-    for ingress in ingresses if services else ():
-        # An Ingress without an address is served by nobody.
+    if not services:
+        return
+    for ingress in ingresses:
+        # No controller serves an Ingress without an address, so it gets no URL.
         for address in addresses_of(ingress)[:1]:
             for route in routes_of(ingress):
                 if route.service in services and "*" not in route.host:
@@ -70,4 +76,5 @@ def _of_services(services: Sequence[core.Service]) -> Iterator[str]:
     for service in services:
         name = f"{service.metadata.name}.{service.metadata.namespace}"
         for port in service.spec.ports:
-            yield f"{name}:{port.port}" + f" (node port {port.nodePort})" * bool(port.nodePort)
+            node_port = f" (node port {port.nodePort})" if port.nodePort else ""
+            yield f"{name}:{port.port}{node_port}"

@@ -1,4 +1,8 @@
-"""Makes the cards of the overview. A card is made when somebody looks, and serves all until it changes."""
+"""Builds the "cards" of the dashboard's overview: the summary of one node, application or volume claim.
+
+An "application" is a top-level workload, or a pod without one. Each card is built from an entry of the
+ClusterIndex when `overview.py` first needs it, and is shared by all callers until the entry changes.
+"""
 
 import heapq
 from collections.abc import Callable, Mapping
@@ -20,18 +24,20 @@ from orchestra.pb import apps, batch, core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Key
 
+# A card lists at most this many pods, and this many copies (the replica and the snapshots) of a volume.
 PODS_MAX: Final = 120
 _COPIES_MAX: Final = 4
-# A card with too many pods shows those of the first states.
+# If a card has too many pods, it shows those whose state has the lowest rank.
 _URGENCY: Final = {
     state: rank for rank, state in enumerate((pb.BAD, pb.BUSY, pb.LEAVING, pb.WELL, pb.FAILED, pb.IDLE))
 }
 
+# Adds the fields to a card that are specific to nodes, applications or claims.
 Fill = Callable[[Census, Name, Group, pb.Card], None]
 
 
 def card_of(census: Census, name: Name, group: Group, fill: Fill) -> pb.Card:
-    """Returns the card of a group that has a verdict. `fill` adds what its sort of group has."""
+    """Returns the cached card of an entry, or builds it. The entry's health must be known."""
     if group.card is None:
         assert group.verdict is not None
         state, status, _ = group.verdict
@@ -54,7 +60,7 @@ def _add_pod(card: pb.Card, name: str, row: PodRow) -> pb.Pod:
 
 
 def allocatable_of(node: core.Node) -> pb.Amounts:
-    """Returns what a node can give to pods."""
+    """Returns a node's allocatable cpu, memory and number of pods."""
     amounts = amounts_of(node.status.allocatable)
     return pb.Amounts(
         cores=amounts.get("cpu", 0) / 1000, memory_bytes=amounts.get("memory", 0), pods=amounts.get("pods", 0)
@@ -62,7 +68,7 @@ def allocatable_of(node: core.Node) -> pb.Amounts:
 
 
 def fill_node(census: Census, name: Name, group: Group, card: pb.Card) -> None:
-    """Adds a node's pods, its room and its address."""
+    """Adds a node's pods, its requested and allocatable resources, and its address."""
     for (namespace, pod), row in _shown(group.pods):
         _add_pod(card, pod, row).namespace = namespace
     card.requested.cores = sum(row.cpu_millis for row in group.pods.values()) / 1000
@@ -101,7 +107,7 @@ def _pod_labels(census: Census, workload: WorkloadOrCronJob | None, group: Group
 
 
 def _wanted_revision(census: Census, obj: ApiObject) -> str:
-    """Returns the label's value of the pods that have a workload's present template, or "" if none tells."""
+    """Returns the revision hash that a workload's up-to-date pods have as a label, or "" if it is unknown."""
     uid = obj.metadata.uid
     if isinstance(obj, apps.StatefulSet):
         return obj.status.updateRevision
@@ -118,7 +124,9 @@ def fill_claim(census: Census, name: Name, group: Group, card: pb.Card) -> None:
         return
     card.size = storage_amount(claim.status.capacity or claim.spec.resources.requests)
     if (volume := census.volume_of(claim)) is not None:
-        card.node, copies = volumes.node_of(volume), health.copies_of(volume)
+        card.node = volumes.node_of(volume)
+        copies = health.copies_of(volume)
+        # The replica comes first, and then the snapshots.
         newest_first = sorted(copies.all(), key=lambda copy: (copy is not copies.replica, -copy.time))
         for each in newest_first[:_COPIES_MAX]:
             card.copies.add(name=each.name, node=each.node, time=each.time)

@@ -1,7 +1,12 @@
-"""Census: every pod, application, node and claim with its state, kept current from the leader's caches.
+"""Indexes the health of every pod, application, node and volume claim, for the dashboard's overview.
 
-A change of a pod costs one verdict and marks two groups as changed. Groups are judged again when the overview
-is next published, so the cost of a change does not grow with the cluster.
+The publisher (`publisher.py`) keeps a ClusterIndex current from the leader's informers while the overview has
+viewers. An "application" is a top-level workload, or a pod without one. An "entry" is a node, an application
+or a claim, with its pods. Its "card" is the summary that the dashboard shows. A "state" is a value of the
+enum `pb.State`, such as WELL or BAD.
+
+A pod update evaluates only that pod, and marks its node and its application as changed. Those entries are
+evaluated when the overview is next published, so the cost of an update does not grow with the cluster.
 """
 
 import asyncio
@@ -35,56 +40,62 @@ _SYSTEM: Final = "kube-system"
 
 
 class PodRow(NamedTuple):
-    """What the overview needs of one pod."""
+    """The fields of one pod that the overview needs."""
 
     verdict: Verdict
     node: str
     application: Name
+    # The value of the pod's revision hash label, or "".
     revision: str
+    # The pod's requests. Both are 0 once it has finished.
     cpu_millis: int
     memory_bytes: int
 
 
 class Group:
-    """A node, an application or a claim, with its pods. It has no verdict while its object is missing."""
+    """A node, an application or a claim, with its pods."""
 
     __slots__ = ("addresses", "card", "counts", "pods", "verdict")
 
     def __init__(self) -> None:
         self.pods: dict[Key, PodRow] = {}
+        # The number of pods by state.
         self.counts: Counter[int] = Counter()
+        # None if the entry is not listed: it is not evaluated yet, or its object is gone or is not top-level.
         self.verdict: Verdict | None = None
-        # Both are made when somebody looks, and dropped at a change.
+        # Both are caches, which `cards.py` fills on demand and which are dropped after a change.
         self.card: pb.Card | None = None
         self.addresses: Addresses | None = None
 
 
-# A group's place in its list: whether it is not BAD, whether it is the cluster's own, and its name.
+# An entry's sort key: (its state is not BAD, it is in kube-system, its name).
 Rank = tuple[bool, bool, Name]
 
 
 class Groups:
-    """The groups of one list of the overview, in their order."""
+    """The entries of one list of the overview. `evaluate` returns an entry's health, or None to unlist it."""
 
-    def __init__(self, judge: Callable[[Name, Group], Verdict | None]) -> None:
+    def __init__(self, evaluate: Callable[[Name, Group], Verdict | None]) -> None:
         self.by_name: dict[Name, Group] = {}
+        # The sorted keys of the listed entries.
         self.order: list[Rank] = []
-        # It grows whenever the order changes.
+        # Increases whenever `order` may have changed.
         self.version = 0
+        # The entries that have to be evaluated again.
         self.changed: set[Name] = set()
-        # The number of groups of each kind, API group and state, by namespace. The entry "" counts all.
+        # By namespace, the number of entries for each (kind, API group, state). The namespace "" counts all.
         self.counts: dict[str, Counter[tuple[str, str, int]]] = {}
-        self._judge = judge
+        self._evaluate = evaluate
 
     def touch(self, name: Name) -> Group:
-        """Returns a group, and has it judged again."""
+        """Marks an entry as changed and returns it. A missing entry is created."""
         self.changed.add(name)
         if (group := self.by_name.get(name)) is None:
             group = self.by_name[name] = Group()
         return group
 
     def move_pod(self, name: Name, key: Key, row: PodRow | None) -> None:
-        """Puts a pod's row into a group, or takes it out."""
+        """Adds or replaces a pod's row in an entry. With None, it removes the pod."""
         group = self.touch(name)
         if (old := group.pods.pop(key, None)) is not None:
             group.counts[old.verdict.state] -= 1
@@ -92,15 +103,15 @@ class Groups:
             group.pods[key] = row
             group.counts[row.verdict.state] += 1
 
-    async def judge(self) -> None:
-        """Judges the groups that have changed so far."""
+    async def evaluate_changed(self) -> None:
+        """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
             await yield_if_due(for_response=True)
             if (group := self.by_name.get(name)) is None:
                 continue
             old = group.verdict
-            new = self._judge(name, group)
+            new = self._evaluate(name, group)
             group.verdict = new
             group.card = None
             if (old and old.state) != (new and new.state):
@@ -110,6 +121,7 @@ class Groups:
                 del self.by_name[name]
 
     def _file(self, name: Name, verdict: Verdict | None, step: int) -> None:
+        """Adds an entry to `order` and `counts` (step 1), or removes it (step -1)."""
         if verdict is None:
             return
         rank = verdict.state != pb.BAD, name.namespace == _SYSTEM, name
@@ -122,7 +134,7 @@ class Groups:
 
 
 def _count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step: int) -> None:
-    """Changes a count of a namespace, and that of all namespaces."""
+    """Adds `step` to a count of a namespace, and to the total of all namespaces."""
     for scope in {"", namespace}:
         counted = counts.setdefault(scope, Counter())
         counted[key] += step
@@ -133,7 +145,7 @@ def _count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step: int) -
 
 
 class Census:
-    """It exists while somebody looks at the overview. Bound: about 500 bytes for each pod."""
+    """The three lists of the overview, and the counts of pods. It takes about 500 bytes for each pod."""
 
     def __init__(self, informers: Informers, clock: Clock) -> None:
         self.informers = informers
@@ -143,21 +155,21 @@ class Census:
         self.applications = Groups(self._judge_application)
         self.claims = Groups(self._judge_claim)
         self._lists = self.nodes, self.applications, self.claims
-        # The number of pods in each state, by namespace. The entry "" counts all.
+        # By namespace, the number of pods in each state. The namespace "" counts all.
         self.pod_counts: dict[str, Counter[int]] = {}
-        # It is set at each change, and cleared by `settle`.
+        # Set at each change, and cleared by `refresh`.
         self.changed = asyncio.Event()
-        # It grows with each change of a node or a volume, which the doctor's findings are about.
+        # Increases with each change of a Node or a PersistentVolume.
         self.machines_version = 0
         self._rows: dict[Key, PodRow] = {}
-        # The pods whose verdicts change with time. An entry may be outdated.
+        # A heap of (wall time in ns, pod) for the pods whose health changes with time. Items may be stale.
         self._due: list[tuple[int, Key]] = []
-        # The namespaces whose addresses are outdated. The entry "" stands for all.
+        # The namespaces whose applications have outdated addresses. The namespace "" stands for all.
         self._routed: set[str] = set()
         self.gateway_urls: UrlsOf = no_urls
 
     async def follow(self, stack: ExitStack) -> None:
-        """Counts what the caches hold, and follows them until `stack` closes."""
+        """Indexes the objects of the informers, and subscribes to their changes until `stack` closes."""
         handlers: dict[Kind, Callable[[Any, Any, Any], None]] = {
             kinds.NODE: self._node_changed,
             **dict.fromkeys(WORKLOADS, self._workload_changed),
@@ -172,7 +184,7 @@ class Census:
             stack.callback(await self.informers.of(kind).subscribe_in_slices(partial(self._tell, handler)))
 
     def clear(self) -> None:
-        """Frees the memory. It would stay, because the census and its lists refer to each other."""
+        """Frees the memory now. The index and its lists form a reference cycle, which would delay that."""
         self._rows = {}
         self._due = []
         self.gateway_urls = no_urls
@@ -186,11 +198,12 @@ class Census:
         old: Any,
         new: Any,
     ) -> None:
+        """Calls a handler with the newest known version of the object, and then its old and new versions."""
         handler(old if new is None else new, old, new)
         self.changed.set()
 
     async def settle(self) -> bool:
-        """Brings all verdicts up to date, and returns whether anything may have changed."""
+        """Brings the health of all entries up to date, and returns whether anything may have changed."""
         now_ns = self._clock.wall_ns()
         has_changed = self.changed.is_set() or bool(self._due and self._due[0][0] <= now_ns)
         self.changed.clear()
@@ -198,12 +211,13 @@ class Census:
             await yield_if_due(for_response=True)
             if (pod := self.find(kinds.POD, *heapq.heappop(self._due)[1])) is not None:
                 self._pod_changed(pod, pod, pod)
-        routed, self._routed = self._routed, set()
-        for name, group in self.applications.by_name.items() if routed else ():
-            if group.addresses is not None and not routed.isdisjoint(("", name.namespace)):
-                group.addresses = group.card = None
+        outdated, self._routed = self._routed, set()
+        if outdated:
+            for name, group in self.applications.by_name.items():
+                if group.addresses is not None and not outdated.isdisjoint(("", name.namespace)):
+                    group.addresses = group.card = None
         for groups in self._lists:
-            await groups.judge()
+            await groups.evaluate_changed()
         return has_changed
 
     def _pod_changed(self, pod: core.Pod, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -213,44 +227,52 @@ class Census:
         if row == before:
             return
         if before is not None:
-            self._place(key, before, None)
+            self._place(key, before, is_present=False)
         if row is not None:
-            self._place(key, row, row)
+            self._place(key, row, is_present=True)
             if row.verdict.due_ns and (before is None or before.verdict.due_ns != row.verdict.due_ns):
                 heapq.heappush(self._due, (row.verdict.due_ns, key))
 
     def _row_of(self, pod: core.Pod) -> PodRow:
         verdict = health.of_pod(pod, self._clock.wall_ns())
         application = application_of_pod(pod, self.find)
-        known = self.applications.by_name.get(application)
-        if known is not None and known.pods:
-            # All pods of an application share one name in memory.
-            application = next(iter(known.pods.values())).application
-        asked = {} if verdict.state in (pb.IDLE, pb.FAILED) else pod_amounts(pod.spec)
+        existing = self.applications.by_name.get(application)
+        if existing is not None and existing.pods:
+            # All pods of an application share one name object in memory.
+            application = next(iter(existing.pods.values())).application
+        requests = {} if verdict.state in (pb.IDLE, pb.FAILED) else pod_amounts(pod.spec)
         labels = pod.metadata.labels
         revision = labels.get(HASH_LABEL) or labels.get(REVISION_LABEL, "")
         return PodRow(
-            verdict, pod.spec.nodeName, application, revision, asked.get("cpu", 0), asked.get("memory", 0)
+            verdict,
+            pod.spec.nodeName,
+            application,
+            revision,
+            requests.get("cpu", 0),
+            requests.get("memory", 0),
         )
 
-    def _place(self, key: Key, where: PodRow, row: PodRow | None) -> None:
-        """Adds `row` to the groups and counts of `where`, or with None takes `where` out of them."""
-        if row is None:
-            del self._rows[key]
-        else:
+    def _place(self, key: Key, row: PodRow, *, is_present: bool) -> None:
+        """Adds a pod's row to its application, its node and the counts, or removes it from them."""
+        if is_present:
             self._rows[key] = row
-        self.applications.move_pod(where.application, key, row)
-        if where.node and where.verdict.state not in (pb.IDLE, pb.FAILED):
-            self.nodes.move_pod(Name("", where.node, kinds.NODE.kind), key, row)
-        _count(self.pod_counts, key[0], where.verdict.state, -1 if row is None else 1)
+        else:
+            del self._rows[key]
+        new = row if is_present else None
+        self.applications.move_pod(row.application, key, new)
+        if row.node and row.verdict.state not in (pb.IDLE, pb.FAILED):
+            self.nodes.move_pod(Name("", row.node, kinds.NODE.kind), key, new)
+        _count(self.pod_counts, key[0], row.verdict.state, 1 if is_present else -1)
 
     def _workload_changed(self, obj: ApiObject, old: ApiObject | None, new: ApiObject | None) -> None:
-        makers = [maker_of(each) for each in (old, new) if each is not None]
-        for name in (Name.of(obj), *filter(None, makers)):
+        parents = [maker_of(each) for each in (old, new) if each is not None]
+        for name in (Name.of(obj), *filter(None, parents)):
             group = self.applications.touch(name)
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
+            # The last entry of the loop is the top-level workload, whose pod labels may have changed.
             group.addresses = None
-        if any(makers) and (old is None or new is None or makers[0] != makers[1]):
+        if any(parents) and (old is None or new is None or parents[0] != parents[1]):
+            # The workload's pods may belong to another application now.
             for pod in self.informers.of(kinds.POD).by_index(BY_CONTROLLER, obj.metadata.uid):
                 if (pod.metadata.namespace, pod.metadata.name) in self._rows:
                     self._pod_changed(pod, pod, pod)
@@ -271,7 +293,7 @@ class Census:
         self.outdate_addresses(obj.metadata.namespace)
 
     def outdate_addresses(self, namespace: str) -> None:
-        """Has the addresses of a namespace's applications found again, or with "" those of all."""
+        """Invalidates the addresses of a namespace's applications, or with "" those of all namespaces."""
         self._routed.add(namespace)
         self.changed.set()
 
@@ -281,16 +303,20 @@ class Census:
 
     def _judge_application(self, name: Name, group: Group) -> Verdict | None:
         kind = name.workload
-        if kind is not None and (obj := self.find(kind, name.namespace, name.name)) is not None:
+        obj = None if kind is None else self.find(kind, name.namespace, name.name)
+        if obj is not None:
             if maker_of(obj) is not None:
+                # It is shown as a part of its Deployment or CronJob.
                 return None
-            made = self.informers.of(kinds.JOB).by_index(BY_CONTROLLER, obj.metadata.uid)
-            return health.of_workload(obj, group.counts, made)
+            jobs = self.informers.of(kinds.JOB).by_index(BY_CONTROLLER, obj.metadata.uid)
+            return health.of_workload(obj, group.counts, jobs)
         if not group.pods:
             return None
-        row = group.pods.get(name[:2])
+        row = group.pods.get((name.namespace, name.name))
         if row is None or len(group.pods) > 1 or (name.group, name.kind) != ("", kinds.POD.kind):
             return health.of_pods(group.counts)
+        # The application is a single pod without a controller. Nothing replaces it, so its failure is a
+        # problem.
         return Verdict(pb.BAD if row.verdict.state == pb.FAILED else row.verdict.state, row.verdict.status)
 
     def volume_of(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolume | None:

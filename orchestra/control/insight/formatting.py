@@ -1,4 +1,4 @@
-"""Formats the sentences and the suggested commands of the Insight service's diagnoses. Pure."""
+"""Formats sentences and suggested commands for the explanations of the dashboard and `orchestra why`."""
 
 import shlex
 
@@ -6,12 +6,12 @@ from orchestra.control.insight.refs import Name
 
 
 def command(verb: str, about: Name, *words: str) -> str:
-    """Returns a command line about an object, with its namespace."""
-    namespace = ["-n", about.namespace] * bool(about.namespace)
+    """Returns `orchestra VERB KIND/NAME WORDS... -n NAMESPACE`, quoted for a shell."""
+    namespace = ["-n", about.namespace] if about.namespace else []
     return shlex.join(["orchestra", *verb.split(), f"{about.kind.lower()}/{about.name}", *words, *namespace])
 
 
 def sentence(text: str) -> str:
-    """Returns a message of a machine as a sentence."""
+    """Turns a status or event message into a sentence: on one line, capitalized, and with a full stop."""
     text = " ".join(text.split())
     return f"{text[:1].upper()}{text[1:].removesuffix('.')}." if text else ""

@@ -1,4 +1,8 @@
-"""GatewayRoutes: the URLs at which HTTPRoutes lead to Services, for any controller of the Gateway API."""
+"""Finds the URLs at which HTTPRoutes lead to Services, for the applications in the dashboard's overview.
+
+It reads only the Gateway API objects and their status, so it works with any Gateway controller. These are
+custom resources, and so are handled as JSON data. `publisher.py` runs it while the overview has viewers.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -21,26 +25,31 @@ class _Listener(NamedTuple):
     hostname: str
     port: int
     has_tls: bool
-    # The first address of its Gateway, as a URL has it.
+    # The first address of the listener's Gateway. An IPv6 address is in brackets.
     address: str
 
 
 class _Parent(NamedTuple):
+    """A parentRef of an HTTPRoute whose Gateway has accepted the route."""
+
     gateway: Key
-    # "" and 0 stand for all listeners.
+    # The sectionName and the port select listeners. The values "" and 0 select all.
     section: str
     port: int
 
 
 class _Routed(NamedTuple):
+    """The fields of an HTTPRoute that URLs are built from."""
+
     parents: list[_Parent]
+    # It is [""] for a route without hostnames.
     hostnames: list[str]
-    # The first path that leads to each Service of the route's namespace.
+    # By the name of a Service in the route's namespace, the first path that leads to it.
     paths: dict[str, str]
 
 
 def _listeners(gateway: Json) -> list[_Listener]:
-    """Returns the listeners that a browser can use, those with TLS first. That takes an address."""
+    """Returns a Gateway's HTTP and HTTPS listeners, HTTPS first. A Gateway without an address has none."""
     found = []
     for address in (str(each["value"]) for each in gateway.get("status", {}).get("addresses", ())[:1]):
         for each in gateway["spec"]["listeners"]:
@@ -63,7 +72,9 @@ def _routed(namespace: str, route: Json) -> _Routed:
             parents.append(_Parent(gateway, str(ref.get("sectionName", "")), int(ref.get("port", 0))))
     for rule in route["spec"].get("rules", ()):
         for path in [match.get("path", {}) for match in rule.get("matches", ())] or [{}]:
-            for backend in rule.get("backendRefs", ()) if path.get("type") != "RegularExpression" else ():
+            if path.get("type") == "RegularExpression":
+                continue
+            for backend in rule.get("backendRefs", ()):
                 is_service = not backend.get("group") and backend.get("kind", "Service") == "Service"
                 if is_service and backend.get("namespace", namespace) == namespace:
                     paths.setdefault(str(backend["name"]), str(path.get("value", "/")))
@@ -71,7 +82,7 @@ def _routed(namespace: str, route: Json) -> _Routed:
 
 
 class GatewayRoutes:
-    """An index of Gateways and HTTPRoutes, from which an application's card gets its URLs.
+    """An index of Gateways and HTTPRoutes.
 
     It calls `changed` with the namespace whose URLs may have changed, or with "" for all.
     """
@@ -81,10 +92,11 @@ class GatewayRoutes:
         self._changed = changed
         self.synced = asyncio.Event()
         self._gateways: dict[Key, list[_Listener]] = {}
+        # By namespace, then name.
         self._routes: dict[str, dict[str, _Routed]] = {}
 
     async def run(self) -> None:
-        """Follows the objects until it is cancelled."""
+        """Watches Gateways and HTTPRoutes until it is cancelled."""
         await run_with_caches(self._objects, (GATEWAY, HTTP_ROUTE), "routes", self._follow)
 
     async def _follow(self, caches: Mapping[str, Informer]) -> None:
@@ -96,6 +108,7 @@ class GatewayRoutes:
         for kind, cache in caches.items():
             await cache.subscribe_in_slices(self._gateway_changed if kind == GATEWAY else self._route_changed)
         self.synced.set()
+        # Keeps the subscriptions until this task is cancelled.
         await asyncio.Event().wait()
 
     def _gateway_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:

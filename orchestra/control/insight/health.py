@@ -1,4 +1,14 @@
-"""Judges how a pod, an application, a node or a volume is doing. Pure."""
+"""Evaluates the health of pods, workloads, nodes and volume claims, without I/O.
+
+The dashboard's overview and the explanations of `orchestra why` use the results. The states are:
+
+    WELL      as desired
+    BUSY      making progress: starting, rolling out, or being copied
+    BAD       needs attention
+    IDLE      intentionally inactive: completed, scaled to zero, or cordoned
+    LEAVING   being deleted
+    FAILED    a failed pod, which is kept for its logs
+"""
 
 import sys
 from collections.abc import Mapping, Sequence
@@ -21,27 +31,28 @@ from orchestra.objects.workloads.scale_to_zero import waking_replicas
 from orchestra.pb import apps, batch, core, storage
 from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL, State
 
-# A pod that is not ready after this long needs somebody, although nothing has failed.
+# A pod that is still not ready after this long is BAD, even if nothing has failed.
 PATIENCE_NS: Final = 120 * NS_PER_SECOND
-# The same for a pod whose volume cannot be mounted. A chart's ConfigMap may come just after its pod.
+# The same for a pod whose volume cannot be mounted. A Helm chart's ConfigMap may be created just after its
+# pod.
 MOUNT_PATIENCE_NS: Final = 10 * NS_PER_SECOND
-# A container that keeps crashing is ready for moments. Its pod is well once it has run for this long.
+# A container that keeps crashing is briefly ready. Its pod is WELL only this long after the last restart.
 STEADY_NS: Final = 60 * NS_PER_SECOND
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
 _PRESSURES: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 
 
 class Verdict(NamedTuple):
-    """A state, and a few words for it."""
+    """An object's state, and a short text for it, such as "3 of 4 ready"."""
 
     state: State.ValueType
     status: str
-    # The time at which the verdict changes although the object does not, or 0.
+    # The wall time at which the result changes even if the object does not, or 0.
     due_ns: int = 0
 
 
 def of_pod(pod: core.Pod, now_ns: int) -> Verdict:
-    """Judges a pod. Its status is that of `get pods`, unless that would hide a fault."""
+    """Evaluates a pod. The status is the one that `get pods` shows, unless that would hide a problem."""
     status, _, restarts, restarted_ns = summary_of(pod)
     status = sys.intern(status)
     phase = pod.status.phase
@@ -59,6 +70,7 @@ def of_pod(pod: core.Pod, now_ns: int) -> Verdict:
         return Verdict(BUSY, status)
     if not pod.spec.nodeName and unscheduled_message(pod):
         return Verdict(BAD, "Unschedulable")
+    # A status such as "Init:1/2" shows normal progress.
     if status not in _STARTING and not status.removeprefix("Init:")[:1].isdecimal():
         return Verdict(BAD, status)
     due_ns = unready_since_ns(pod) + (MOUNT_PATIENCE_NS if _cannot_mount(pod) else PATIENCE_NS)
@@ -72,13 +84,13 @@ def _cannot_mount(pod: core.Pod) -> bool:
 
 
 def unready_since_ns(pod: core.Pod) -> int:
-    """Returns since when a pod that is not ready has been so."""
+    """Returns when a pod that is not ready was last ready, or else when it was created."""
     changes = (time_ns(each.lastTransitionTime) for each in pod.status.conditions if each.type == "Ready")
     return max(time_ns(pod.metadata.creationTimestamp), *changes, 0)
 
 
 def of_workload(obj: WorkloadOrCronJob, pods: Mapping[int, int], made: Sequence[batch.Job] = ()) -> Verdict:
-    """Judges a workload. `pods` counts its pods by their states, and `made` has a CronJob's Jobs."""
+    """Evaluates a workload. `pods` counts its pods by state, and `child_jobs` are a CronJob's Jobs."""
     kind = kind_of(obj)
     if obj.metadata.HasField("deletionTimestamp"):
         return Verdict(LEAVING, "Being deleted")
@@ -108,7 +120,7 @@ def of_workload(obj: WorkloadOrCronJob, pods: Mapping[int, int], made: Sequence[
 
 
 def updated_pods(obj: ObjectWithStatus) -> int | None:
-    """Returns how many pods have the workload's present template, or None if no pod has another."""
+    """Returns how many pods have the workload's current template, or None if no pod has an older one."""
     kind = kind_of(obj)
     status = obj.status
     if kind is kinds.DAEMON_SET:
@@ -123,12 +135,10 @@ def updated_pods(obj: ObjectWithStatus) -> int | None:
 
 
 def refusal_of(obj: ObjectWithStatus) -> str:
-    """Returns the message of a condition by which a workload's controller has given up or is refused."""
+    """Returns the message of a ReplicaFailure or an exceeded progress deadline, or "" if there is neither."""
     for each in obj.status.conditions:
-        if (each.type, each.status) == (
-            "ReplicaFailure",
-            "True",
-        ) or each.reason == "ProgressDeadlineExceeded":
+        has_replica_failure = each.type == "ReplicaFailure" and each.status == "True"
+        if has_replica_failure or each.reason == "ProgressDeadlineExceeded":
             return str(each.message or each.reason)
     return ""
 
@@ -141,11 +151,13 @@ def _of_job(job: batch.Job, pods: Mapping[int, int]) -> Verdict:
     if job.spec.suspend:
         return Verdict(IDLE, "Suspended")
     done = f"{job.status.succeeded} of {job.spec.completions or 1} done"
-    return Verdict(BAD if pods.get(BAD) else WELL if pods.get(WELL) else BUSY, done)
+    if pods.get(BAD):
+        return Verdict(BAD, done)
+    return Verdict(WELL if pods.get(WELL) else BUSY, done)
 
 
 def last_ended(made: Sequence[batch.Job]) -> batch.Job | None:
-    """Returns the newest of a CronJob's Jobs that has ended."""
+    """Returns the newest of a CronJob's Jobs that has finished, or None."""
     ended = (each for each in made if jobs.finished_condition(each) is not None)
     return max(ended, key=lambda job: time_ns(job.metadata.creationTimestamp), default=None)
 
@@ -166,14 +178,14 @@ def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], made: Sequenc
 
 
 def of_pods(pods: Mapping[int, int]) -> Verdict:
-    """Judges the pods of a controller that is no built-in workload, by the counts of their states."""
+    """Evaluates a set of pods that has no built-in workload, from their counts by state."""
     state = next((each for each in (BAD, BUSY, WELL, LEAVING) if pods.get(each)), IDLE)
     running = sum(pods.get(each, 0) for each in (BAD, BUSY, WELL))
     return Verdict(state, f"{pods.get(WELL, 0)} of {running} ready" if running else "No pod runs")
 
 
 def of_node(node: core.Node) -> Verdict:
-    """Judges a node."""
+    """Evaluates a node."""
     if not is_ready(node):
         return Verdict(BAD, "Not ready")
     for each in node.status.conditions:
@@ -183,7 +195,10 @@ def of_node(node: core.Node) -> Verdict:
 
 
 def copies_of(volume: storage.PersistentVolume) -> Copies:
-    """Returns a volume's record of copies. A damaged one is empty here, and a finding of the doctor."""
+    """Returns the record of a volume's replica and snapshots.
+
+    A corrupt record counts as empty here. `orchestra doctor` reports it.
+    """
     try:
         return read_copies(volume)
     except BadRequest:
@@ -191,7 +206,7 @@ def copies_of(volume: storage.PersistentVolume) -> Copies:
 
 
 def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVolume | None) -> Verdict:
-    """Judges a claim, with the volume that is bound to it."""
+    """Evaluates a PersistentVolumeClaim, together with the volume that is bound to it."""
     phase = claim.status.phase
     if claim.metadata.HasField("deletionTimestamp"):
         return Verdict(LEAVING, "Being deleted")
@@ -199,6 +214,8 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return Verdict(BAD if phase == "Lost" else IDLE, phase or "Pending")
     if any(volume_findings([volume])):
         return Verdict(BAD, "At risk")
-    if volumes.node_of(volume) and (task := copies_of(volume).task) is not None:
+    # The copy, move or restore that is in progress.
+    task = copies_of(volume).task if volumes.node_of(volume) else None
+    if task is not None:
         return Verdict(BUSY, title(task).capitalize())
     return Verdict(WELL, phase)

@@ -1,4 +1,14 @@
-"""One caller's overview: its window on the board, as far as its rights go, sent as changes."""
+"""Serves one call of Insight.Overview, the stream behind the dashboard's front page and `orchestra doctor`.
+
+The publisher (`publisher.py`) has the cluster's state for all callers. This module filters that state by the
+caller's permissions and request, and sends the differences from what the caller has already received.
+
+The overview has a summary and three lists: nodes, applications (top-level workloads, or pods without one),
+and volume claims. A "card" describes one item of a list, and a "window" is the requested page of a list. A
+"site" is an Ingress, a Gateway, a route or a Service. A "finding" is a problem that `orchestra doctor`
+reports. The state BAD means that an object needs attention, and BUSY that it is making progress or has a
+warning.
+"""
 
 import time
 from collections import Counter
@@ -29,7 +39,9 @@ WINDOW_MAX: Final = 200
 PROBLEMS_DEFAULT: Final = 20
 PROBLEMS_MAX: Final = 200
 _SEARCH_CHARS_MAX: Final = 253
+# By default, the summary names at most this many problems each of nodes, applications and volumes.
 _NAMED_MAX: Final = 6
+# The kinds that the lists are built from.
 _SHOWN: Final[tuple[Kind, ...]] = (
     kinds.NODE,
     kinds.POD,
@@ -39,13 +51,13 @@ _SHOWN: Final[tuple[Kind, ...]] = (
     kinds.PERSISTENT_VOLUME,
     *WORKLOADS,
 )
-# The group and the resource of each kind that a problem of a site can be about.
+# The (API group, resource) of each kind of site.
 _SITES: Final = {
     kinds.SERVICE.kind: (kinds.SERVICE.group, kinds.SERVICE.plural),
     kinds.INGRESS.kind: (kinds.INGRESS.group, kinds.INGRESS.plural),
     **{kind: (GATEWAYS, f"{kind.lower()}s") for kind in ("Gateway", "HTTPRoute", "GRPCRoute")},
 }
-# Further kinds that the text of such a problem may tell of.
+# Further kinds whose contents may appear in the text of a site's problem.
 _CAUSES: Final[tuple[Kind, ...]] = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
 
 
@@ -62,7 +74,7 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
     listed: set[Kind] = {kind for kind in _SHOWN if await rights.lists(kind, namespace)}
     sees_all_pods = await rights.lists(kinds.POD)
     sees_masters = await rights.has(MEMBERS)
-    # Most clusters have no Gateways, so the summary does not name them among what is hidden.
+    # Taken before Gateways are checked. Most clusters have none, so the summary does not list them as hidden.
     hidden = rights.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
     sees_gateways = all([await rights.has(each) for each in routing])
@@ -78,7 +90,9 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
         async for _ in states:
             began = time.thread_time()
             update = viewer.update()
-            board.spent_seconds += (time.thread_time() - began) * viewer.has_begun
+            # The first update is large, and is not charged to the publisher's CPU budget.
+            if viewer.has_begun:
+                board.spent_seconds += time.thread_time() - began
             viewer.has_begun = True
             if update.ListFields():
                 update.now = board.now
@@ -88,7 +102,7 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
 
 
 class _Section:
-    """One list of an overview: what matches, and what its caller has been sent."""
+    """One of the overview's three lists, and what the caller has been sent of it."""
 
     def __init__(
         self, window: pb.Window, matches: Callable[[Name], bool], fill: cards.Fill, hidden: Iterable[str]
@@ -98,13 +112,17 @@ class _Section:
         self._fill = fill
         # The fields of a card that the caller may not see.
         self._hidden: list[Any] = list(hidden)
+        # The version of the index's list from which `names` was computed.
         self._version = -1
+        # The listing that was last sent.
         self._listing: pb.Listing | None = None
+        # The items in the window.
         self.names: list[Name] = []
+        # The cards that were last sent, before their hidden fields were cleared.
         self._sent: dict[Name, pb.Card] = {}
 
     def update(self, board: Board, groups: Groups, update: pb.OverviewUpdate, listing: pb.Listing) -> None:
-        """Adds the changed cards to `update`, and fills `listing` if the window has others now."""
+        """Adds the changed cards to `update`, and fills `listing` if the window or the total changed."""
         if self._version != groups.version:
             self._version = groups.version
             window = self._window
@@ -126,9 +144,12 @@ class _Section:
 
 
 class _Viewer:
-    """Makes the updates of one overview. `listed` has the kinds that its caller may list in the namespace.
+    """Builds the updates of one overview stream.
 
-    `granted` has the group and the resource of all that it may list there and that problems of sites name.
+    listed: the kinds that the caller may list in the namespace.
+    hidden: the resources that the caller may not list, for the summary.
+    granted: the (API group, resource) pairs that the caller may list in the namespace, among those that the
+        problems of sites can mention.
     """
 
     def __init__(
@@ -150,9 +171,11 @@ class _Viewer:
         self._hidden = hidden
         self.has_begun = False
         self._summary: pb.Summary | None = None
+        # The publisher's count of usage refreshes when the nodes' usage was last sent.
         self._beat = -1
         self._granted = granted
         self._problems_max = request.problems
+        # Everything that the summary depends on. Viewers with the same key share one summary.
         self._view = (
             namespace,
             frozenset(listed),
@@ -166,20 +189,26 @@ class _Viewer:
 
         def is_listed(kind: Kind) -> Callable[[Name], bool]:
             is_seen = kind in listed and only is None
-            scope = namespace * kind.namespaced
+            scope = namespace if kind.namespaced else ""
             return lambda name: is_seen and search in name.name and scope in ("", name.namespace)
 
         def is_application(name: Name) -> bool:
             return search in name.name and only in (None, name) and self._sees_application(name)
 
-        pods = ("pods", "pod_count", "requested") * (not sees_all_pods)
-        addresses = ("addresses",) * (not listed.issuperset((kinds.SERVICE, kinds.INGRESS)))
-        addresses += ("gateway_urls",) * (not sees_gateways or kinds.SERVICE not in listed)
-        copies = ("node", "copies") * (kinds.PERSISTENT_VOLUME not in listed)
-        self._nodes = _Section(request.nodes, is_listed(kinds.NODE), cards.fill_node, pods)
-        self._applications = _Section(request.applications, is_application, cards.fill_application, addresses)
+        # The fields of cards that the caller lacks the permissions for.
+        hidden_of_nodes = () if sees_all_pods else ("pods", "pod_count", "requested")
+        hidden_of_applications = []
+        if not listed.issuperset((kinds.SERVICE, kinds.INGRESS)):
+            hidden_of_applications.append("addresses")
+        if not sees_gateways or kinds.SERVICE not in listed:
+            hidden_of_applications.append("gateway_urls")
+        hidden_of_claims = () if kinds.PERSISTENT_VOLUME in listed else ("node", "copies")
+        self._nodes = _Section(request.nodes, is_listed(kinds.NODE), cards.fill_node, hidden_of_nodes)
+        self._applications = _Section(
+            request.applications, is_application, cards.fill_application, hidden_of_applications
+        )
         self._claims = _Section(
-            request.volumes, is_listed(kinds.PERSISTENT_VOLUME_CLAIM), cards.fill_claim, copies
+            request.volumes, is_listed(kinds.PERSISTENT_VOLUME_CLAIM), cards.fill_claim, hidden_of_claims
         )
 
     def _sees_kind(self, kind: str, group: str) -> bool:
@@ -216,11 +245,18 @@ class _Viewer:
         census = self._board.census
         summary = pb.Summary(hidden=self._hidden)
         if kinds.NODE in self._listed:
-            summary.nodes.update(_by_state((key[2], n) for key, n in census.nodes.counts.get("", {}).items()))
+            counts = census.nodes.counts.get("", {}).items()
+            summary.nodes.update(_by_state((state, count) for (_, _, state), count in counts))
         if kinds.POD in self._listed:
             summary.pods.update(_by_state(census.pod_counts.get(self._namespace, Counter()).items()))
             counts = census.applications.counts.get(self._namespace, {}).items()
-            summary.applications.update(_by_state((it[2], n) for it, n in counts if self._sees_kind(*it[:2])))
+            summary.applications.update(
+                _by_state(
+                    (state, count)
+                    for (kind, api_group, state), count in counts
+                    if self._sees_kind(kind, api_group)
+                )
+            )
         if self._sees_masters:
             summary.masters.extend(board.masters)
             if board.backup_time is not None:
@@ -234,6 +270,8 @@ class _Viewer:
         return summary
 
     def _site_problem(self, site: "SiteProblem") -> pb.Problem:
+        """Converts a site's problem, without the details that the caller may not read."""
+
         def is_granted(need: Attributes) -> bool:
             return (need.group, need.resource) in self._granted and self._namespace in ("", need.namespace)
 
@@ -249,7 +287,7 @@ class _Viewer:
             yield from (_problem(each, is_bad=is_bad) for each in board.master_findings)
         if kinds.NODE in self._listed:
             yield from self._named(census.nodes, lambda name: True, _NAMED_MAX)
-            # Nodes that are not ready have just been named, and their explanations have the remedy.
+            # Nodes that are not ready were listed just above, and their explanations include the remedy.
             yield from (
                 _problem(it) for it in board.machines.of_nodes if not it.problem.endswith(" not ready")
             )
@@ -258,7 +296,7 @@ class _Viewer:
             yield from (_problem(each, is_bad=True) for each in board.machines.of_volumes[:_NAMED_MAX])
 
     def _named(self, groups: Groups, is_seen: Callable[[Name], bool], limit: int) -> Iterator[pb.Problem]:
-        """Yields a problem for each of the first groups that are BAD."""
+        """Yields a problem for each of the first BAD entries. Those come first in the list's order."""
         bad = (name for _, _, name in takewhile(lambda rank: not rank[0], groups.order))
         for name in islice(filter(is_seen, bad), limit):
             group = groups.by_name[name]
@@ -271,6 +309,7 @@ class _Viewer:
 
 
 def _by_state(counts: Iterable[tuple[int, int]]) -> Mapping[str, int]:
+    """Sums (state, count) pairs by the state's name, and drops zeros."""
     total: Counter[str] = Counter()
     for state, count in counts:
         total[pb.State.Name(cast("Any", state))] += count

@@ -1,4 +1,7 @@
-"""Finds what the caller of the current call may see of an answer."""
+"""Checks the RBAC permissions of the current caller of the Insight service (the dashboard, `orchestra why`).
+
+The service reads the leader's informers directly, so it must itself leave out what the caller may not list.
+"""
 
 from typing import Final
 
@@ -6,18 +9,19 @@ from orchestra.objects.kinds import Kind
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes
 
+# The permission to list the masters, which are the members of the Raft group.
 MEMBERS: Final = Attributes("list", ORCHESTRA_GROUP, "members")
 
 
 def listing(kind: Kind, namespace: str = "") -> Attributes:
-    """Returns the right to list a kind."""
+    """Returns the attributes of a request to list a kind."""
     return Attributes("list", kind.group, kind.plural, namespace if kind.namespaced else "")
 
 
 class Rights:
-    """Asks for each right once, and remembers the resources for which the answer was no.
+    """Checks permissions for one call, and caches each answer.
 
-    With `is_stream`, the master ends the call when the caller loses a right that the call has used.
+    With `is_stream`, the master ends the call if the caller loses a permission that was granted here.
     """
 
     def __init__(self, *, is_stream: bool = False) -> None:
@@ -26,7 +30,7 @@ class Rights:
         self._answers: dict[Attributes, bool] = {}
 
     async def has(self, asked: Attributes) -> bool:
-        """Whether the caller has a right."""
+        """Whether the caller has a permission."""
         if (answer := self._answers.get(asked)) is None:
             answer = self._answers[asked] = await self._caller.may(asked)
             if answer and self._is_stream:
@@ -39,6 +43,6 @@ class Rights:
 
     @property
     def hidden(self) -> list[str]:
-        """The resources that the caller may read nowhere that was asked."""
+        """The resources that were checked, and for which every check was denied."""
         seen = {asked.resource for asked, answer in self._answers.items() if answer}
         return sorted({asked.resource for asked in self._answers} - seen)

@@ -1,4 +1,13 @@
-"""Board: what all overviews share. It runs while somebody looks, and publishes each change of the cluster."""
+"""Maintains the state that all streams of the dashboard's overview share, and wakes them after each change.
+
+The publisher runs on the leading master, and does work only while the overview has viewers. It owns the
+ClusterIndex (the health of pods, workloads, nodes and claims), and adds the masters, the nodes' resource
+usage, the "findings" (problems that `orchestra doctor` reports), and the problems of "sites" (Ingresses,
+Gateways, routes and Services). Each stream in `overview.py` iterates over `states`, and reads the publisher's
+attributes.
+
+"Machines" here means Nodes and PersistentVolumes. The "hub" holds the sessions of the nodes' agents.
+"""
 
 import asyncio
 import contextlib
@@ -29,26 +38,27 @@ from orchestra.store.objects import ObjectStore
 if TYPE_CHECKING:
     from orchestra.control.insight.route_checks.monitor import SiteMonitor, SiteProblem
 
+# How often the nodes' resource usage is published.
 LOADS_SECONDS: Final = 5.0
-# What no cache tells of, such as a master that has stopped, is looked at this often.
+# The polling interval for state that no informer reports, such as a master that has stopped.
 _TICK_SECONDS: Final = 1.0
-# Changes that come closer together are published together.
+# The shortest pause between two publications, and the longest that throttling adds.
 _APART_SECONDS: Final = 0.04
 _APART_SECONDS_MAX: Final = 2.0
-# After work of some length the board rests for this many times as long, which bounds its share of a core.
+# Each second of CPU time is paid for by this many seconds of waiting, which bounds the overview's CPU share.
 _REST: Final = 20
-# So much rest may be taken in advance, which lets a short burst of work delay nothing.
+# Up to this much idle time counts as waiting done in advance, so that a short burst of work delays nothing.
 _BURST_SECONDS: Final = 5.0
-# A page that is loaded again finds the census still there.
+# The index is kept for this long after the last viewer has left, so that reloading the page is cheap.
 _LINGER_SECONDS: Final = 60.0
-# The findings about more machines than this are made in a thread.
+# With more Nodes and PersistentVolumes than this, their findings are computed in a thread.
 _FEW_MACHINES: Final = 200
 _MACHINES: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
 
 
 @dataclass(frozen=True, slots=True)
 class Machines:
-    """What the doctor finds in nodes and volumes, and the room of the nodes that are ready."""
+    """The findings for nodes and volumes, and the total allocatable resources of the ready nodes."""
 
     of_nodes: Sequence[Finding] = ()
     of_volumes: Sequence[Finding] = ()
@@ -56,16 +66,16 @@ class Machines:
 
 
 def _examined(nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]) -> Machines:
-    rooms = [allocatable_of(node) for node in nodes if is_ready(node)]
+    amounts = [allocatable_of(node) for node in nodes if is_ready(node)]
     total = {
-        field: sum(getattr(room, field) for room in rooms) for field in ("cores", "memory_bytes", "pods")
+        field: sum(getattr(each, field) for each in amounts) for field in ("cores", "memory_bytes", "pods")
     }
     by_name = sorted(nodes, key=lambda node: node.metadata.name)
     return Machines(list(node_findings(by_name)), list(volume_findings(volumes)), pb.Amounts(**total))
 
 
 class Board:
-    """One for each term of a leader. Give `run` to a supervisor."""
+    """There is one for each term of leadership. Start `run` under a supervisor."""
 
     def __init__(self, sources: Sources, masters: Masters, objects: ObjectStore) -> None:
         self._objects = objects
@@ -78,34 +88,40 @@ class Board:
         self.machines = Machines()
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
+        # When the last scheduled backup was taken: 0 before the first, and None if none are scheduled.
         self.backup_time: int | None = None
-        # The time of the state, and what all nodes use. That is renewed with each beat, every LOADS_SECONDS.
+        # The wall time of the last publication, in seconds.
         self.now = 0.0
+        # The total usage of all nodes, and the number of times that it was refreshed, once in LOADS_SECONDS.
         self.used = pb.Amounts()
         self.beats = 0
-        # The summaries of this state, which overviews with the same namespace and rights share.
+        # A cache of the current state's summaries, which streams with the same request and permissions share.
         self.summaries: dict[object, pb.Summary] = {}
-        # Overviews add the processor time that they take, so that the board rests for theirs too.
+        # The CPU time since the last throttling. Streams add their own time, so that it is paid for too.
         self.spent_seconds = 0.0
+        # The event loop's time by which the CPU time so far is paid for.
         self._rested_at = -_BURST_SECONDS
         self._viewers = 0
         self._is_wanted = asyncio.Event()
-        # It is done once the state has changed. Its result says whether the board still runs.
+        # Completes at the next publication. Its result is False if the publisher has stopped.
         self._next: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        self._is_current = self._has_ended = False
+        # Whether the current index has been filled and published at least once.
+        self._is_current = False
+        self._has_ended = False
+        # The index's `machines_version` from which `machines` was computed.
         self._examined = -1
 
     async def states(self) -> AsyncGenerator[None, None]:
-        """Yields when the state is first known, and after each change. Raises: Unavailable at the end."""
+        """Yields once the state is known, and after each change. Raises: Unavailable when the term ends."""
         self._viewers += 1
         self._is_wanted.set()
         try:
-            # The first state is made after the call has begun, so that a caller finds its own writes.
+            # The first state is computed after the call has begun, so that a caller sees its own writes.
             await (await self._site_monitor()).catch_up()
             self.census.changed.set()
             awaited = self._next
             while not self._has_ended and await asyncio.shield(awaited):
-                # A change that comes while the reader is busy completes this one.
+                # Taken before the yield, so that a publication during the yield is not missed.
                 awaited = self._next
                 if self._is_current:
                     yield
@@ -114,7 +130,7 @@ class Board:
         raise Unavailable("this master leads no more; retry", retry_after_ms=100)
 
     async def run(self) -> None:
-        """Keeps a census whenever somebody looks, until it is cancelled."""
+        """Maintains the index whenever there are viewers, until it is cancelled."""
         self._has_ended = False
         try:
             while True:
@@ -150,10 +166,11 @@ class Board:
 
     @property
     def site_problems(self) -> "Mapping[str, Sequence[SiteProblem]]":
-        """The problems of Ingresses, routes and Services by namespace. The entry "" has all."""
+        """The problems of Ingresses, routes and Services by namespace. The namespace "" has all."""
         return {} if self._sites is None else self._sites.problems
 
     def _forget(self) -> None:
+        """Drops the index and the site monitor, to free their memory."""
         self._sites = None
         self.census.clear()
         self.census = Census(self._hub.informers, self._clock)
@@ -165,25 +182,30 @@ class Board:
         self._next = asyncio.get_running_loop().create_future()
 
     async def _publish_changes(self) -> None:
+        """Publishes the state after each change. Returns when there has been no viewer for a while."""
         loop = asyncio.get_running_loop()
         wanted_at = loop.time()
         ticked_at = -_TICK_SECONDS
-        beat_at = -LOADS_SECONDS
+        usage_refreshed_at = -LOADS_SECONDS
         published: tuple[object, ...] = ()
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
             wanted_at = loop.time() if self._viewers else wanted_at
             began = time.thread_time()
             has_changed = await self.census.settle()
-            # The first pass is long, and no reason to rest.
-            self.spent_seconds += (time.thread_time() - began) * self._is_current
+            # The first pass is long, and is not charged to the CPU budget.
+            if self._is_current:
+                self.spent_seconds += time.thread_time() - began
             if not (self._is_current and self._has_many_machines):
                 await self._examine()
             if loop.time() >= ticked_at + _TICK_SECONDS:
                 ticked_at = loop.time()
                 await self._look_at_masters()
-            if is_beat := loop.time() >= beat_at + LOADS_SECONDS:
-                beat_at, self.beats, self.used = loop.time(), self.beats + 1, self._used_by_all()
-            if has_changed or is_beat or published != self._beside_the_census:
+            is_usage_due = loop.time() >= usage_refreshed_at + LOADS_SECONDS
+            if is_usage_due:
+                usage_refreshed_at = loop.time()
+                self.beats += 1
+                self.used = self._used_by_all()
+            if has_changed or is_usage_due or published != self._beside_the_census:
                 self._is_current = True
                 self.summaries = {}
                 published = self._beside_the_census
@@ -195,11 +217,11 @@ class Board:
                     await self.census.changed.wait()
 
     async def _rest(self) -> None:
-        """Waits between two states: briefly, unless the overviews keep taking more than their share."""
+        """Waits between two publications: briefly, or longer if the overview has used too much CPU time."""
         await asyncio.sleep(_APART_SECONDS)
         now = asyncio.get_running_loop().time()
-        earned = max(self._rested_at, now - _BURST_SECONDS) + self.spent_seconds * _REST
-        self._rested_at = min(earned, now + _APART_SECONDS_MAX)
+        paid_at = max(self._rested_at, now - _BURST_SECONDS) + self.spent_seconds * _REST
+        self._rested_at = min(paid_at, now + _APART_SECONDS_MAX)
         self.spent_seconds = 0.0
         await asyncio.sleep(self._rested_at - now)
 
@@ -212,8 +234,9 @@ class Board:
         return sum(len(self._hub.informers.of(kind)) for kind in _MACHINES) > _FEW_MACHINES
 
     async def _examine(self) -> None:
-        """Renews the findings about machines, if those have changed."""
-        if self._examined != (version := self.census.machines_version):
+        """Recomputes the findings for nodes and volumes, if any of them has changed."""
+        version = self.census.machines_version
+        if self._examined != version:
             nodes = self._hub.informers.of(kinds.NODE).list()
             volumes = self._hub.informers.of(kinds.PERSISTENT_VOLUME).list()
             self.machines = await compute_in_thread_if(
@@ -222,7 +245,7 @@ class Board:
             self._examined = version
 
     async def _examine_many(self) -> None:
-        """Examines a large cluster beside the publishing, which it would hold up for a second or more."""
+        """Recomputes a large cluster's findings in the background, so that publishing need not wait."""
         loop = asyncio.get_running_loop()
         while True:
             began = loop.time()
@@ -243,14 +266,14 @@ class Board:
             self.backup_time = await self._masters.last_backup()
 
     def used_on(self, node: str) -> pb.Amounts | None:
-        """Returns what a node uses by its last heartbeat, or None while it sends none."""
-        beat = self._hub.usage(node)
-        return beat and pb.Amounts(cores=beat.cpu_millis / 1000, memory_bytes=beat.memory_bytes)
+        """Returns a node's usage from its last heartbeat, or None if it sends none."""
+        usage = self._hub.usage(node)
+        return usage and pb.Amounts(cores=usage.cpu_millis / 1000, memory_bytes=usage.memory_bytes)
 
     def _used_by_all(self) -> pb.Amounts:
-        beats = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))
-        cores = sum(it.cpu_millis for it in beats) / 1000
-        memory = sum(it.memory_bytes for it in beats)
+        usages = list(filter(None, map(self._hub.usage, self._hub.informers.of(kinds.NODE).names())))
+        cores = sum(each.cpu_millis for each in usages) / 1000
+        memory = sum(each.memory_bytes for each in usages)
         return pb.Amounts(cores=cores, memory_bytes=memory)
 
 

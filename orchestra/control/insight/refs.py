@@ -1,4 +1,9 @@
-"""Names objects in the answers, and finds the application to which an object belongs. Pure."""
+"""References to objects in the Insight service's answers, and the application to which an object belongs.
+
+The dashboard groups pods into "applications". An application is a top-level workload (a Deployment rather
+than its ReplicaSet, a CronJob rather than its Job), any other controller, or a pod without a controller. The
+module does no I/O.
+"""
 
 from collections.abc import Callable
 from typing import Final, NamedTuple
@@ -12,10 +17,10 @@ from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
-# The static pods of one name on all nodes are one application, of this kind.
+# A pseudo kind. The static pods that have the same name on different nodes form one application of this kind.
 STATIC_PODS: Final = "StaticPods"
 WORKLOAD_NAMED: Final = {(kind.group, kind.kind): kind for kind in WORKLOADS}
-# The workloads that another one makes, each with the kind of that one.
+# The kinds of workloads that another workload creates, each with the kind of that parent.
 _MAKERS: Final = {kinds.REPLICA_SET: kinds.DEPLOYMENT, kinds.JOB: kinds.CRON_JOB}
 
 # Returns a cached object by its kind, namespace and name, or None.
@@ -23,7 +28,7 @@ Find = Callable[[Kind, str, str], ApiObject | None]
 
 
 class Name(NamedTuple):
-    """A Ref that can be a key. Its order is that in which people look for things."""
+    """A hashable form of the message `pb.Ref`. It sorts by namespace and name, and only then by kind."""
 
     namespace: str
     name: str
@@ -45,17 +50,17 @@ class Name(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The key of the object's card."""
+        """A string that identifies the object's card (its summary) in the dashboard."""
         return f"{self.kind}.{self.group}/{self.namespace}/{self.name}"
 
     @property
     def workload(self) -> Kind[WorkloadOrCronJob] | None:
-        """The kind, if it is a built-in workload."""
+        """The kind if it is a built-in workload, and otherwise None."""
         return WORKLOAD_NAMED.get((self.group, self.kind))
 
 
 def controller_of(obj: ApiObject) -> Name | None:
-    """Returns the object's controller. A static pod has none, although its node owns it."""
+    """Returns the object's controller, or None. The Node that owns a mirror pod does not count."""
     for each in obj.metadata.ownerReferences:
         if each.controller and each.kind != kinds.NODE.kind:
             return Name(obj.metadata.namespace, each.name, each.kind, each.apiVersion.rpartition("/")[0])
@@ -65,7 +70,10 @@ def controller_of(obj: ApiObject) -> Name | None:
 def application_of(name: Name, find: Find) -> Name:
     """Returns the Deployment of a ReplicaSet and the CronJob of a Job. Any other object stands for itself."""
     kind = name.workload
-    if kind is None or kind not in _MAKERS or (found := find(kind, name.namespace, name.name)) is None:
+    if kind is None or kind not in _MAKERS:
+        return name
+    found = find(kind, name.namespace, name.name)
+    if found is None:
         return name
     return maker_of(found) or name
 
@@ -78,15 +86,15 @@ def application_of_pod(pod: core.Pod, find: Find) -> Name:
         stem = name.name.removesuffix(f"-{pod.spec.nodeName}")
         return name._replace(kind=STATIC_PODS, name=stem) if mirrored_hash(pod) else name
     suffix = f"-{pod.metadata.labels.get(HASH_LABEL)}"
-    is_of_revision = owner.workload is kinds.REPLICA_SET and owner.name.endswith(suffix)
-    if is_of_revision and find(kinds.REPLICA_SET, *owner[:2]) is None:
+    is_of_deployment = owner.workload is kinds.REPLICA_SET and owner.name.endswith(suffix)
+    if is_of_deployment and find(kinds.REPLICA_SET, owner.namespace, owner.name) is None:
         # The pods of a deleted ReplicaSet stay with their Deployment while they stop.
         return owner._replace(kind=kinds.DEPLOYMENT.kind, name=owner.name.removesuffix(suffix))
     return application_of(owner, find)
 
 
 def maker_of(workload: ApiObject) -> Name | None:
-    """Returns the workload that has made this one, if a built-in one has."""
-    maker = _MAKERS.get(kind_of(workload))
+    """Returns the Deployment that controls a ReplicaSet, or the CronJob of a Job. Otherwise None."""
+    parent_kind = _MAKERS.get(kind_of(workload))
     owner = controller_of(workload)
-    return owner if maker is not None and owner is not None and owner.workload is maker else None
+    return owner if parent_kind is not None and owner is not None and owner.workload is parent_kind else None

@@ -1,9 +1,15 @@
-"""Term: all that the leader runs for the service Insight during one term."""
+"""Runs the Insight service on the leading master, for one term of leadership.
+
+The service answers the dashboard, `orchestra why` and `orchestra doctor`: with an overview of the cluster,
+with explanations of problems, and with the history. The history has usage "samples", and "marks" for things
+that have happened. `orchestra/api/requests/insight.py` receives the calls on every master, and forwards them
+here.
+"""
 
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncGenerator
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
@@ -24,18 +30,24 @@ from orchestra.security.auth.model import Attributes, User
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
+    from orchestra.control.insight.why.placement import MetricsService
     from orchestra.control.insight.why.route_chain import SiteChain
 
-# Advice takes a rehearsal of the whole cluster, so a page that asks again gets the same for this long.
+# Scheduling advice needs a simulation of the whole cluster, so it is cached for this long.
 _ADVICE_SECONDS: Final = 20.0
 _ADVICE_KEPT: Final = 64
 
 
 class Term:
-    """`usage` has the methods of the service Metrics."""
+    """The leader's implementation of the Insight service."""
 
     def __init__(
-        self, objects: ObjectStore, sources: Sources, history: History, masters: Masters, usage: Any
+        self,
+        objects: ObjectStore,
+        sources: Sources,
+        history: History,
+        masters: Masters,
+        usage: "MetricsService",
     ) -> None:
         self._objects = objects
         self._sources = sources
@@ -44,10 +56,12 @@ class Term:
         self._usage = usage
         self.board = Board(sources, masters, objects)
         self.marker = Marker(history, objects, self._hub.informers, masters.own_name)
+        # By (caller, pod's uid, scheduler's message): (the event loop's time at which it expires, the
+        # advice).
         self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
 
     async def run(self, interval_seconds: float) -> None:
-        """Runs until it is cancelled. With an interval of 0 no samples are taken."""
+        """Runs until it is cancelled. It samples usage at this interval, or never if the interval is 0."""
         async with Supervisor("insight", rng=self._objects.rng) as supervisor:
             supervisor.start("overview", self.board.run)
             supervisor.start("marks", self.marker.run)
@@ -70,7 +84,7 @@ class Term:
         if not ref.kind or not ref.name:
             raise BadRequest("name an object by its group, kind, namespace and name")
         if kind is None:
-            # Another server may have the kind, or it is not stored.
+            # The kind may belong to an aggregated API server, or may not be stored at all.
             return pb.Explanation()
         namespace = ref.namespace if kind.namespaced else ""
         await CALLER.get().require(Attributes("get", kind.group, kind.plural, namespace, ref.name))
@@ -78,10 +92,11 @@ class Term:
         return await (await self._chain()).explain(obj)
 
     async def why_url(self, url: str) -> pb.Explanation:
-        """Explains the rules for a URL to the current caller. Raises: ApiError."""
+        """Explains to the current caller how requests for a URL are routed. Raises: ApiError."""
         return await (await self._chain()).explain_url(url)
 
     async def _chain(self) -> "SiteChain":
+        # These modules are loaded on first use, in a thread so that the import does not block the event loop.
         module = await import_in_thread("orchestra.control.insight.why.route_chain")
         checks = await import_in_thread("orchestra.control.insight.route_checks.services")
         await checks.wait_for_caches(self._hub.informers)
@@ -94,11 +109,11 @@ class Term:
     async def _advise(self, pod: core.Pod, rights: Rights) -> pb.Step | None:
         key = (CALLER.get().user, pod.metadata.uid, unscheduled_message(pod))
         now = asyncio.get_running_loop().time()
-        known = self._advice.get(key)
-        if known is None or known[0] < now:
+        cached = self._advice.get(key)
+        if cached is None or cached[0] < now:
             placement = await import_in_thread("orchestra.control.insight.why.placement")
-            known = now + _ADVICE_SECONDS, await placement.advise(self._objects, self._usage, rights, pod)
-            self._advice[key] = known
+            cached = now + _ADVICE_SECONDS, await placement.advise(self._objects, self._usage, rights, pod)
+            self._advice[key] = cached
             if len(self._advice) > _ADVICE_KEPT:
                 self._advice.popitem(last=False)
-        return known[1]
+        return cached[1]

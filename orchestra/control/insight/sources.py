@@ -1,7 +1,7 @@
 """The inputs of the Insight service that come from other parts of the leading master.
 
-The master fills these records when it assembles its control plane. The overview, the checks of routes and
-the explanations read them.
+The Insight service answers the dashboard, `orchestra why` and `orchestra doctor`. The master fills these
+records when it assembles its control plane. The overview, the route checks and the explanations read them.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -18,10 +18,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Masters:
-    """What the master that leads knows of the masters."""
+    """The leading master's information about all masters."""
 
     own_name: str
-    # Returns all masters, or none if they keep their data in etcd.
+    # Returns the members of the Raft group, or none if the masters keep their data in an external etcd.
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
     # Returns when the last scheduled backup was taken: 0 before the first, None if none are scheduled.
     last_backup: Callable[[], Awaitable[int | None]] | None = None
@@ -31,7 +31,9 @@ class Masters:
 class Sources:
     """The parts of the control plane that the overview and the explanations read."""
 
+    # Holds the sessions of the nodes' agents, and the leader's informers.
     hub: AgentHub
+    # An index of the pods that each label selector matches.
     selections: PodSelectorIndex
-    # Returns the controllers of routes, or None while the cluster has had no routes.
+    # Returns the state of the Ingress and Gateway controllers, or None if the cluster has had no routes yet.
     edge: "Callable[[], Edge | None]"

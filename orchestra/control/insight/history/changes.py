@@ -1,4 +1,9 @@
-"""Notes who has changed what, at the master that took the write, and has the leader told soon after."""
+"""Records which user has created, changed or deleted which object, for the dashboard's history.
+
+Every API server process runs this admission plugin. After a write has committed, the plugin queues a record.
+A background task turns the records into "marks" (the history's entries), and sends them to the leader in
+batches.
+"""
 
 import asyncio
 import secrets
@@ -22,16 +27,18 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, Operation
 
 log = get_logger("insight")
 
-# Programs write these all the time.
+# Programs write these kinds and subresources constantly, so they are not recorded.
 _ROUTINE: Final = (kinds.EVENT, kinds.LEASE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
 _ROUTINE_PARTS: Final = ("status", "binding")
-# A process tells the leader of this many changes each second, and counts the others.
+# A process records at most this many changes per second, and only counts the rest.
 CHANGES_PER_SECOND: Final = 200
 _APART_SECONDS: Final = 0.5
-# It compares the objects of so many updates at once, and then of so many each second.
+# A token bucket for computing the changed fields of updates: its burst size and its rate.
 _COMPARED_BURST: Final = 32
 _COMPARED_PER_SECOND: Final = 4
+# The fields of larger objects are not compared.
 _COMPARED_BYTES_MAX: Final = 64 << 10
+# While the leader is unreachable, only this many of the newest marks are kept.
 _UNSENT_MAX: Final = 1000
 
 
@@ -47,9 +54,9 @@ class _Change(NamedTuple):
 
 
 class Changes(Plugin):
-    """Sees the writes of callers once they are stored. Give `run` to a supervisor.
+    """Sees the writes of API callers after they are stored. Start `run` under a supervisor.
 
-    `is_secret` says whether the values of a kind's objects must not be repeated.
+    `is_secret` returns whether a kind's field values must be kept out of the history.
     """
 
     needs_caller = True
@@ -58,8 +65,10 @@ class Changes(Plugin):
         self._clock = clock
         self._is_secret = is_secret
         self._noted: list[_Change] = []
+        # The number of changes that were dropped from the current batch because it was full.
         self._uncounted = 0
         self._is_filled = asyncio.Event()
+        # The tokens for comparisons, and the monotonic time at which they were last refilled.
         self._comparisons = float(_COMPARED_BURST)
         self._compared_ns = clock.monotonic_ns()
 
@@ -68,6 +77,7 @@ class Changes(Plugin):
 
     def after_commit(self, request: Request, obj: ApiObject) -> None:
         user = CALLER.get().user
+        # Writes by a node's agent are not recorded.
         if user.node:
             return
         self._is_filled.set()
@@ -94,31 +104,33 @@ class Changes(Plugin):
         earned = (now_ns - self._compared_ns) / NS_PER_SECOND * _COMPARED_PER_SECOND
         self._comparisons = min(_COMPARED_BURST, self._comparisons + earned)
         self._compared_ns = now_ns
-        may = self._comparisons >= 1
-        self._comparisons -= may
-        return may
+        if self._comparisons < 1:
+            return False
+        self._comparisons -= 1
+        return True
 
     async def run(self, tell: Callable[[pb.HistoryPart], Awaitable[object]]) -> None:
-        """Passes the changes to `tell`, which may raise an ApiError, until it is cancelled."""
+        """Passes batches of marks to `send` until it is cancelled. After an ApiError it sends them again."""
         unsent: deque[pb.Mark] = deque(maxlen=_UNSENT_MAX)
         while True:
             if not unsent:
                 await self._is_filled.wait()
             self._is_filled.clear()
-            noted, uncounted, self._noted, self._uncounted = self._noted, self._uncounted, [], 0
-            for change in noted:
+            pending, self._noted = self._noted, []
+            dropped, self._uncounted = self._uncounted, 0
+            for change in pending:
                 await yield_if_due()
                 unsent.append(self._mark_of(change))
-            if uncounted:
-                unsent[
-                    -1
-                ].text = f"Callers made {uncounted} more changes at that moment, which are not listed."
-            del noted
+            if dropped:
+                last = unsent[-1]
+                last.text = f"Callers made {dropped} more changes at that moment, which are not listed."
+            # Frees the compared objects while this task waits.
+            del pending
             try:
                 await tell(pb.HistoryPart(marks=unsent))
                 unsent.clear()
             except ApiError as error:
-                log.debug("cannot tell the leader of changes now", why=error)
+                log.debug("cannot send changes to the leader now", why=error)
             await asyncio.sleep(_APART_SECONDS)
 
     def _mark_of(self, change: _Change) -> pb.Mark:

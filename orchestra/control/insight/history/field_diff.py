@@ -1,4 +1,7 @@
-"""Says which fields a write has changed, in a few short lines. Pure."""
+"""Lists the fields that an update has changed, in a few short lines for the dashboard's history.
+
+`changes.py` calls it with the JSON form of the old and the new object.
+"""
 
 import json
 from collections.abc import Iterator
@@ -10,7 +13,7 @@ _VALUE_CHARS_MAX: Final = 80
 _PATH_CHARS_MAX: Final = 160
 _DEPTH_MAX: Final = 12
 _ABSENT: Final = object()
-# The masters change these with every write, or they repeat the rest.
+# These fields change with almost every write, or duplicate other fields.
 _NOISE: Final = frozenset(
     (
         "status",
@@ -25,16 +28,19 @@ _NOISE: Final = frozenset(
 def changed_fields(old: dict[str, Any], new: dict[str, Any], *, with_values: bool) -> list[str]:
     """Returns a line for each of the first fields in which two objects differ, as `spec.replicas: 3 → 5`."""
     found = list(islice(_differences("", old, new, 0), FIELDS_MAX + 1))
-    lines = [
-        f"{path[:_PATH_CHARS_MAX]}: {_text(before)} → {_text(after)}"
-        if with_values
-        else path[:_PATH_CHARS_MAX]
-        for path, before, after in found[:FIELDS_MAX]
-    ]
-    return lines + ["and more"] * (len(found) > FIELDS_MAX)
+    lines = []
+    for path, before, after in found[:FIELDS_MAX]:
+        line = path[:_PATH_CHARS_MAX]
+        if with_values:
+            line += f": {_text(before)} → {_text(after)}"
+        lines.append(line)
+    if len(found) > FIELDS_MAX:
+        lines.append("and more")
+    return lines
 
 
 def _differences(path: str, old: Any, new: Any, depth: int) -> Iterator[tuple[str, Any, Any]]:
+    """Yields (path, old value, new value) for each difference at or below `path`."""
     if old == new or path in _NOISE:
         return
     before = _parts(path, old)
@@ -42,6 +48,7 @@ def _differences(path: str, old: Any, new: Any, depth: int) -> Iterator[tuple[st
     if before is None or after is None or depth >= _DEPTH_MAX or not (before or after):
         yield path, old, new
     elif before == after:
+        # The lists have the same items, and differ only in their order.
         yield path, "one order", "another"
     else:
         for part in {**before, **after}:
@@ -49,12 +56,13 @@ def _differences(path: str, old: Any, new: Any, depth: int) -> Iterator[tuple[st
 
 
 def _parts(path: str, value: Any) -> dict[str, Any] | None:
-    """Returns the parts of a map or of a list of named items by their paths, and None for any other value."""
+    """Returns the children of a map, or of a list of items with unique names, by path. Otherwise None."""
     if value is _ABSENT:
         return {}
     if isinstance(value, dict):
         return {f"{path}.{key}".lstrip("."): each for key, each in value.items()}
     if isinstance(value, list) and all(isinstance(each, dict) and "name" in each for each in value):
+        # The name is part of the path already, so it is left out of the item.
         named = {f"{path}[{each['name']}]": {**each, "name": _ABSENT} for each in value}
         if len(named) == len(value) and all(len(each) > 1 for each in value):
             return named
@@ -69,5 +77,6 @@ def _text(value: Any) -> str:
         if isinstance(value, str) and value
         else json.dumps(value, ensure_ascii=False, default=lambda _: "…")
     )
+    # Collapses whitespace, and replaces lone surrogates, which a protobuf string cannot hold.
     text = " ".join(text[: 2 * _VALUE_CHARS_MAX].split()).encode(errors="replace").decode()
     return text if len(text) <= _VALUE_CHARS_MAX else f"{text[: _VALUE_CHARS_MAX - 1]}…"

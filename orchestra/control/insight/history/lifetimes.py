@@ -1,8 +1,9 @@
 """Keeps a deleted namespace's history, and a deleted object's values, out of the history's answers.
 
-The history knows objects by name, and a name can pass to another tenant. So `queries.py` compares each mark
-and each series with the creation of the namespace or the object that has the name now. That needs no purge,
-which a master could miss, and it covers the marks that reach the leader after the deletion.
+The dashboard's history has "marks" (records of events and changes) and "series" of usage samples. It
+identifies objects by name, and a name can pass to another tenant. So `queries.py` compares each mark and each
+series with the creation of the namespace or the object that has the name now. This needs no purge, which a
+master could miss, and it covers the marks that reach the leader after the deletion.
 """
 
 from typing import NamedTuple
@@ -20,7 +21,7 @@ class _Creation(NamedTuple):
 
 
 class Lifetimes:
-    """One for each answer. It reads each namespace once."""
+    """Create one for each query. It reads each namespace from the store only once."""
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
@@ -39,7 +40,7 @@ class Lifetimes:
         return self._namespaces[namespace]
 
     async def is_current(self, mark: pb.Mark) -> bool:
-        """Whether the namespace in which a mark was made still exists. A cluster-scoped mark is current."""
+        """Whether a mark belongs to the namespace that has its name now. Cluster-scoped marks always do."""
         if not mark.subject.namespace:
             return True
         creation = await self._creation(mark.subject.namespace)
@@ -51,7 +52,7 @@ class Lifetimes:
         return mark.time >= creation.time + 1
 
     async def samples(self, series: Series | None, namespace: str, since: float, until: float) -> bytes:
-        """Returns the packed samples of a span of time, without those of an earlier namespace."""
+        """Returns the packed samples of a time span, without those of an earlier namespace of this name."""
         if series is None:
             return b""
         if namespace:
@@ -62,7 +63,7 @@ class Lifetimes:
         return series.between(since, until)
 
     async def drop_deleted_values(self, mark: pb.Mark) -> None:
-        """Leaves only the paths in the fields of a change whose object has been deleted since."""
+        """Strips the values from a mark's `path: old → new` lines, if its object has been deleted since."""
         subject = mark.subject
         if not mark.fields:
             return

@@ -1,4 +1,8 @@
-"""Marks what the leader sees happen: its own term, lost nodes, rollouts and events."""
+"""Adds "marks" to the dashboard's history: records of things that the leading master sees happen.
+
+They are the start of its own term, nodes that are lost or come back, rollouts, and Events. A mark's "subject"
+is the object that it is about, and its "application" is the top-level workload to which that object belongs.
+"""
 
 import asyncio
 from contextlib import ExitStack
@@ -27,14 +31,15 @@ from orchestra.store.objects.encoding import UnreadableObject
 log = get_logger("insight")
 
 _RETRY_SECONDS: Final = 1.0
+# A node that becomes ready this soon after its creation is joining, not recovering.
 _JOINING_SECONDS: Final = 60
-# Marks of their own tell what events with these reasons do.
+# A node's Events with these reasons are skipped, because `_node_changed` records the same.
 _TOLD_OTHERWISE: Final = frozenset(("NodeNotReady", "NodeReady"))
 _NAME_CHARS_MAX: Final = 253
 
 
 def mark_of(event: core.Event, now: float) -> pb.Mark:
-    """Returns the mark for an Event. A time in the future counts as now: a node's clock may be wrong."""
+    """Converts an Event to a mark. A future time counts as now, because a node's clock may be wrong."""
     about = event.involvedObject
     times: tuple[meta.Time | meta.MicroTime, ...] = (
         event.series.lastObservedTime,
@@ -57,14 +62,14 @@ def mark_of(event: core.Event, now: float) -> pb.Mark:
 
 
 class Marker:
-    """One for each term of a leader. Give `run` to a supervisor."""
+    """There is one for each term of leadership. Start `run` under a supervisor."""
 
     def __init__(self, history: History, objects: ObjectStore, informers: Informers, master: str) -> None:
         self._history = history
         self._objects = objects
         self._informers = informers
         self._master = master
-        # When each rollout under way began, by the workload's uid.
+        # When each rollout in progress began, by the workload's uid.
         self._rolling: dict[str, float] = {}
 
     def _now(self) -> float:
@@ -84,16 +89,16 @@ class Marker:
         find = self._informers.find
         if mark.HasField("application"):
             name = Name.in_ref(mark.application)
-        elif (name.group, name.kind) == ("", kinds.POD.kind) and (
-            pod := find(kinds.POD, *name[:2])
-        ) is not None:
-            name = controller_of(pod) or name
+        elif (name.group, name.kind) == ("", kinds.POD.kind):
+            pod = find(kinds.POD, name.namespace, name.name)
+            if pod is not None:
+                name = controller_of(pod) or name
         if (application := application_of(name, find)) != Name.in_ref(mark.subject):
             mark.application.CopyFrom(application.ref)
         self._history.mark(mark)
 
     async def run(self) -> None:
-        """Marks until it is cancelled."""
+        """Records marks until it is cancelled."""
         self._mark(pb.Mark.FAILOVER, None, "Leading", f"Master {self._master} has begun to lead.")
         with ExitStack() as stack:
             stack.callback(self._informers.of(kinds.NODE).subscribe(self._node_changed, replays=False))
@@ -109,7 +114,6 @@ class Marker:
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if old is None or new is None or is_ready(new) == is_ready(old):
             return
-        # A machine that joins is not ready for its first moment.
         is_new = self._now() < time_ns(new.metadata.creationTimestamp) / NS_PER_SECOND + _JOINING_SECONDS
         if not is_ready(new):
             self._mark(pb.Mark.FAILOVER, new, "NodeLost", "The node was lost.")
@@ -147,10 +151,14 @@ class Marker:
                         log.debug("an event cannot be read", why=error)
                         continue
                     is_routine = event.type == "Normal" and event.reason in ROUTINE_REASONS
-                    is_told = event.reason in _TOLD_OTHERWISE and event.involvedObject.kind == kinds.NODE.kind
-                    # Whoever may write events in one namespace must not write into the history of another.
-                    is_at_home = event.metadata.namespace == (event.involvedObject.namespace or "default")
-                    if is_at_home and not is_routine and not is_told:
+                    is_duplicate = (
+                        event.reason in _TOLD_OTHERWISE and event.involvedObject.kind == kinds.NODE.kind
+                    )
+                    # A user who may write Events in one namespace must not write into the history of another.
+                    is_same_namespace = event.metadata.namespace == (
+                        event.involvedObject.namespace or "default"
+                    )
+                    if is_same_namespace and not is_routine and not is_duplicate:
                         mark = mark_of(event, self._now())
                         mark.time = self._now()
                         self.add(mark)

@@ -1,4 +1,10 @@
-"""Answers a caller's question about the past, as far as its rights go."""
+"""Answers a call of Insight.History for the dashboard, with only what the caller has permission to see.
+
+The history has "samples" of resource usage, and "marks": records of Events, changes, rollouts and failovers.
+The "subject" of a query is a pod, a workload, a node, a namespace, or the whole cluster. A mark's
+"application" is the top-level workload to which the mark's own subject belongs. Times are seconds since the
+Unix epoch.
+"""
 
 import math
 from typing import Final
@@ -17,6 +23,7 @@ from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
 
 MARKS_MAX: Final = 500
+# The number of workloads in the list of those with the highest cpu usage.
 _BUSIEST: Final = 10
 _WORKLOADS: Final = {kind.kind: kind for kind in WORKLOADS}
 
@@ -34,26 +41,30 @@ async def look_back(
     namespace = name.name if is_namespace else name.namespace
     response = pb.HistoryResponse(begins=max(history.begins, now - KEPT_SECONDS), now=now)
     subject: Subject = name.kind, name.namespace, name.name
+    # Series are keyed without the API group, so a custom kind must not get those of a built-in kind.
     is_measured = not name.group or name.workload is not None
-    usage = Attributes("list", "metrics.k8s.io", "pods" if namespace else "nodes", namespace)
-    if is_measured and (series := history.shelf.get(subject)) is not None and await rights.has(usage):
+    read_usage = Attributes("list", "metrics.k8s.io", "pods" if namespace else "nodes", namespace)
+    series = history.shelf.get(subject) if is_measured else None
+    if series is not None and await rights.has(read_usage):
         _add_samples(response.samples, await lifetimes.samples(series, namespace, since, until))
-    is_wide = is_namespace or subject == CLUSTER
-    if is_wide and await rights.has(usage._replace(resource="pods")):
+    is_aggregate = is_namespace or subject == CLUSTER
+    if is_aggregate and await rights.has(read_usage._replace(resource="pods")):
         response.busiest.extend(await _busiest(history, lifetimes, namespace, since, until))
     found = []
     for encoded in history.timeline.between(since, until):
         await yield_if_due(for_response=True)
         mark = pb.Mark.FromString(encoded)
         about = Name.in_ref(mark.subject)
-        is_own = name in (about, Name.in_ref(mark.application)) or (
-            is_wide and namespace in ("", about.namespace)
+        is_relevant = name in (about, Name.in_ref(mark.application)) or (
+            is_aggregate and namespace in ("", about.namespace)
         )
-        # A failover may explain what any subject did, but a node's is of no use to another node.
+        # A failover may explain the history of any subject, but the loss of a node is not shown for other
+        # nodes.
         is_context = mark.type == pb.Mark.FAILOVER and (name.kind != kinds.NODE.kind or not about.name)
-        is_allowed = (is_own or is_context) and await _may_see(mark, objects.kinds, rights, namespace)
+        is_allowed = (is_relevant or is_context) and await _may_see(mark, objects.kinds, rights, namespace)
         if is_allowed and await lifetimes.is_current(mark):
             found.append(mark)
+    # If there are too many marks, Events are dropped first.
     kept = sorted(found, key=lambda mark: mark.type == pb.Mark.EVENT)[:MARKS_MAX]
     for mark in kept:
         await yield_if_due(for_response=True)
@@ -64,14 +75,15 @@ async def look_back(
 
 
 async def _may_see(mark: pb.Mark, registry: Registry, rights: Rights, namespace: str) -> bool:
-    """A mark is for those who may list its subject's kind, or events, in the namespace in question."""
+    """Whether the caller may list the kind of a mark's subject, or Events if the mark is an Event."""
     if not mark.HasField("subject"):
+        # The mark is about a change of the leading master.
         return await rights.has(MEMBERS)
     if mark.type == pb.Mark.EVENT:
         return await rights.lists(kinds.EVENT, namespace if mark.subject.namespace else "")
     kind = registry.in_group(mark.subject.group, mark.subject.kind)
     if kind is None:
-        # The kind's definition is gone, and with it the name that roles would use.
+        # The CustomResourceDefinition is gone, so its plural name is unknown. Only a wildcard rule can match.
         return await rights.has(
             Attributes("list", mark.subject.group, "*", mark.subject.namespace and namespace)
         )
@@ -88,24 +100,33 @@ def _add_samples(samples: pb.Samples, packed: bytes) -> None:
     for sample in unpack(packed):
         samples.times.append(sample.time)
         samples.restarts.append(sample.restarts)
-        for column, value in zip(columns, sample[1:5], strict=True):
+        for column, value in zip(columns, sample.measurements, strict=True):
+            # The API uses -1 for a value that was not measured.
             column.append(-1 if math.isnan(value) else value)
 
 
 async def _busiest(
     history: History, lifetimes: Lifetimes, namespace: str, since: float, until: float
 ) -> list[pb.Consumer]:
+    """Returns the workloads with the highest mean cpu usage in a time span."""
     found = []
     for subject in history.shelf.subjects(with_pods=False):
-        kind, its_namespace, name = subject
-        if kind in _WORKLOADS and namespace in ("", its_namespace):
+        kind, workload_namespace, name = subject
+        if kind in _WORKLOADS and namespace in ("", workload_namespace):
             await yield_if_due(for_response=True)
-            packed = await lifetimes.samples(history.shelf.get(subject), its_namespace, since, until)
+            packed = await lifetimes.samples(history.shelf.get(subject), workload_namespace, since, until)
             if samples := list(unpack(packed)):
-                whole = merged(samples)
-                cores, memory = (0.0 if math.isnan(value) else value for value in whole[1:3])
+                total = merged(samples)
+                cores, memory = (
+                    0.0 if math.isnan(value) else value for value in (total.cores, total.memory_bytes)
+                )
                 found.append(
-                    (cores, memory, whole.restarts, Name(its_namespace, name, kind, _WORKLOADS[kind].group))
+                    (
+                        cores,
+                        memory,
+                        total.restarts,
+                        Name(workload_namespace, name, kind, _WORKLOADS[kind].group),
+                    )
                 )
     return [
         pb.Consumer(ref=name.ref, cores=cores, memory_bytes=memory, restarts=restarts)

@@ -1,4 +1,9 @@
-"""Asks each agent in turn what its pods have used, and adds the samples and their sums to the history."""
+"""Collects resource usage from the nodes, for the plots of the dashboard's history.
+
+It runs on the leading master. In each "round" it asks every node's agent, through the hub that holds their
+sessions, for a "reading" of each pod. It stores a sample for each pod and node, and the sums for each
+top-level workload, each namespace and the cluster. A "subject" is the key of such a series of samples.
+"""
 
 import asyncio
 import math
@@ -16,21 +21,23 @@ from orchestra.control.insight.refs import Name, application_of
 from orchestra.objects import kinds
 from orchestra.pb import metrics_v1_pb2 as metrics
 
-# The leader asks so many agents a second at most, so a round takes five minutes at 5,000 nodes.
+# The leader asks at most this many agents per second, so a round takes five minutes at 5,000 nodes.
 _NODES_PER_SECOND: Final = 17
+# At most this many readings of one node are used.
 _READINGS_MAX: Final = 2000
-# The first rounds of a term come sooner, so that a new cluster's plots are not empty.
+# The pause before a term's first round. It doubles up to the interval, so a new cluster soon has plots.
 _FIRST_SECONDS: Final = 5.0
 
 
 class Sampler:
-    """One for each term of a leader. Give `run` to a supervisor."""
+    """There is one for each term of leadership. Start `run` under a supervisor."""
 
     def __init__(self, history: History, hub: AgentHub, clock: Clock, interval_seconds: float) -> None:
         self._history = history
         self._hub = hub
         self._clock = clock
         self._interval_seconds = interval_seconds
+        # The current round's sums for workloads, namespaces and the cluster.
         self._sums: dict[Subject, Sample] = {}
 
     async def run(self) -> None:
@@ -53,6 +60,7 @@ class Sampler:
         for number, nodes in enumerate(
             batches(self._hub.informers.of(kinds.NODE).names(), _NODES_PER_SECOND)
         ):
+            # One batch per second.
             await asyncio.sleep(began + number - loop.time())
             await asyncio.gather(*map(self._sample_node, nodes))
         now = self._now()
@@ -72,19 +80,21 @@ class Sampler:
         readings: Sequence[metrics.Reading] = report.readings[:_READINGS_MAX] if report else ()
         now = self._now()
         pods = self._hub.informers.of(kinds.POD)
-        own = Sample(now)
-        if (beat := self._hub.usage(node)) is not None:
-            own = Sample(now, beat.cpu_millis / 1000, beat.memory_bytes)
+        of_node = Sample(now)
+        if (heartbeat := self._hub.usage(node)) is not None:
+            of_node = Sample(now, heartbeat.cpu_millis / 1000, heartbeat.memory_bytes)
         for reading in readings:
             await yield_if_due()
             sample = _sample_of(reading, now)
             if not reading.name:
-                own = own.plus(sample)
+                # A reading without a name is about the node itself.
+                of_node = of_node.plus(sample)
             elif pods.revision_of((reading.namespace, reading.name)) is not None:
-                own = own._replace(restarts=own.restarts + sample.restarts)
+                # The pod still exists.
+                of_node = of_node._replace(restarts=of_node.restarts + sample.restarts)
                 self._add_pod(reading, sample)
-        self._history.shelf.add((kinds.NODE.kind, "", node), pack(own))
-        self._add_to(CLUSTER, own)
+        self._history.shelf.add((kinds.NODE.kind, "", node), pack(of_node))
+        self._add_to(CLUSTER, of_node)
 
     def _add_pod(self, reading: metrics.Reading, sample: Sample) -> None:
         namespace = reading.namespace
@@ -92,9 +102,9 @@ class Sampler:
         self._history.shelf.add((POD_KIND, namespace, reading.name), pack(sample))
         self._add_to((kinds.NAMESPACE.kind, "", namespace), sample)
         owner = Name(namespace, reading.owner_name, reading.owner_kind, reading.owner_group)
-        if owner.workload and informers.of(owner.workload).revision_of(owner[:2]) is not None:
-            top = application_of(owner, informers.find)
-            self._add_to((top.kind, namespace, top.name), sample)
+        if owner.workload and informers.of(owner.workload).revision_of((namespace, owner.name)) is not None:
+            top_level = application_of(owner, informers.find)
+            self._add_to((top_level.kind, namespace, top_level.name), sample)
 
     def _add_to(self, subject: Subject, sample: Sample) -> None:
         before = self._sums.get(subject)

@@ -1,4 +1,10 @@
-"""The samples of pods, workloads, namespaces, nodes and the cluster, packed into 14 bytes each. Pure."""
+"""Time series of resource usage, in memory, for the plots of the dashboard's history. It does no I/O.
+
+A "subject" (a pod, a workload, a namespace, a node or the cluster) has one series. Each sample is packed into
+14 bytes, and masters send samples to each other in that form. Older samples are downsampled: all samples of
+one
+"step" of five minutes are merged into one. Times are seconds since the Unix epoch.
+"""
 
 import math
 from bisect import bisect_left
@@ -8,18 +14,18 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 KEPT_SECONDS: Final = 24 * 3600
-# Samples stay as they came for this long, or until there are this many. Then those of each step are merged.
+# Samples keep their full resolution for FINE_SECONDS, but a series has at most about FINE_MAX such samples.
 FINE_SECONDS: Final = 3600
 FINE_MAX: Final = 240
 STEP_SECONDS: Final = 300
-# How many series are kept of pods, and of all else. One that has run for a day takes 6 KB.
+# The most series that are kept for pods, and for all other subjects. A series of a whole day takes 6 KB.
 POD_SERIES_MAX: Final = 10_000
 OTHER_SERIES_MAX: Final = 10_000
-# A series that has had no sample for this long makes room for a new one.
+# A series that has had no sample for this long has ended, and a new one may replace it.
 _ENDED_SECONDS: Final = 2 * STEP_SECONDS
 
-# The time, four half-precision numbers, and the restarts. With these units they reach 65,504 cores, 4 PiB and
-# 64 GiB a second, and are exact to a thousandth above 4 MiB and 64 bytes a second.
+# The time, the four measurements as half-precision floats, and the restarts. In the units below, the floats
+# reach 65,504 cores, 4 PiB and 64 GiB/s, and are exact to a thousandth above 4 MiB and 64 bytes/s.
 _PACKED: Final = Struct("<I4eH")
 _UNITS: Final = (1, 1 << 36, 1 << 20, 1 << 20)
 _HALF_MAX: Final = 65504.0
@@ -32,31 +38,44 @@ POD_KIND: Final = "Pod"
 
 
 class Sample(NamedTuple):
-    """What was used at one time. A value that was not measured is NaN."""
+    """The usage at one time. A value that was not measured is NaN."""
 
     time: int
     cores: float = math.nan
     memory_bytes: float = math.nan
+    # Network traffic, in bytes.
     received_per_second: float = math.nan
     sent_per_second: float = math.nan
+    # Container restarts since the previous sample.
     restarts: int = 0
 
+    @property
+    def measurements(self) -> tuple[float, float, float, float]:
+        """The fields that may be NaN: cores, memory, received and sent."""
+        return self[1:5]
+
     def plus(self, other: "Sample") -> "Sample":
-        """Returns the sum of both, at this one's time."""
-        sums = (a if b != b else b if a != a else a + b for a, b in zip(self[1:5], other[1:5], strict=True))
-        cores, memory, received, sent = sums
+        """Returns the sum of two samples, with this sample's time."""
+        cores, memory, received, sent = map(_add_measured, self.measurements, other.measurements)
         return Sample(self.time, cores, memory, received, sent, self.restarts + other.restarts)
 
 
+def _add_measured(first: float, second: float) -> float:
+    """Adds two values, and ignores one that is NaN."""
+    if math.isnan(second):
+        return first
+    return second if math.isnan(first) else first + second
+
+
 def pack(sample: Sample) -> bytes:
-    """Returns a sample as it is kept. Values beyond the range are cut to it."""
-    scaled = (value / unit for value, unit in zip(sample[1:5], _UNITS, strict=True))
+    """Returns a sample's 14 bytes. Values beyond the range are clamped."""
+    scaled = (value / unit for value, unit in zip(sample.measurements, _UNITS, strict=True))
     values = (value if math.isnan(value) else min(max(value, 0.0), _HALF_MAX) for value in scaled)
     return _PACKED.pack(sample.time, *values, min(sample.restarts, 0xFFFF))
 
 
 def unpack(packed: bytes) -> Iterator[Sample]:
-    """Yields the whole samples in some bytes."""
+    """Yields the samples in some bytes. An incomplete sample at the end is ignored."""
     _, memory_unit, network_unit, _ = _UNITS
     for time, cores, memory, received, sent, restarts in _PACKED.iter_unpack(
         packed[: len(packed) // _SIZE * _SIZE]
@@ -67,22 +86,24 @@ def unpack(packed: bytes) -> Iterator[Sample]:
 
 
 def merged(samples: Sequence[Sample]) -> Sample:
-    """Returns one sample for several: the means of the rates, the peak of the memory, and all restarts."""
+    """Merges samples into one: the means of cpu and traffic, the peak of memory, and the sum of restarts."""
     cores, memory, received, sent = (
-        [value for sample in samples if not math.isnan(value := sample[at])] or [math.nan]
-        for at in range(1, 5)
+        [value for value in column if not math.isnan(value)] or [math.nan]
+        for column in zip(*[sample.measurements for sample in samples], strict=True)
     )
-    cpu, into, out = (sum(values) / len(values) for values in (cores, received, sent))
-    return Sample(samples[-1].time, cpu, max(memory), into, out, sum(each.restarts for each in samples))
+    mean_cores, mean_received, mean_sent = (sum(values) / len(values) for values in (cores, received, sent))
+    restarts = sum(each.restarts for each in samples)
+    return Sample(samples[-1].time, mean_cores, max(memory), mean_received, mean_sent, restarts)
 
 
 class Series:
-    """The samples of one subject, oldest first. The first `_merged` of them stand for a step each."""
+    """The samples of one subject, oldest first."""
 
     __slots__ = ("_merged", "_packed")
 
     def __init__(self) -> None:
         self._packed = bytearray()
+        # The number of samples at the start that are downsampled already. Each stands for one step.
         self._merged = 0
 
     def __len__(self) -> int:
@@ -92,6 +113,7 @@ class Series:
         return int.from_bytes(self._packed[index * _SIZE : index * _SIZE + 4], "little")
 
     def _first_from(self, time: float) -> int:
+        """Returns the index of the first sample at or after a time."""
         return bisect_left(range(len(self)), time, key=self._time)
 
     @property
@@ -100,16 +122,18 @@ class Series:
         return self._time(len(self) - 1) if self._packed else 0
 
     def add(self, packed: bytes) -> None:
-        """Adds packed samples. One that is not newer than the last is dropped, so a copy may overlap."""
+        """Appends packed samples. Any that are not newer than the last are dropped, so copies may overlap."""
         for at in range(0, len(packed) - _SIZE + 1, _SIZE):
             if int.from_bytes(packed[at : at + 4], "little") > self.newest:
                 self._packed += packed[at : at + _SIZE]
         self._thin(self.newest)
 
     def _thin(self, now: int) -> None:
+        """Merges each step that is old enough into one sample, and drops the expired samples."""
         while self._merged < len(self):
             step_end = (self._time(self._merged) // STEP_SECONDS + 1) * STEP_SECONDS
-            if step_end > now - (FINE_SECONDS if len(self) - self._merged <= FINE_MAX else 0):
+            fine_seconds = FINE_SECONDS if len(self) - self._merged <= FINE_MAX else 0
+            if step_end > now - fine_seconds:
                 break
             step = slice(self._merged * _SIZE, self._first_from(step_end) * _SIZE)
             self._packed[step] = pack(merged(list(unpack(bytes(self._packed[step])))))
@@ -120,20 +144,20 @@ class Series:
             self._merged -= expired
 
     def first_after(self, time: int) -> int:
-        """Returns the time from which on the samples hold nothing that was measured up to `time`."""
+        """Returns the earliest time from which no sample includes a measurement made at or before `time`."""
         is_merged = self._first_from(time + 1) < self._merged
         return (time // STEP_SECONDS + 1) * STEP_SECONDS if is_merged else time + 1
 
     def between(self, since: float, until: float = math.inf) -> bytes:
-        """Returns the packed samples from one time up to another."""
+        """Returns the packed samples of a time span, including both of its ends."""
         return bytes(self._packed[self._first_from(since) * _SIZE : self._first_from(until + 1) * _SIZE])
 
 
 class Shelf:
-    """All series. When it is full, a new series replaces the one that has ended first, or is not kept."""
+    """All series. When it is full, a new series replaces the one that ended first, or else is not kept."""
 
     def __init__(self) -> None:
-        # Both are in the order of their last samples.
+        # Both are ordered by their last addition, the oldest first.
         self._pods: OrderedDict[Subject, Series] = OrderedDict()
         self._others: OrderedDict[Subject, Series] = OrderedDict()
         # The time of the newest sample.
@@ -149,21 +173,21 @@ class Shelf:
 
     def add(self, subject: Subject, packed: bytes) -> None:
         """Adds packed samples to the series of a subject."""
-        held, most = (
-            (self._pods, POD_SERIES_MAX) if subject[0] == POD_KIND else (self._others, OTHER_SERIES_MAX)
-        )
-        if (series := held.get(subject)) is None:
-            if len(held) >= most and subject != CLUSTER:
-                if next(iter(held.values())).newest >= self.newest - _ENDED_SECONDS:
+        is_pod = subject[0] == POD_KIND
+        table = self._pods if is_pod else self._others
+        limit = POD_SERIES_MAX if is_pod else OTHER_SERIES_MAX
+        if (series := table.get(subject)) is None:
+            if len(table) >= limit and subject != CLUSTER:
+                if next(iter(table.values())).newest >= self.newest - _ENDED_SECONDS:
                     return
-                held.popitem(last=False)
-            series = held[subject] = Series()
+                table.popitem(last=False)
+            series = table[subject] = Series()
         series.add(packed)
-        held.move_to_end(subject)
+        table.move_to_end(subject)
         self.newest = max(self.newest, series.newest)
 
     def expire(self, now: int) -> None:
         """Drops the series whose last sample is too old."""
-        for held in (self._pods, self._others):
-            while held and next(iter(held.values())).newest < now - KEPT_SECONDS:
-                held.popitem(last=False)
+        for table in (self._pods, self._others):
+            while table and next(iter(table.values())).newest < now - KEPT_SECONDS:
+                table.popitem(last=False)

@@ -1,4 +1,9 @@
-"""History: the samples and the marks of one master, and their way from the leader to the others."""
+"""One master's copy of the dashboard's history, and its replication from the leader to the other masters.
+
+The history has "samples" of resource usage, which the leader collects in rounds, and "marks": records of
+Events, changes, rollouts and failovers. The leader streams both as HistoryPart messages (`parts`), and each
+follower adds them to its own copy (`add_part`). Times are seconds since the Unix epoch.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -10,21 +15,24 @@ from orchestra.control.insight.history.series import Shelf
 from orchestra.control.insight.history.timeline import Timeline
 from orchestra.pb import insight_v1_pb2 as pb
 
+# The approximate size of a part with samples, and the most marks in one part.
 _PART_BYTES: Final = 128 << 10
 _PART_MARKS: Final = 100
-# Marks that come closer together are sent together.
+# An allowance for the kind, the namespace and the name of each series in a part.
+_SERIES_OVERHEAD_BYTES: Final = 400
+# After a change, the stream waits this long so that further marks are sent in the same part.
 _APART_SECONDS: Final = 0.1
 
 
 class History:
-    """It lasts as long as the process, whether this master leads or not. Nothing of it goes to a disk."""
+    """Lasts as long as the process, whether this master leads or not. It is never written to disk."""
 
     def __init__(self, begins: float) -> None:
         self.shelf = Shelf()
         self.timeline = Timeline()
-        # Nothing is known of the time before this.
+        # The time at which the history starts. Nothing is known about earlier times.
         self.begins = begins
-        # The samples before this time are complete. A later round may still add others.
+        # The end of the last round of sampling. The samples before this time are complete.
         self._complete = 0
         self._waiters: set[asyncio.Event] = set()
 
@@ -34,7 +42,7 @@ class History:
         self._wake()
 
     def end_round(self, now: int) -> None:
-        """Says that all samples up to now have been added, and drops what is too old."""
+        """Records that all samples up to `now` have been added, and drops what has expired."""
         self._complete = now
         self.shelf.expire(now)
         self.timeline.expire(now)
@@ -56,8 +64,9 @@ class History:
             self.timeline.expire(self.shelf.newest)
 
     async def parts(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
-        """Yields all marks and the samples from a time on, and then whatever is added. Endless."""
+        """Yields all marks, the samples from `since` on, and then everything that is added. It never ends."""
         changed = asyncio.Event()
+        # The serial number of the last mark that was sent, and the end of the last round that was sent.
         serial = 0
         sent = -1
         self._waiters.add(changed)
@@ -65,7 +74,8 @@ class History:
             yield pb.HistoryPart(begins=self.begins)
             while True:
                 changed.clear()
-                marks, serial = self.timeline.after(serial), self.timeline.serial
+                marks = self.timeline.after(serial)
+                serial = self.timeline.serial
                 for batch in batches(marks, _PART_MARKS):
                     yield pb.HistoryPart(marks=map(pb.Mark.FromString, batch))
                 if sent != self._complete:
@@ -88,7 +98,8 @@ class History:
                 kind, namespace, name = subject
                 packed = series.between(since)
                 part.series.add(kind=kind, namespace=namespace, name=name, samples=packed)
-                if (size := size + len(packed) + 400) >= _PART_BYTES:
+                size += len(packed) + _SERIES_OVERHEAD_BYTES
+                if size >= _PART_BYTES:
                     yield part
                     part = pb.HistoryPart()
                     size = 0

@@ -1,4 +1,9 @@
-"""The marks of what has happened, in rings that cannot push each other out. Pure."""
+"""Stores the "marks" of the dashboard's history: records of Events, changes, rollouts and failovers.
+
+Marks are kept in memory, in several "rings": buffers of a fixed size that drop their oldest marks. Each
+category of marks has its own ring, so that a flood in one category does not push out the others. It does no
+I/O.
+"""
 
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
@@ -8,13 +13,18 @@ from orchestra.control.insight.history.series import KEPT_SECONDS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX
 
-# The bytes of each of the seven rings. A mark takes about 500.
+# The size of each of the seven rings. A mark takes about 500 bytes.
 RING_BYTES: Final = 1 << 20
+# The memory that a stored mark takes besides its encoding.
 _OVERHEAD_BYTES: Final = 300
 
 
 def _ring_of(mark: pb.Mark) -> tuple[int, bool]:
-    """A flood of warnings leaves the other events, and a busy operator leaves the changes of people."""
+    """Returns the key of a mark's ring: its type, and a flag that splits some types in two.
+
+    Warnings are kept apart from other Events, changes by service accounts from those by people, and the
+    failures of nodes from changes of the leader.
+    """
     if mark.type == pb.Mark.EVENT:
         return mark.type, mark.warning
     if mark.type == pb.Mark.CHANGE:
@@ -26,8 +36,9 @@ class _Ring:
     __slots__ = ("marks", "size")
 
     def __init__(self) -> None:
-        # By id, in the order of their arrival: each mark's serial number, its time, and its encoding.
+        # By id, in order of arrival: (serial number, time, serialized mark).
         self.marks: OrderedDict[str, tuple[int, float, bytes]] = OrderedDict()
+        # In bytes.
         self.size = 0
 
     def drop(self, id_: str) -> None:
@@ -40,15 +51,15 @@ class Timeline:
 
     def __init__(self) -> None:
         self._rings: defaultdict[tuple[int, bool], _Ring] = defaultdict(_Ring)
-        # It counts the marks that have been added.
+        # The serial number of the newest mark. It increases with each mark that is added.
         self.serial = 0
 
     def add(self, mark: pb.Mark) -> None:
-        """Adds a mark, in the place of an earlier one with its id."""
+        """Adds a mark. It replaces an older mark with the same id, and is ignored if that is not older."""
         ring = self._rings[_ring_of(mark)]
         encoded = mark.SerializeToString()
-        known = ring.marks.get(mark.id)
-        if known is not None and known[1] >= mark.time:
+        existing = ring.marks.get(mark.id)
+        if existing is not None and existing[1] >= mark.time:
             return
         ring.drop(mark.id)
         self.serial += 1
@@ -69,14 +80,17 @@ class Timeline:
 
     def _newer(self, serial: int) -> Iterator[tuple[int, bytes]]:
         for ring in self._rings.values():
-            for its, _, encoded in reversed(ring.marks.values()):
-                if its <= serial:
+            for number, _, encoded in reversed(ring.marks.values()):
+                if number <= serial:
                     break
-                yield its, encoded
+                yield number, encoded
 
     def between(self, since: float, until: float) -> list[bytes]:
         """Returns the encoded marks of a span of time, the newest first."""
-        found = (
-            each for ring in self._rings.values() for each in ring.marks.values() if since <= each[1] <= until
-        )
-        return [each[2] for each in sorted(found, key=lambda each: (each[1], each[0]), reverse=True)]
+        found = [
+            (time, serial, encoded)
+            for ring in self._rings.values()
+            for serial, time, encoded in ring.marks.values()
+            if since <= time <= until
+        ]
+        return [encoded for _, _, encoded in sorted(found, reverse=True)]

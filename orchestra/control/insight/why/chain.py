@@ -1,7 +1,12 @@
-"""Follows an object that is not as wanted down to the causes, through the leader's caches.
+"""Explains an unhealthy object by following it down to the causes, through the leader's informers.
 
-This part of the chain covers workloads, pods, nodes and claims. `route_chain.py` extends it to routes and
-Services.
+It answers Insight.Why for the dashboard, `orchestra why` and `orchestra doctor`. This module covers
+workloads, pods, nodes and PersistentVolumeClaims. `route_chain.py` extends it to routes and Services.
+
+An explanation is a tree, stored as a list of "steps" with their depth. A step has one object's state, some
+sentences, advice, and its Events as "marks". The states are WELL (healthy), BUSY (making progress), BAD
+(needs attention), IDLE (intentionally inactive), LEAVING (being deleted) and FAILED (a failed pod). A
+"finding" is a problem that `orchestra doctor` reports.
 """
 
 from collections import Counter, defaultdict
@@ -36,18 +41,20 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
 
-# So many pods with different faults are explained, and so many warnings are shown of each object.
+# At most this many pods with different problems are explained, and this many claims of a pod.
 _FAULTS_MAX: Final = 3
+# At most this many warnings are shown for each object.
 _EVENTS_MAX: Final = 3
+# The states that need an explanation, the worst first.
 _UNWELL: Final = (pb.BAD, pb.BUSY, pb.FAILED)
 
-# Returns the scheduler's reasons and advice for a pod without a node, or None if it has none to give.
+# Returns the scheduler's reasons and advice for a pod without a node, or None if they are unavailable.
 Advise = Callable[[core.Pod], Awaitable[pb.Step | None]]
 Judged = list[tuple[core.Pod, health.Verdict]]
 
 
 class Chain:
-    """One explanation. Its steps stop at the objects that the caller may not list."""
+    """Builds one explanation. It does not descend into objects that the caller may not list."""
 
     def __init__(self, objects: ObjectStore, informers: Informers, rights: Rights, advise: Advise) -> None:
         self._objects = objects
@@ -82,7 +89,7 @@ class Chain:
         ]
 
     async def _events(self, obj: ApiObject) -> list[pb.Mark]:
-        """Returns an object's warnings and the scheduler's hint, the newest first."""
+        """Returns an object's warnings and the scheduler's Event about the nearest node, the newest first."""
         namespace = obj.metadata.namespace or "default"
         if not await self._rights.lists(kinds.EVENT, namespace):
             return []
@@ -97,11 +104,11 @@ class Chain:
         step = pb.Step(depth=depth, ref=Name.of(obj).ref, state=state, text=text.strip())
         self._steps.append(step)
         if state in _UNWELL:
-            # The sentence about a container says more than its events of backing off.
-            told = (
+            # The step for a container is more informative than the pod's BackOff events.
+            events = (
                 it for it in await self._events(obj) if (it.reason, it.subject.kind) != ("BackOff", "Pod")
             )
-            step.events.extend(islice(told, _EVENTS_MAX))
+            step.events.extend(islice(events, _EVENTS_MAX))
         return step
 
     async def _judged(self, pods: Iterable[core.Pod]) -> Judged:
@@ -113,19 +120,20 @@ class Chain:
 
     async def _workload(self, obj: WorkloadOrCronJob, depth: int) -> None:
         kind = kind_of(obj)
-        part_kinds: dict[Kind, Kind[Any]] = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}
-        part = part_kinds.get(kind)
-        parts: list[Any] = await self._made_by(obj, part) if part else [obj]
+        child_kinds: dict[Kind, Kind[Any]] = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}
+        child_kind = child_kinds.get(kind)
+        # The workloads that control the pods directly.
+        parts: list[Any] = await self._made_by(obj, child_kind) if child_kind else [obj]
         pods = {each.metadata.uid: await self._judged(await self._made_by(each, kinds.POD)) for each in parts}
         counts: Counter[int] = Counter(verdict.state for judged in pods.values() for _, verdict in judged)
         if not isinstance(obj, (batch.Job, batch.CronJob)) and not any(pods.values()):
-            # The caller may not see the pods, so the workload's own count stands for them.
+            # The caller may lack the permission to list pods, so the workload's status is used instead.
             counts[pb.WELL] = progress_of(obj).available
         verdict = health.of_workload(obj, counts, parts if kind is kinds.CRON_JOB else ())
         step = await self._add(obj, depth, verdict.state, _workload_text(obj, verdict, counts[pb.WELL]))
         if verdict.state not in _UNWELL:
             return
-        if part is None:
+        if child_kind is None:
             await self._pods(pods[obj.metadata.uid], depth + 1)
             return
         newest = (
@@ -137,12 +145,12 @@ class Chain:
             text = "If the new revision is at fault, go back to the one before."
             step.advice.add(text=text, commands=[command("rollout undo", Name.of(obj))])
         for each in sorted(parts, key=lambda each: each is not newest):
-            is_stuck = any(its.state == pb.BAD for _, its in pods[each.metadata.uid])
+            is_stuck = any(pod_health.state == pb.BAD for _, pod_health in pods[each.metadata.uid])
             if (each is newest or is_stuck) and len(self._steps) < 4 * _FAULTS_MAX:
                 await self._workload(each, depth + 1)
 
     async def _pods(self, judged: Judged, depth: int) -> None:
-        """Explains one pod for each of the worst faults."""
+        """Groups the unhealthy pods by state and status, and explains one pod of each of the worst groups."""
         alike: defaultdict[tuple[int, str], list[core.Pod]] = defaultdict(list)
         for pod, verdict in judged:
             if verdict.state in _UNWELL:
@@ -151,6 +159,7 @@ class Chain:
             await self._pod(min(pods, key=lambda pod: pod.metadata.name), depth, len(pods) - 1)
 
     async def _pod(self, pod: core.Pod, depth: int, others: int = 0) -> None:
+        """Adds the steps for a pod. `others` is the number of further pods with the same problem."""
         state, status, _ = health.of_pod(pod, self._now_ns)
         step = await self._add(pod, depth, state, _pod_text(pod, state, status))
         if state not in (pb.WELL, pb.IDLE):
@@ -188,9 +197,9 @@ class Chain:
     async def _claims_of(self, pod: core.Pod, depth: int) -> None:
         kind = kinds.PERSISTENT_VOLUME_CLAIM
         namespace = pod.metadata.namespace
-        for name in (
-            volumes.claim_names(pod)[:_FAULTS_MAX] if await self._rights.lists(kind, namespace) else ()
-        ):
+        if not await self._rights.lists(kind, namespace):
+            return
+        for name in volumes.claim_names(pod)[:_FAULTS_MAX]:
             if (claim := self._find(kind, namespace, name)) is None:
                 self._missing(Name(namespace, name, kind.kind), depth)
             elif health.of_claim(claim, self._volume_of(claim)).state != pb.WELL:
@@ -207,7 +216,9 @@ class Chain:
         state, status, _ = health.of_claim(claim, volume)
         if state == pb.IDLE:
             events = await self._events(claim)
-            text = "It has no volume yet." + " It gets one with its first pod." * (not events)
+            text = "It has no volume yet."
+            if not events:
+                text += " It gets one with its first pod."
             await self._add(claim, depth, pb.BAD if events else state, text)
             return
         step = await self._add(
@@ -232,26 +243,24 @@ def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:
 
 
 def _workload_text(obj: WorkloadOrCronJob, verdict: health.Verdict, ready: int) -> str:
-    if (
-        isinstance(obj, batch.Job)
-        and verdict.state == pb.BAD
-        and (end := jobs.finished_condition(obj)) is not None
-    ):
-        return f"It has failed. {sentence(end.message or end.reason)}"
+    if isinstance(obj, batch.Job) and verdict.state == pb.BAD:
+        end = jobs.finished_condition(obj)
+        if end is not None:
+            return f"It has failed. {sentence(end.message or end.reason)}"
     if isinstance(obj, (batch.Job, batch.CronJob)) or verdict.state in (pb.IDLE, pb.LEAVING):
         return f"{verdict.status}."
     wanted = progress_of(obj).wanted
     updated = health.updated_pods(obj)
-    who = f"Revision {revision_of(obj)}" if isinstance(obj, apps.ReplicaSet) and revision_of(obj) else "It"
-    parts = [
-        f"{who} wants {count_text(wanted, 'pod')}, "
-        f"and {ready or 'none'} {'are' if ready > 1 else 'is'} ready."
-    ]
+    subject = (
+        f"Revision {revision_of(obj)}" if isinstance(obj, apps.ReplicaSet) and revision_of(obj) else "It"
+    )
+    verb = "are" if ready > 1 else "is"
+    sentences = [f"{subject} wants {count_text(wanted, 'pod')}, and {ready or 'none'} {verb} ready."]
     if updated is not None:
-        parts.append(f"A rollout has updated {updated}.")
+        sentences.append(f"A rollout has updated {updated}.")
     if isinstance(obj, apps.Deployment) and obj.spec.paused:
-        parts.append("It is paused.")
-    return " ".join((*parts, sentence(health.refusal_of(obj))))
+        sentences.append("It is paused.")
+    return " ".join((*sentences, sentence(health.refusal_of(obj))))
 
 
 def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
@@ -261,8 +270,9 @@ def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
     if state == pb.FAILED:
         return f"It has failed. {sentence(pod.status.message)}"
     if state == pb.LEAVING:
-        waits = ", ".join(pod.metadata.finalizers)
-        return "It is being deleted" + f", and waits for the finalizers {waits}" * bool(waits) + "."
+        if finalizers := ", ".join(pod.metadata.finalizers):
+            return f"It is being deleted, and waits for the finalizers {finalizers}."
+        return "It is being deleted."
     if not node:
         return "It has no node."
     if is_marked_node_lost(pod):
@@ -273,4 +283,5 @@ def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
     closed = [
         each.conditionType for each in pod.spec.readinessGates if gates.get(each.conditionType) != "True"
     ]
-    return f"It is not ready, on {node}." + f" It waits for the gates {', '.join(closed)}." * bool(closed)
+    text = f"It is not ready, on {node}."
+    return f"{text} It waits for the gates {', '.join(closed)}." if closed else text

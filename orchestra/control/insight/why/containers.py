@@ -1,4 +1,9 @@
-"""Says in sentences why a container is not ready, and which command helps. Pure."""
+"""Explains in sentences why a container is not ready, and suggests a command that helps. It does no I/O.
+
+`chain.py` calls it for the dashboard and `orchestra why`. A "step" is one entry of an explanation. Its state
+is BAD if the container needs attention, and BUSY if it is still starting. A "mark" is an Event. The
+"application" is the pod's top-level workload, which is the object that the suggested commands change.
+"""
 
 import signal
 from collections.abc import Sequence
@@ -27,7 +32,7 @@ _SIGNALS: Final = {each.value: each.name for each in signal.Signals}
 
 
 def container_steps(pod: core.Pod, application: Name, events: Sequence[pb.Mark]) -> list[pb.Step]:
-    """Returns a step for each container that keeps a pod from being well. `events` are the pod's warnings."""
+    """Returns a step for each container that makes a pod unhealthy. `events` are the pod's warnings."""
     specs = {each.name: each for each in (*pod.spec.initContainers, *pod.spec.containers)}
     steps = []
     for statuses in (pod.status.initContainerStatuses, pod.status.containerStatuses):
@@ -38,7 +43,7 @@ def container_steps(pod: core.Pod, application: Name, events: Sequence[pb.Mark])
                 if statuses is pod.status.initContainerStatuses:
                     # All later containers wait for this one.
                     return steps
-    # A container that has recovered is worth a word only if no other one is at fault.
+    # A container that has recovered is mentioned only if no other container is failing now.
     unready = {each.name for each in pod.status.containerStatuses if not each.ready}
     return [step for step in steps if step.container in unready] or steps
 
@@ -51,7 +56,7 @@ def _explain(
     application: Name,
     events: Sequence[pb.Mark],
 ) -> bool:
-    """Fills a step, and returns whether there is anything to say of the container."""
+    """Fills a step, and returns whether there is anything to report about the container."""
     state = status.state
     waiting = status.state.waiting
     ended = state.terminated if state.HasField("terminated") else status.lastState.terminated
@@ -71,6 +76,7 @@ def _explain(
     elif state.HasField("running") and not status.ready and (probe or not status.restartCount):
         step.text = f"It runs, and is not ready. {sentence(probe)}".strip()
         step.state = pb.BAD if probe else pb.BUSY
+        # Asks the client to show the end of this log.
         step.log = "current"
     elif state.HasField("terminated") or status.lastState.HasField("terminated"):
         _explain_end(step, pod, spec, status, ended, application)
@@ -81,7 +87,8 @@ def _explain(
     elif failure := next((each.text for each in events if each.reason in _SETUP_FAILURES), ""):
         step.text = f"It cannot be created. {sentence(waiting.message or failure)}"
     else:
-        step.state, step.text = pb.BUSY, f"It is being created. {sentence(waiting.message)}".strip()
+        step.state = pb.BUSY
+        step.text = f"It is being created. {sentence(waiting.message)}".strip()
     return True
 
 
@@ -93,6 +100,7 @@ def _explain_end(
     ended: core.ContainerStateTerminated,
     application: Name,
 ) -> None:
+    # An exit code of 128 + N means that the process was killed by the signal N.
     if ended.reason == "OOMKilled":
         _explain_oom_kill(step, pod, spec, application)
     elif name := _SIGNALS.get(ended.signal or ended.exitCode - 128):
@@ -106,7 +114,9 @@ def _explain_end(
         again = ", and waits longer before each new start (CrashLoopBackOff)" if is_looping else ""
         step.text += f" It has been restarted {count_text(status.restartCount, 'time')}{again}."
     step.log = "current" if status.state.HasField("terminated") else "previous"
-    words = "-c", spec.name, *["--previous"] * (step.log == "previous")
+    words = ["-c", spec.name]
+    if step.log == "previous":
+        words.append("--previous")
     step.advice.add(text="Read what it printed.", commands=[command("logs", Name.in_ref(step.ref), *words)])
 
 
@@ -132,6 +142,5 @@ def _explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, applic
 
 
 def _advise_change(step: pb.Step, application: Name, text: str, verb: str, *words: str) -> None:
-    step.advice.add(
-        text=text, commands=[command(verb, application, *words)] * (application.kind in _SETTABLE)
-    )
+    commands = [command(verb, application, *words)] if application.kind in _SETTABLE else []
+    step.advice.add(text=text, commands=commands)

@@ -1,9 +1,14 @@
-"""Asks the question of `orchestra why` inside a master, with the rights of the current caller."""
+"""Gets the scheduling advice for a pod without a node, as one step of an explanation of the Insight service.
+
+`orchestra why` normally simulates the scheduler in the command line, and reads the cluster through a client.
+This module runs the same code (`orchestra.control.why`) inside the leading master, on its object store and
+with the permissions of the current caller.
+"""
 
 import asyncio
 from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, Protocol
 
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.errors import Forbidden, NotSupported
@@ -20,16 +25,26 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
 
-# The question lists all nodes and all pods. In a larger cluster the scheduler's event is the answer.
+# The simulation lists all nodes and pods. If a list is longer than this, no advice is given, and the
+# explanation falls back to the scheduler's Event.
 LISTED_MAX: Final = 3000
 
 
-class _OwnStore:
-    """The Source of a question, and its Reader. It refuses what the caller may not read."""
+class MetricsService(Protocol):
+    """The methods of the master's gRPC service Metrics that return the current resource usage."""
 
+    async def Nodes(self, request: metrics.NodesRequest, /) -> metrics.NodesResponse: ...
+
+    async def Pods(self, request: metrics.PodsRequest, /) -> metrics.PodsResponse: ...
+
+
+class _OwnStore:
+    """Stands in for the command line's session and its client, and denies what the caller may not read."""
+
+    # Suggested commands need no flags to select the cluster.
     cluster_flags: ClassVar[list[str]] = []
 
-    def __init__(self, objects: ObjectStore, usage: Any, rights: Rights) -> None:
+    def __init__(self, objects: ObjectStore, usage: MetricsService, rights: Rights) -> None:
         self.client = self
         self._objects = objects
         self._usage = usage
@@ -57,9 +72,8 @@ class _OwnStore:
         self, namespace: str, *, labels: str = "", fields: str = "", timeout: float
     ) -> metrics.PodsResponse:
         await self._require(Attributes("list", "metrics.k8s.io", "pods", namespace))
-        asked = metrics.PodsRequest(namespace=namespace, label_selector=labels, field_selector=fields)
-        answer: metrics.PodsResponse = await self._usage.Pods(asked)
-        return answer
+        request = metrics.PodsRequest(namespace=namespace, label_selector=labels, field_selector=fields)
+        return await self._usage.Pods(request)
 
     async def list(self, kind: Kind, namespace: str, *, labels: str = "", limit: int = 0) -> Any:
         await self._require(listing(kind, namespace))
@@ -67,10 +81,13 @@ class _OwnStore:
         return await self._objects.list(kind, namespace, labels=selector, limit=limit)
 
 
-async def advise(objects: ObjectStore, usage: Any, rights: Rights, pod: core.Pod) -> pb.Step | None:
-    """Returns the text and the advice for a pod without a node, or None if the caller sees too little.
+async def advise(
+    objects: ObjectStore, usage: MetricsService, rights: Rights, pod: core.Pod
+) -> pb.Step | None:
+    """Returns the reason and the advice for a pod without a node.
 
-    `usage` has the methods of the service Metrics.
+    Returns None if the cluster is too large, if the caller may not list everything that the simulation needs,
+    or if the pod gets a node in the simulation.
     """
     reading = ClusterReader(_OwnStore(objects, usage, rights), limit=LISTED_MAX)
     try:

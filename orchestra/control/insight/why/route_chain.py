@@ -1,7 +1,11 @@
-"""Extends the chain of causes upwards: from a URL through its rules and Services to the pods.
+"""Extends the explanations of `chain.py` to routes: from a URL through its rules and Services to pods.
 
-`Term` makes one SiteChain for each question of the dashboard, `orchestra why` and `orchestra doctor`.
-The checks are those of control/insight/route_checks, which the overview runs too.
+`service.py` creates one RouteChain for each question of the dashboard, `orchestra why` and `orchestra
+doctor`. The checks are those of `route_checks/`, which the dashboard's overview runs too.
+
+An "entry" is an Ingress, a Gateway or a route, and an "observation" is the result of one check. An
+explanation is a tree, stored as a list of "steps" with their depth. The states of a step are WELL (healthy),
+BUSY (making progress, or a warning), BAD (needs attention) and IDLE (only a note).
 """
 
 import difflib
@@ -38,23 +42,23 @@ from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.objects import ObjectStore
 
-# An explanation has at most so many entries, backends of each entry, and observations of each object.
+# An explanation shows at most this many entries, backends of each entry, and observations of each object.
 _SHOWN_MAX: Final = 6
-# A missing Service's name is compared with so many others.
+# To suggest a similar name, a missing Service's name is compared with at most this many others.
 _NAMES_COMPARED_MAX: Final = 200
-# One explanation asks about a pod's sockets once, unless it takes longer than this.
+# The listening sockets of a pod are cached for this long, so that one explanation normally fetches them once.
 _SOCKETS_SECONDS: Final = 60.0
 
 
 class SiteChain(Chain):
-    """One explanation, of any object or of a URL."""
+    """Builds one explanation, of any object or of a URL."""
 
     def __init__(self, objects: ObjectStore, sources: Sources, rights: Rights, advise: Advise) -> None:
         super().__init__(objects, sources.hub.informers, rights, advise)
         self._sockets = SocketCache(sources.hub, objects.clock)
         self._services = ServiceChecks(sources, self._sockets, self._now_ns)
         self._entries = EntryPointChecks(sources, self._now_ns)
-        # The Services whose pods have their steps already.
+        # The Services whose pods have been explained already.
         self._followed: set[Name] = set()
 
     async def explain(self, obj: ApiObject) -> pb.Explanation:
@@ -77,7 +81,7 @@ class SiteChain(Chain):
         return pb.Explanation(steps=self._steps)
 
     async def explain_url(self, text: str) -> pb.Explanation:
-        """Returns the steps for the rules that get a URL's requests. Raises: BadRequest, NotFound."""
+        """Returns the steps for the rules that receive a URL's requests. Raises: BadRequest, NotFound."""
         url = parse_url(text)
         # Each entry for the host, with the rules that match the path.
         candidates: list[tuple[EntryPoint, list[tuple[RouteRule, RuleMatch]]]] = []
@@ -87,6 +91,8 @@ class SiteChain(Chain):
                 candidates.append((entry, fits))
         if not candidates:
             raise NotFound(f'no Ingress or route that you may list has the host "{url.host}"')
+        # A match is uncertain if it depends on more than the URL. Rules below the best certain one get
+        # nothing.
         certain = [fit.rank for _, fits in candidates for _, fit in fits if fit.is_certain]
         best = max(certain, default=())
         chosen = [(entry, [rule for rule, fit in fits if fit.rank >= best]) for entry, fits in candidates]
@@ -104,7 +110,7 @@ class SiteChain(Chain):
         return kind is not None and await self._rights.lists(kind, name.namespace)
 
     async def _probe(self, services: Iterable[core.Service]) -> None:
-        """Reads the sockets of the Services' pods."""
+        """Fetches from the nodes which ports the Services' pods listen on."""
         pods = set()
         for service in services:
             await yield_if_due(for_response=True)
@@ -112,11 +118,12 @@ class SiteChain(Chain):
         await self._sockets.refresh(pods, _SOCKETS_SECONDS, ANSWER_SECONDS)
 
     async def _step(self, name: Name, observations: Sequence[Observation], depth: int, start: str) -> pb.Step:
-        """Adds the step for an object's observations, the worst first. `start` begins its text."""
+        """Adds the step for an object. `observations` are sorted worst first, and `start` begins the text."""
         state = observations[0].state if observations else pb.WELL
         step = pb.Step(depth=depth, ref=name.ref, state=state)
         texts = [start]
         for each in observations[:_SHOWN_MAX]:
+            # Each observation is reduced to the details that the caller may read.
             granted = {need for need in each.required_permissions if await self._rights.has(need)}
             seen = each.redacted(granted.__contains__)
             texts.append(seen.text)
@@ -132,7 +139,7 @@ class SiteChain(Chain):
     async def _backends(
         self, entry: EntryPoint, rules: Sequence[RouteRule]
     ) -> list[tuple[RouteRule, RuleBackend, Observation]]:
-        """Checks the backends of some rules. The worst one is first."""
+        """Checks the backends of some rules. Returns each with its first rule, the worst backend first."""
         first_rules: dict[RuleBackend, RouteRule] = {}
         for rule in rules:
             await yield_if_due(for_response=True)
@@ -149,7 +156,7 @@ class SiteChain(Chain):
     async def _entry(self, entry: EntryPoint, rules: Sequence[RouteRule], depth: int) -> None:
         step = await self._step(entry.name, entry.observations, depth, entry.summary)
         if step.state == pb.IDLE:
-            # That is only a note, such as on an ignored annotation.
+            # The observation is only a note, such as one about an ignored annotation.
             step.state = pb.WELL
         below = []
         for rule, backend, found in (await self._backends(entry, rules))[:_SHOWN_MAX]:
@@ -164,9 +171,9 @@ class SiteChain(Chain):
     async def _service(
         self, name: Name, observations: Sequence[Observation], depth: int, start: str = ""
     ) -> pb.State.ValueType:
-        """Adds the steps for a Service and for those of its pods that are at fault. Returns its state."""
+        """Adds the steps for a Service and for its unhealthy pods. Returns the Service's state."""
         step = await self._step(name, observations, depth, start)
-        # The caller may have the right to get this one Service, but not to list any.
+        # At depth 0 the caller has named the Service, for which the permission to get it is enough.
         if depth and not await self._rights.lists(kinds.SERVICE, name.namespace):
             return step.state
         if (service := self._find(kinds.SERVICE, name.namespace, name.name)) is None:
@@ -194,8 +201,9 @@ class SiteChain(Chain):
         return step.state
 
     def _closed_port(self, service: core.Service, found: Observation, depth: int) -> None:
-        """Adds the container that should listen on a targetPort, because its log often says where it does."""
-        if found.pod and (pod := self._find(kinds.POD, service.metadata.namespace, found.pod)) is not None:
+        """Adds the container that fails to listen on a targetPort. Its log often shows the port it uses."""
+        pod = self._find(kinds.POD, service.metadata.namespace, found.pod) if found.pod else None
+        if pod is not None:
             container = next((each for each in pod.spec.containers if each.ports), pod.spec.containers[0])
             ref = Name.of(pod).ref
             text = f"It is ready, on {pod.spec.nodeName}."
@@ -213,7 +221,7 @@ class SiteChain(Chain):
             )
 
     async def _ways_to(self, obj: ApiObject) -> None:
-        """Adds the broken entries and Services that lead to a pod or a workload which is well by itself."""
+        """Adds the broken entries and Services that lead to a pod or a workload that is itself healthy."""
         namespace = obj.metadata.namespace
         if not await self._rights.lists(kinds.SERVICE, namespace):
             return
@@ -250,6 +258,7 @@ class SiteChain(Chain):
 
 async def _fits(entry: EntryPoint, url: QueriedUrl) -> list[tuple[RouteRule, RuleMatch]] | None:
     """Returns the rules of an entry that match a URL, or None if it has no rule for the host at all."""
+    # The wildcard of an Ingress host matches exactly one DNS label, and that of the Gateway API several.
     one_label = entry.name.kind == kinds.INGRESS.kind
 
     def rank_of(names: Iterable[str]) -> int | None:
