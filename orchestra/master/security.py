@@ -21,7 +21,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
 from orchestra.base.system.local_sockets import machine_addresses
-from orchestra.control.insight.history.changes import Changes
+from orchestra.control.insight.history.changes import ChangeRecorder
 from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.objects.kinds import SECRET
@@ -109,7 +109,7 @@ async def start_access(
     clock: Clock,
     *,
     is_parent: bool = True,
-) -> tuple[ObjectStore, EncryptedStore, Changes]:
+) -> tuple[ObjectStore, EncryptedStore, ChangeRecorder]:
     """Connects the gate to the store, and starts the tasks of access control.
 
     Returns the object store of the APIs, the encrypting store below it, and the admission plugin that records
@@ -121,7 +121,7 @@ async def start_access(
     gate = backend.gate
     keys = backend.gate.keys
     encrypted_store = EncryptedStore(backend.store, keys)
-    changes = Changes(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
+    changes = ChangeRecorder(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
     plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), changes)
     objects = ObjectStore(
         encrypted_store,

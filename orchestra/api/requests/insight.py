@@ -20,14 +20,14 @@ from orchestra.base.errors import ApiError, Forbidden, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.history.series import STEP_SECONDS
-from orchestra.control.insight.history.storage import History
+from orchestra.control.insight.history.storage import ClusterHistory
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER, MasterCaller
 from orchestra.security.auth.model import API_SERVER, MASTER_PREFIX, UNSECURED
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
-    from orchestra.control.insight.service import Term
+    from orchestra.control.insight.service import InsightLeader
 
 log = get_logger("insight")
 
@@ -41,14 +41,14 @@ class Insight:
     def __init__(self, objects: ObjectStore, forwarding: Forwarding) -> None:
         self._objects = objects
         self._forwarding = forwarding
-        self.history = History(self._now())
+        self.history = ClusterHistory(self._now())
         # The object that answers requests while this master leads, and None while it does not.
-        self._term: Term | None = None
+        self._term: InsightLeader | None = None
 
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
-    async def lead(self, term: "Term", interval_seconds: float) -> None:
+    async def lead(self, term: "InsightLeader", interval_seconds: float) -> None:
         """Serves requests and records history with `term`, until this master stops leading and cancels it."""
         self._term = term
         try:
@@ -64,11 +64,11 @@ class Insight:
 
     async def _copy_history(self) -> None:
         # Repeat the last two sampling intervals, which the previous leader may not have completed.
-        request = pb.CopyRequest(since=max(0, self.history.shelf.newest - 2 * STEP_SECONDS))
+        request = pb.CopyRequest(since=max(0, self.history.series.newest - 2 * STEP_SECONDS))
         try:
             async with aclosing(self._stream("CopyHistory", request, None)) as parts:
                 async for part in parts:
-                    self.history.take(pb.HistoryPart.FromString(part))
+                    self.history.add_part(pb.HistoryPart.FromString(part))
         except ApiError as error:
             log.debug("cannot copy the history now", why=error)
         await asyncio.sleep(_RETRY_SECONDS)
@@ -107,7 +107,7 @@ class Insight:
         """Returns samples and marks. Raises: ApiError."""
         if self._term is None:
             return pb.HistoryResponse.FromString(await self._forward("History", request, context))
-        return await self._term.look_back(request, self._now())
+        return await self._term.query_history(request, self._now())
 
     async def CopyHistory(self, request: pb.CopyRequest, context: Context) -> AsyncGenerator[Any, None]:
         """Streams the leader's history to a follower, which ends the call when the leader changes."""

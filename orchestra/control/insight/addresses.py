@@ -15,7 +15,7 @@ from orchestra.pb import core, networking
 ADDRESSES_MAX: Final = 6
 
 # Takes a namespace and names of its Services, and returns the URLs at which Gateways lead to those Services.
-UrlsOf = Callable[[str, Collection[str]], Iterable[str]]
+GatewayUrlLookup = Callable[[str, Collection[str]], Iterable[str]]
 
 
 class Addresses(NamedTuple):
@@ -41,22 +41,22 @@ def addresses_for(
     labels: Mapping[str, str],
     services: Sequence[core.Service],
     ingresses: Sequence[networking.Ingress],
-    gateway_urls: UrlsOf,
+    gateway_urls: GatewayUrlLookup,
 ) -> Addresses:
     """Returns the addresses of the pods with these labels. All objects must be from the pods' namespace."""
     selecting = [each for each in services if selects(each, labels)]
     names = {each.metadata.name for each in selecting}
     return Addresses(
-        _first((*_urls(names, ingresses), *_of_services(selecting))),
-        _first(gateway_urls(selecting[0].metadata.namespace, names)) if selecting else [],
+        _first_unique((*_ingress_urls(names, ingresses), *_service_addresses(selecting))),
+        _first_unique(gateway_urls(selecting[0].metadata.namespace, names)) if selecting else [],
     )
 
 
-def _first(found: Iterable[str]) -> list[str]:
+def _first_unique(found: Iterable[str]) -> list[str]:
     return list(islice(dict.fromkeys(found), ADDRESSES_MAX))
 
 
-def _urls(services: set[str], ingresses: Sequence[networking.Ingress]) -> Iterator[str]:
+def _ingress_urls(services: set[str], ingresses: Sequence[networking.Ingress]) -> Iterator[str]:
     if not services:
         return
     for ingress in ingresses:
@@ -68,7 +68,7 @@ def _urls(services: set[str], ingresses: Sequence[networking.Ingress]) -> Iterat
                     yield route._replace(host=host).url(port_of(ingress, has_tls=route.has_tls))
 
 
-def _of_services(services: Sequence[core.Service]) -> Iterator[str]:
+def _service_addresses(services: Sequence[core.Service]) -> Iterator[str]:
     for service in services:
         for each in service.status.loadBalancer.ingress[:1]:
             for port in service.spec.ports:

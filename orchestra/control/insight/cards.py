@@ -10,8 +10,8 @@ from typing import Final
 
 from orchestra.control.insight import health
 from orchestra.control.insight.addresses import addresses_for
-from orchestra.control.insight.cluster_index import Census, Group, PodRow
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.cluster_index import ClusterIndex, IndexEntry, PodRow
+from orchestra.control.insight.refs import ObjectName
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.families import WorkloadOrCronJob
@@ -33,29 +33,29 @@ _URGENCY: Final = {
 }
 
 # Adds the fields to a card that are specific to nodes, applications or claims.
-Fill = Callable[[Census, Name, Group, pb.Card], None]
+CardFiller = Callable[[ClusterIndex, ObjectName, IndexEntry, pb.Card], None]
 
 
-def card_of(census: Census, name: Name, group: Group, fill: Fill) -> pb.Card:
+def card_of(index: ClusterIndex, name: ObjectName, entry: IndexEntry, fill: CardFiller) -> pb.Card:
     """Returns the cached card of an entry, or builds it. The entry's health must be known."""
-    if group.card is None:
-        assert group.verdict is not None
-        state, status, _ = group.verdict
-        group.card = pb.Card(
-            key=name.key, ref=name.ref, state=state, status=status, pod_count=len(group.pods)
+    if entry.card is None:
+        assert entry.health is not None
+        state, status, _ = entry.health
+        entry.card = pb.Card(
+            key=name.key, ref=name.ref, state=state, status=status, pod_count=len(entry.pods)
         )
-        fill(census, name, group, group.card)
-    return group.card
+        fill(index, name, entry, entry.card)
+    return entry.card
 
 
-def _shown(pods: Mapping[Key, PodRow]) -> list[tuple[Key, PodRow]]:
+def _pods_to_show(pods: Mapping[Key, PodRow]) -> list[tuple[Key, PodRow]]:
     if len(pods) <= PODS_MAX:
         return sorted(pods.items())
-    return heapq.nsmallest(PODS_MAX, pods.items(), key=lambda pod: (_URGENCY[pod[1].verdict.state], pod[0]))
+    return heapq.nsmallest(PODS_MAX, pods.items(), key=lambda pod: (_URGENCY[pod[1].health.state], pod[0]))
 
 
 def _add_pod(card: pb.Card, name: str, row: PodRow) -> pb.Pod:
-    state, status, _ = row.verdict
+    state, status, _ = row.health
     return card.pods.add(name=name, state=state, status="" if state == pb.WELL else status)
 
 
@@ -67,63 +67,65 @@ def allocatable_of(node: core.Node) -> pb.Amounts:
     )
 
 
-def fill_node(census: Census, name: Name, group: Group, card: pb.Card) -> None:
+def fill_node(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb.Card) -> None:
     """Adds a node's pods, its requested and allocatable resources, and its address."""
-    for (namespace, pod), row in _shown(group.pods):
+    for (namespace, pod), row in _pods_to_show(entry.pods):
         _add_pod(card, pod, row).namespace = namespace
-    card.requested.cores = sum(row.cpu_millis for row in group.pods.values()) / 1000
-    card.requested.memory_bytes = sum(row.memory_bytes for row in group.pods.values())
-    card.requested.pods = len(group.pods)
-    if (node := census.find(kinds.NODE, "", name.name)) is not None:
+    card.requested.cores = sum(row.cpu_millis for row in entry.pods.values()) / 1000
+    card.requested.memory_bytes = sum(row.memory_bytes for row in entry.pods.values())
+    card.requested.pods = len(entry.pods)
+    if (node := index.find(kinds.NODE, "", name.name)) is not None:
         card.allocatable.CopyFrom(allocatable_of(node))
         card.addresses.extend(
             [each.address for each in node.status.addresses if each.type == "InternalIP"][:1]
         )
 
 
-def fill_application(census: Census, name: Name, group: Group, card: pb.Card) -> None:
+def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb.Card) -> None:
     """Adds an application's pods and its addresses."""
-    obj = census.find(name.workload, name.namespace, name.name) if name.workload else None
-    wanted = "" if obj is None else _wanted_revision(census, obj)
-    for (_, pod), row in _shown(group.pods):
+    obj = index.find(name.workload, name.namespace, name.name) if name.workload else None
+    current = "" if obj is None else _current_revision(index, obj)
+    for (_, pod), row in _pods_to_show(entry.pods):
         shown = _add_pod(card, pod, row)
         shown.node = row.node
-        shown.outdated = bool(wanted) and row.revision != wanted
-    if group.addresses is None:
-        services = census.informers.of(kinds.SERVICE).list(name.namespace)
-        ingresses = census.informers.of(kinds.INGRESS).list(name.namespace)
-        labels = _pod_labels(census, obj, group)
-        group.addresses = addresses_for(labels, services, ingresses, census.gateway_urls)
-    card.addresses.extend(group.addresses.built_in)
-    card.gateway_urls.extend(group.addresses.of_gateways)
+        shown.outdated = bool(current) and row.revision != current
+    if entry.addresses is None:
+        services = index.informers.of(kinds.SERVICE).list(name.namespace)
+        ingresses = index.informers.of(kinds.INGRESS).list(name.namespace)
+        labels = _pod_labels(index, obj, entry)
+        entry.addresses = addresses_for(labels, services, ingresses, index.gateway_urls)
+    card.addresses.extend(entry.addresses.built_in)
+    card.gateway_urls.extend(entry.addresses.of_gateways)
 
 
-def _pod_labels(census: Census, workload: WorkloadOrCronJob | None, group: Group) -> Mapping[str, str]:
+def _pod_labels(
+    index: ClusterIndex, workload: WorkloadOrCronJob | None, entry: IndexEntry
+) -> Mapping[str, str]:
     if workload is not None:
         spec = workload.spec.jobTemplate.spec if isinstance(workload, batch.CronJob) else workload.spec
         return dict(spec.template.metadata.labels)
-    pod = census.find(kinds.POD, *next(iter(group.pods))) if group.pods else None
+    pod = index.find(kinds.POD, *next(iter(entry.pods))) if entry.pods else None
     return {} if pod is None else dict(pod.metadata.labels)
 
 
-def _wanted_revision(census: Census, obj: ApiObject) -> str:
+def _current_revision(index: ClusterIndex, obj: ApiObject) -> str:
     """Returns the revision hash that a workload's up-to-date pods have as a label, or "" if it is unknown."""
     uid = obj.metadata.uid
     if isinstance(obj, apps.StatefulSet):
         return obj.status.updateRevision
     if isinstance(obj, apps.Deployment):
-        newest = current_replica_set(obj, census.informers.of(kinds.REPLICA_SET).by_index(BY_CONTROLLER, uid))
+        newest = current_replica_set(obj, index.informers.of(kinds.REPLICA_SET).by_index(BY_CONTROLLER, uid))
         return "" if newest is None else newest.metadata.labels.get(HASH_LABEL, "")
-    revisions = oldest_first(census.informers.of(kinds.CONTROLLER_REVISION).by_index(BY_CONTROLLER, uid))
+    revisions = oldest_first(index.informers.of(kinds.CONTROLLER_REVISION).by_index(BY_CONTROLLER, uid))
     return hash_of(revisions[-1]) if revisions else ""
 
 
-def fill_claim(census: Census, name: Name, group: Group, card: pb.Card) -> None:
+def fill_claim(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb.Card) -> None:
     """Adds a claim's size, and the node and the newest copies of its volume."""
-    if (claim := census.find(kinds.PERSISTENT_VOLUME_CLAIM, name.namespace, name.name)) is None:
+    if (claim := index.find(kinds.PERSISTENT_VOLUME_CLAIM, name.namespace, name.name)) is None:
         return
     card.size = storage_amount(claim.status.capacity or claim.spec.resources.requests)
-    if (volume := census.volume_of(claim)) is not None:
+    if (volume := index.volume_of(claim)) is not None:
         card.node = volumes.node_of(volume)
         copies = health.copies_of(volume)
         # The replica comes first, and then the snapshots.

@@ -21,9 +21,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.control.insight import health
-from orchestra.control.insight.addresses import Addresses, UrlsOf, no_urls
-from orchestra.control.insight.health import Verdict
-from orchestra.control.insight.refs import Name, application_of_pod, maker_of
+from orchestra.control.insight.addresses import Addresses, GatewayUrlLookup, no_urls
+from orchestra.control.insight.health import Health
+from orchestra.control.insight.refs import ObjectName, application_of_pod, parent_workload
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.pods.resources import pod_amounts
@@ -36,15 +36,15 @@ from orchestra.store.informer import BY_CONTROLLER, Informers, Key
 
 K = TypeVar("K")
 
-_SYSTEM: Final = "kube-system"
+_SYSTEM_NAMESPACE: Final = "kube-system"
 
 
 class PodRow(NamedTuple):
     """The fields of one pod that the overview needs."""
 
-    verdict: Verdict
+    health: Health
     node: str
-    application: Name
+    application: ObjectName
     # The value of the pod's revision hash label, or "".
     revision: str
     # The pod's requests. Both are 0 once it has finished.
@@ -52,88 +52,88 @@ class PodRow(NamedTuple):
     memory_bytes: int
 
 
-class Group:
+class IndexEntry:
     """A node, an application or a claim, with its pods."""
 
-    __slots__ = ("addresses", "card", "counts", "pods", "verdict")
+    __slots__ = ("addresses", "card", "counts", "health", "pods")
 
     def __init__(self) -> None:
         self.pods: dict[Key, PodRow] = {}
         # The number of pods by state.
         self.counts: Counter[int] = Counter()
         # None if the entry is not listed: it is not evaluated yet, or its object is gone or is not top-level.
-        self.verdict: Verdict | None = None
+        self.health: Health | None = None
         # Both are caches, which `cards.py` fills on demand and which are dropped after a change.
         self.card: pb.Card | None = None
         self.addresses: Addresses | None = None
 
 
 # An entry's sort key: (its state is not BAD, it is in kube-system, its name).
-Rank = tuple[bool, bool, Name]
+SortKey = tuple[bool, bool, ObjectName]
 
 
-class Groups:
+class EntryList:
     """The entries of one list of the overview. `evaluate` returns an entry's health, or None to unlist it."""
 
-    def __init__(self, evaluate: Callable[[Name, Group], Verdict | None]) -> None:
-        self.by_name: dict[Name, Group] = {}
+    def __init__(self, evaluate: Callable[[ObjectName, IndexEntry], Health | None]) -> None:
+        self.by_name: dict[ObjectName, IndexEntry] = {}
         # The sorted keys of the listed entries.
-        self.order: list[Rank] = []
+        self.order: list[SortKey] = []
         # Increases whenever `order` may have changed.
         self.version = 0
         # The entries that have to be evaluated again.
-        self.changed: set[Name] = set()
+        self.changed: set[ObjectName] = set()
         # By namespace, the number of entries for each (kind, API group, state). The namespace "" counts all.
         self.counts: dict[str, Counter[tuple[str, str, int]]] = {}
         self._evaluate = evaluate
 
-    def touch(self, name: Name) -> Group:
+    def touch(self, name: ObjectName) -> IndexEntry:
         """Marks an entry as changed and returns it. A missing entry is created."""
         self.changed.add(name)
-        if (group := self.by_name.get(name)) is None:
-            group = self.by_name[name] = Group()
-        return group
+        if (entry := self.by_name.get(name)) is None:
+            entry = self.by_name[name] = IndexEntry()
+        return entry
 
-    def move_pod(self, name: Name, key: Key, row: PodRow | None) -> None:
+    def set_pod(self, name: ObjectName, key: Key, row: PodRow | None) -> None:
         """Adds or replaces a pod's row in an entry. With None, it removes the pod."""
-        group = self.touch(name)
-        if (old := group.pods.pop(key, None)) is not None:
-            group.counts[old.verdict.state] -= 1
+        entry = self.touch(name)
+        if (old := entry.pods.pop(key, None)) is not None:
+            entry.counts[old.health.state] -= 1
         if row is not None:
-            group.pods[key] = row
-            group.counts[row.verdict.state] += 1
+            entry.pods[key] = row
+            entry.counts[row.health.state] += 1
 
     async def evaluate_changed(self) -> None:
         """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
             await yield_if_due(for_response=True)
-            if (group := self.by_name.get(name)) is None:
+            if (entry := self.by_name.get(name)) is None:
                 continue
-            old = group.verdict
-            new = self._evaluate(name, group)
-            group.verdict = new
-            group.card = None
+            old = entry.health
+            new = self._evaluate(name, entry)
+            entry.health = new
+            entry.card = None
             if (old and old.state) != (new and new.state):
-                self._file(name, old, -1)
-                self._file(name, new, 1)
-            if new is None and not group.pods:
+                self._update_order(name, old, -1)
+                self._update_order(name, new, 1)
+            if new is None and not entry.pods:
                 del self.by_name[name]
 
-    def _file(self, name: Name, verdict: Verdict | None, step: int) -> None:
+    def _update_order(self, name: ObjectName, pod_health: Health | None, step: int) -> None:
         """Adds an entry to `order` and `counts` (step 1), or removes it (step -1)."""
-        if verdict is None:
+        if pod_health is None:
             return
-        rank = verdict.state != pb.BAD, name.namespace == _SYSTEM, name
+        sort_key = pod_health.state != pb.BAD, name.namespace == _SYSTEM_NAMESPACE, name
         if step > 0:
-            insort(self.order, rank)
+            insort(self.order, sort_key)
         else:
-            del self.order[bisect_left(self.order, rank)]
+            del self.order[bisect_left(self.order, sort_key)]
         self.version += 1
-        _count(self.counts, name.namespace, (name.kind, name.group, verdict.state), step)
+        _add_to_count(self.counts, name.namespace, (name.kind, name.group, pod_health.state), step)
 
 
-def _count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step: int) -> None:
+def _add_to_count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step: int) -> None:
     """Adds `step` to a count of a namespace, and to the total of all namespaces."""
     for scope in {"", namespace}:
         counted = counts.setdefault(scope, Counter())
@@ -144,16 +144,16 @@ def _count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step: int) -
             del counts[scope]
 
 
-class Census:
+class ClusterIndex:
     """The three lists of the overview, and the counts of pods. It takes about 500 bytes for each pod."""
 
     def __init__(self, informers: Informers, clock: Clock) -> None:
         self.informers = informers
         self.find = informers.find
         self._clock = clock
-        self.nodes = Groups(self._judge_node)
-        self.applications = Groups(self._judge_application)
-        self.claims = Groups(self._judge_claim)
+        self.nodes = EntryList(self._evaluate_node)
+        self.applications = EntryList(self._evaluate_application)
+        self.claims = EntryList(self._evaluate_claim)
         self._lists = self.nodes, self.applications, self.claims
         # By namespace, the number of pods in each state. The namespace "" counts all.
         self.pod_counts: dict[str, Counter[int]] = {}
@@ -165,8 +165,8 @@ class Census:
         # A heap of (wall time in ns, pod) for the pods whose health changes with time. Items may be stale.
         self._due: list[tuple[int, Key]] = []
         # The namespaces whose applications have outdated addresses. The namespace "" stands for all.
-        self._routed: set[str] = set()
-        self.gateway_urls: UrlsOf = no_urls
+        self._outdated_namespaces: set[str] = set()
+        self.gateway_urls: GatewayUrlLookup = no_urls
 
     async def follow(self, stack: ExitStack) -> None:
         """Indexes the objects of the informers, and subscribes to their changes until `stack` closes."""
@@ -181,18 +181,20 @@ class Census:
         }
         for kind, handler in handlers.items():
             await self.informers.of(kind).synced.wait()
-            stack.callback(await self.informers.of(kind).subscribe_in_slices(partial(self._tell, handler)))
+            stack.callback(
+                await self.informers.of(kind).subscribe_in_slices(partial(self._dispatch, handler))
+            )
 
     def clear(self) -> None:
         """Frees the memory now. The index and its lists form a reference cycle, which would delay that."""
         self._rows = {}
         self._due = []
         self.gateway_urls = no_urls
-        for groups in self._lists:
-            groups.by_name = {}
-            groups.order = []
+        for entries in self._lists:
+            entries.by_name = {}
+            entries.order = []
 
-    def _tell(
+    def _dispatch(
         self,
         handler: Callable[[Any, Any, Any], None],
         old: Any,
@@ -202,7 +204,7 @@ class Census:
         handler(old if new is None else new, old, new)
         self.changed.set()
 
-    async def settle(self) -> bool:
+    async def refresh(self) -> bool:
         """Brings the health of all entries up to date, and returns whether anything may have changed."""
         now_ns = self._clock.wall_ns()
         has_changed = self.changed.is_set() or bool(self._due and self._due[0][0] <= now_ns)
@@ -211,13 +213,13 @@ class Census:
             await yield_if_due(for_response=True)
             if (pod := self.find(kinds.POD, *heapq.heappop(self._due)[1])) is not None:
                 self._pod_changed(pod, pod, pod)
-        outdated, self._routed = self._routed, set()
+        outdated, self._outdated_namespaces = self._outdated_namespaces, set()
         if outdated:
-            for name, group in self.applications.by_name.items():
-                if group.addresses is not None and not outdated.isdisjoint(("", name.namespace)):
-                    group.addresses = group.card = None
-        for groups in self._lists:
-            await groups.evaluate_changed()
+            for name, entry in self.applications.by_name.items():
+                if entry.addresses is not None and not outdated.isdisjoint(("", name.namespace)):
+                    entry.addresses = entry.card = None
+        for entries in self._lists:
+            await entries.evaluate_changed()
         return has_changed
 
     def _pod_changed(self, pod: core.Pod, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -227,24 +229,24 @@ class Census:
         if row == before:
             return
         if before is not None:
-            self._place(key, before, is_present=False)
+            self._set_row(key, before, is_present=False)
         if row is not None:
-            self._place(key, row, is_present=True)
-            if row.verdict.due_ns and (before is None or before.verdict.due_ns != row.verdict.due_ns):
-                heapq.heappush(self._due, (row.verdict.due_ns, key))
+            self._set_row(key, row, is_present=True)
+            if row.health.due_ns and (before is None or before.health.due_ns != row.health.due_ns):
+                heapq.heappush(self._due, (row.health.due_ns, key))
 
     def _row_of(self, pod: core.Pod) -> PodRow:
-        verdict = health.of_pod(pod, self._clock.wall_ns())
+        pod_health = health.of_pod(pod, self._clock.wall_ns())
         application = application_of_pod(pod, self.find)
         existing = self.applications.by_name.get(application)
         if existing is not None and existing.pods:
             # All pods of an application share one name object in memory.
             application = next(iter(existing.pods.values())).application
-        requests = {} if verdict.state in (pb.IDLE, pb.FAILED) else pod_amounts(pod.spec)
+        requests = {} if pod_health.state in (pb.IDLE, pb.FAILED) else pod_amounts(pod.spec)
         labels = pod.metadata.labels
         revision = labels.get(HASH_LABEL) or labels.get(REVISION_LABEL, "")
         return PodRow(
-            verdict,
+            pod_health,
             pod.spec.nodeName,
             application,
             revision,
@@ -252,25 +254,25 @@ class Census:
             requests.get("memory", 0),
         )
 
-    def _place(self, key: Key, row: PodRow, *, is_present: bool) -> None:
+    def _set_row(self, key: Key, row: PodRow, *, is_present: bool) -> None:
         """Adds a pod's row to its application, its node and the counts, or removes it from them."""
         if is_present:
             self._rows[key] = row
         else:
             del self._rows[key]
         new = row if is_present else None
-        self.applications.move_pod(row.application, key, new)
-        if row.node and row.verdict.state not in (pb.IDLE, pb.FAILED):
-            self.nodes.move_pod(Name("", row.node, kinds.NODE.kind), key, new)
-        _count(self.pod_counts, key[0], row.verdict.state, 1 if is_present else -1)
+        self.applications.set_pod(row.application, key, new)
+        if row.node and row.health.state not in (pb.IDLE, pb.FAILED):
+            self.nodes.set_pod(ObjectName("", row.node, kinds.NODE.kind), key, new)
+        _add_to_count(self.pod_counts, key[0], row.health.state, 1 if is_present else -1)
 
     def _workload_changed(self, obj: ApiObject, old: ApiObject | None, new: ApiObject | None) -> None:
-        parents = [maker_of(each) for each in (old, new) if each is not None]
-        for name in (Name.of(obj), *filter(None, parents)):
-            group = self.applications.touch(name)
+        parents = [parent_workload(each) for each in (old, new) if each is not None]
+        for name in (ObjectName.of(obj), *filter(None, parents)):
+            entry = self.applications.touch(name)
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
             # The last entry of the loop is the top-level workload, whose pod labels may have changed.
-            group.addresses = None
+            entry.addresses = None
         if any(parents) and (old is None or new is None or parents[0] != parents[1]):
             # The workload's pods may belong to another application now.
             for pod in self.informers.of(kinds.POD).by_index(BY_CONTROLLER, obj.metadata.uid):
@@ -278,51 +280,51 @@ class Census:
                     self._pod_changed(pod, pod, pod)
 
     def _node_changed(self, node: core.Node, old: object, new: object) -> None:
-        self.nodes.touch(Name.of(node))
+        self.nodes.touch(ObjectName.of(node))
         self.machines_version += 1
 
     def _claim_changed(self, claim: ApiObject, old: object, new: object) -> None:
-        self.claims.touch(Name.of(claim))
+        self.claims.touch(ObjectName.of(claim))
 
     def _volume_changed(self, volume: storage.PersistentVolume, old: object, new: object) -> None:
         claim = volume.spec.claimRef
-        self.claims.touch(Name(claim.namespace, claim.name, kinds.PERSISTENT_VOLUME_CLAIM.kind))
+        self.claims.touch(ObjectName(claim.namespace, claim.name, kinds.PERSISTENT_VOLUME_CLAIM.kind))
         self.machines_version += 1
 
     def _route_changed(self, obj: ApiObject, old: object, new: object) -> None:
-        self.outdate_addresses(obj.metadata.namespace)
+        self.invalidate_addresses(obj.metadata.namespace)
 
-    def outdate_addresses(self, namespace: str) -> None:
+    def invalidate_addresses(self, namespace: str) -> None:
         """Invalidates the addresses of a namespace's applications, or with "" those of all namespaces."""
-        self._routed.add(namespace)
+        self._outdated_namespaces.add(namespace)
         self.changed.set()
 
-    def _judge_node(self, name: Name, group: Group) -> Verdict | None:
+    def _evaluate_node(self, name: ObjectName, entry: IndexEntry) -> Health | None:
         node = self.find(kinds.NODE, "", name.name)
         return None if node is None else health.of_node(node)
 
-    def _judge_application(self, name: Name, group: Group) -> Verdict | None:
+    def _evaluate_application(self, name: ObjectName, entry: IndexEntry) -> Health | None:
         kind = name.workload
         obj = None if kind is None else self.find(kind, name.namespace, name.name)
         if obj is not None:
-            if maker_of(obj) is not None:
+            if parent_workload(obj) is not None:
                 # It is shown as a part of its Deployment or CronJob.
                 return None
             jobs = self.informers.of(kinds.JOB).by_index(BY_CONTROLLER, obj.metadata.uid)
-            return health.of_workload(obj, group.counts, jobs)
-        if not group.pods:
+            return health.of_workload(obj, entry.counts, jobs)
+        if not entry.pods:
             return None
-        row = group.pods.get((name.namespace, name.name))
-        if row is None or len(group.pods) > 1 or (name.group, name.kind) != ("", kinds.POD.kind):
-            return health.of_pods(group.counts)
+        row = entry.pods.get((name.namespace, name.name))
+        if row is None or len(entry.pods) > 1 or (name.group, name.kind) != ("", kinds.POD.kind):
+            return health.of_pods(entry.counts)
         # The application is a single pod without a controller. Nothing replaces it, so its failure is a
         # problem.
-        return Verdict(pb.BAD if row.verdict.state == pb.FAILED else row.verdict.state, row.verdict.status)
+        return Health(pb.BAD if row.health.state == pb.FAILED else row.health.state, row.health.status)
 
     def volume_of(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolume | None:
         """Returns the volume that is bound to a claim."""
         return self.find(kinds.PERSISTENT_VOLUME, "", claim.spec.volumeName)
 
-    def _judge_claim(self, name: Name, group: Group) -> Verdict | None:
+    def _evaluate_claim(self, name: ObjectName, entry: IndexEntry) -> Health | None:
         claim = self.find(kinds.PERSISTENT_VOLUME_CLAIM, name.namespace, name.name)
         return None if claim is None else health.of_claim(claim, self.volume_of(claim))

@@ -2,10 +2,10 @@
 
 import shlex
 
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.refs import ObjectName
 
 
-def command(verb: str, about: Name, *words: str) -> str:
+def command(verb: str, about: ObjectName, *words: str) -> str:
     """Returns `orchestra VERB KIND/NAME WORDS... -n NAMESPACE`, quoted for a shell."""
     namespace = ["-n", about.namespace] if about.namespace else []
     return shlex.join(["orchestra", *verb.split(), f"{about.kind.lower()}/{about.name}", *words, *namespace])

@@ -38,7 +38,7 @@ class _Parent(NamedTuple):
     port: int
 
 
-class _Routed(NamedTuple):
+class _RouteInfo(NamedTuple):
     """The fields of an HTTPRoute that URLs are built from."""
 
     parents: list[_Parent]
@@ -48,7 +48,7 @@ class _Routed(NamedTuple):
     paths: dict[str, str]
 
 
-def _listeners(gateway: Json) -> list[_Listener]:
+def _parse_listeners(gateway: Json) -> list[_Listener]:
     """Returns a Gateway's HTTP and HTTPS listeners, HTTPS first. A Gateway without an address has none."""
     found = []
     for address in (str(each["value"]) for each in gateway.get("status", {}).get("addresses", ())[:1]):
@@ -60,7 +60,7 @@ def _listeners(gateway: Json) -> list[_Listener]:
     return sorted(found, key=lambda listener: not listener.has_tls)
 
 
-def _routed(namespace: str, route: Json) -> _Routed:
+def _parse_route(namespace: str, route: Json) -> _RouteInfo:
     parents = []
     paths = dict[str, str]()
     for status in route.get("status", {}).get("parents", ()):
@@ -78,7 +78,7 @@ def _routed(namespace: str, route: Json) -> _Routed:
                 is_service = not backend.get("group") and backend.get("kind", "Service") == "Service"
                 if is_service and backend.get("namespace", namespace) == namespace:
                     paths.setdefault(str(backend["name"]), str(path.get("value", "/")))
-    return _Routed(parents, [str(each) for each in route["spec"].get("hostnames") or ("",)], paths)
+    return _RouteInfo(parents, [str(each) for each in route["spec"].get("hostnames") or ("",)], paths)
 
 
 class GatewayRoutes:
@@ -93,7 +93,7 @@ class GatewayRoutes:
         self.synced = asyncio.Event()
         self._gateways: dict[Key, list[_Listener]] = {}
         # By namespace, then name.
-        self._routes: dict[str, dict[str, _Routed]] = {}
+        self._routes: dict[str, dict[str, _RouteInfo]] = {}
 
     async def run(self) -> None:
         """Watches Gateways and HTTPRoutes until it is cancelled."""
@@ -112,22 +112,22 @@ class GatewayRoutes:
         await asyncio.Event().wait()
 
     def _gateway_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        its = latest(old, new).metadata
-        before = self._gateways.pop((its.namespace, its.name), None)
+        metadata = latest(old, new).metadata
+        before = self._gateways.pop((metadata.namespace, metadata.name), None)
         if new is not None:
-            self._gateways[its.namespace, its.name] = _listeners(content_of(new))
-        if before != self._gateways.get((its.namespace, its.name)):
+            self._gateways[metadata.namespace, metadata.name] = _parse_listeners(content_of(new))
+        if before != self._gateways.get((metadata.namespace, metadata.name)):
             self._changed("")
 
     def _route_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        its = latest(old, new).metadata
-        self._changed(its.namespace)
-        routes = self._routes.setdefault(its.namespace, {})
-        routes.pop(its.name, None)
+        metadata = latest(old, new).metadata
+        self._changed(metadata.namespace)
+        routes = self._routes.setdefault(metadata.namespace, {})
+        routes.pop(metadata.name, None)
         if new is not None:
-            routes[its.name] = _routed(its.namespace, content_of(new))
+            routes[metadata.name] = _parse_route(metadata.namespace, content_of(new))
         elif not routes:
-            del self._routes[its.namespace]
+            del self._routes[metadata.namespace]
 
     def urls(self, namespace: str, services: Collection[str]) -> Iterator[str]:
         """Yields the URLs of some Services, in the order of their routes' names."""
@@ -141,7 +141,7 @@ class GatewayRoutes:
                             listener.port
                         )
 
-    def _listeners_of(self, route: _Routed) -> Iterator[_Listener]:
+    def _listeners_of(self, route: _RouteInfo) -> Iterator[_Listener]:
         for gateway, section, port in route.parents:
             for listener in self._gateways.get(gateway, ()):
                 if section in ("", listener.name) and port in (0, listener.port):

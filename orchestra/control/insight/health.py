@@ -32,17 +32,17 @@ from orchestra.pb import apps, batch, core, storage
 from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL, State
 
 # A pod that is still not ready after this long is BAD, even if nothing has failed.
-PATIENCE_NS: Final = 120 * NS_PER_SECOND
+READY_GRACE_NS: Final = 120 * NS_PER_SECOND
 # The same for a pod whose volume cannot be mounted. A Helm chart's ConfigMap may be created just after its
 # pod.
-MOUNT_PATIENCE_NS: Final = 10 * NS_PER_SECOND
+MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
 # A container that keeps crashing is briefly ready. Its pod is WELL only this long after the last restart.
 STEADY_NS: Final = 60 * NS_PER_SECOND
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
 _PRESSURES: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 
 
-class Verdict(NamedTuple):
+class Health(NamedTuple):
     """An object's state, and a short text for it, such as "3 of 4 ready"."""
 
     state: State.ValueType
@@ -51,31 +51,31 @@ class Verdict(NamedTuple):
     due_ns: int = 0
 
 
-def of_pod(pod: core.Pod, now_ns: int) -> Verdict:
+def of_pod(pod: core.Pod, now_ns: int) -> Health:
     """Evaluates a pod. The status is the one that `get pods` shows, unless that would hide a problem."""
     status, _, restarts, restarted_ns = summary_of(pod)
     status = sys.intern(status)
     phase = pod.status.phase
     if phase in ("Succeeded", "Failed"):
-        return Verdict(IDLE if phase == "Succeeded" else FAILED, status)
+        return Health(IDLE if phase == "Succeeded" else FAILED, status)
     if pod.metadata.HasField("deletionTimestamp"):
-        return Verdict(LEAVING, status)
+        return Health(LEAVING, status)
     if is_ready(pod):
         if restarts > 1 and now_ns < restarted_ns + STEADY_NS:
-            return Verdict(BAD, "Restarting", restarted_ns + STEADY_NS)
-        return Verdict(WELL, status)
+            return Health(BAD, "Restarting", restarted_ns + STEADY_NS)
+        return Health(WELL, status)
     if is_marked_node_lost(pod):
-        return Verdict(BAD, "NodeLost")
+        return Health(BAD, "NodeLost")
     if status == "SchedulingGated":
-        return Verdict(BUSY, status)
+        return Health(BUSY, status)
     if not pod.spec.nodeName and unscheduled_message(pod):
-        return Verdict(BAD, "Unschedulable")
+        return Health(BAD, "Unschedulable")
     # A status such as "Init:1/2" shows normal progress.
     if status not in _STARTING and not status.removeprefix("Init:")[:1].isdecimal():
-        return Verdict(BAD, status)
-    due_ns = unready_since_ns(pod) + (MOUNT_PATIENCE_NS if _cannot_mount(pod) else PATIENCE_NS)
+        return Health(BAD, status)
+    due_ns = unready_since_ns(pod) + (MOUNT_GRACE_NS if _cannot_mount(pod) else READY_GRACE_NS)
     status = "NotReady" if status == "Running" else status
-    return Verdict(BUSY, status, due_ns) if now_ns < due_ns else Verdict(BAD, status)
+    return Health(BUSY, status, due_ns) if now_ns < due_ns else Health(BAD, status)
 
 
 def _cannot_mount(pod: core.Pod) -> bool:
@@ -89,34 +89,36 @@ def unready_since_ns(pod: core.Pod) -> int:
     return max(time_ns(pod.metadata.creationTimestamp), *changes, 0)
 
 
-def of_workload(obj: WorkloadOrCronJob, pods: Mapping[int, int], made: Sequence[batch.Job] = ()) -> Verdict:
+def of_workload(
+    obj: WorkloadOrCronJob, pods: Mapping[int, int], child_jobs: Sequence[batch.Job] = ()
+) -> Health:
     """Evaluates a workload. `pods` counts its pods by state, and `child_jobs` are a CronJob's Jobs."""
     kind = kind_of(obj)
     if obj.metadata.HasField("deletionTimestamp"):
-        return Verdict(LEAVING, "Being deleted")
+        return Health(LEAVING, "Being deleted")
     if isinstance(obj, batch.Job):
         return _of_job(obj, pods)
     if isinstance(obj, batch.CronJob):
-        return _of_cron_job(obj, pods, made)
+        return _of_cron_job(obj, pods, child_jobs)
     progress = progress_of(obj)
     ready = pods.get(WELL, 0)
-    counted = f"{ready} of {progress.wanted} ready"
+    ready_text = f"{ready} of {progress.wanted} ready"
     if (
         pods.get(BAD)
-        or refusal_of(obj)
+        or failure_message(obj)
         or (pods.get(FAILED) and ready < progress.wanted and not pods.get(BUSY))
     ):
-        return Verdict(BAD, counted)
+        return Health(BAD, ready_text)
     if not progress.wanted and not ready and progress.complete:
         if kind is kinds.DAEMON_SET:
-            return Verdict(IDLE, "Wanted on no node")
-        return Verdict(IDLE, "Asleep" if waking_replicas(obj) else "Scaled to zero")
+            return Health(IDLE, "Wanted on no node")
+        return Health(IDLE, "Asleep" if waking_replicas(obj) else "Scaled to zero")
     if progress.complete and ready >= progress.wanted:
-        return Verdict(WELL, counted)
+        return Health(WELL, ready_text)
     if isinstance(obj, apps.Deployment) and obj.spec.paused:
-        return Verdict(BUSY, f"Paused, {counted}")
+        return Health(BUSY, f"Paused, {ready_text}")
     updated = updated_pods(obj)
-    return Verdict(BUSY, counted if updated is None else f"{updated} of {progress.wanted} updated")
+    return Health(BUSY, ready_text if updated is None else f"{updated} of {progress.wanted} updated")
 
 
 def updated_pods(obj: ObjectWithStatus) -> int | None:
@@ -134,7 +136,7 @@ def updated_pods(obj: ObjectWithStatus) -> int | None:
     return int(updated) if updated < pods else None
 
 
-def refusal_of(obj: ObjectWithStatus) -> str:
+def failure_message(obj: ObjectWithStatus) -> str:
     """Returns the message of a ReplicaFailure or an exceeded progress deadline, or "" if there is neither."""
     for each in obj.status.conditions:
         has_replica_failure = each.type == "ReplicaFailure" and each.status == "True"
@@ -143,55 +145,53 @@ def refusal_of(obj: ObjectWithStatus) -> str:
     return ""
 
 
-def _of_job(job: batch.Job, pods: Mapping[int, int]) -> Verdict:
+def _of_job(job: batch.Job, pods: Mapping[int, int]) -> Health:
     if (end := jobs.finished_condition(job)) is not None:
-        return (
-            Verdict(IDLE, "Complete") if end.type == jobs.COMPLETE else Verdict(BAD, f"Failed: {end.reason}")
-        )
+        return Health(IDLE, "Complete") if end.type == jobs.COMPLETE else Health(BAD, f"Failed: {end.reason}")
     if job.spec.suspend:
-        return Verdict(IDLE, "Suspended")
+        return Health(IDLE, "Suspended")
     done = f"{job.status.succeeded} of {job.spec.completions or 1} done"
     if pods.get(BAD):
-        return Verdict(BAD, done)
-    return Verdict(WELL if pods.get(WELL) else BUSY, done)
+        return Health(BAD, done)
+    return Health(WELL if pods.get(WELL) else BUSY, done)
 
 
-def last_ended(made: Sequence[batch.Job]) -> batch.Job | None:
+def last_finished_job(child_jobs: Sequence[batch.Job]) -> batch.Job | None:
     """Returns the newest of a CronJob's Jobs that has finished, or None."""
-    ended = (each for each in made if jobs.finished_condition(each) is not None)
+    ended = (each for each in child_jobs if jobs.finished_condition(each) is not None)
     return max(ended, key=lambda job: time_ns(job.metadata.creationTimestamp), default=None)
 
 
-def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], made: Sequence[batch.Job]) -> Verdict:
+def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], child_jobs: Sequence[batch.Job]) -> Health:
     if pods.get(BAD):
-        return Verdict(BAD, "Its run is stuck")
+        return Health(BAD, "Its run is stuck")
     if cron_job.spec.suspend:
-        return Verdict(IDLE, "Suspended")
-    last = last_ended(made)
+        return Health(IDLE, "Suspended")
+    last = last_finished_job(child_jobs)
     if last is not None and _of_job(last, {}).state == BAD:
-        return Verdict(BAD, "Its last run has failed")
+        return Health(BAD, "Its last run has failed")
     return (
-        Verdict(WELL, "Running")
+        Health(WELL, "Running")
         if cron_job.status.active
-        else Verdict(IDLE, f"Schedule {cron_job.spec.schedule}")
+        else Health(IDLE, f"Schedule {cron_job.spec.schedule}")
     )
 
 
-def of_pods(pods: Mapping[int, int]) -> Verdict:
+def of_pods(pods: Mapping[int, int]) -> Health:
     """Evaluates a set of pods that has no built-in workload, from their counts by state."""
     state = next((each for each in (BAD, BUSY, WELL, LEAVING) if pods.get(each)), IDLE)
     running = sum(pods.get(each, 0) for each in (BAD, BUSY, WELL))
-    return Verdict(state, f"{pods.get(WELL, 0)} of {running} ready" if running else "No pod runs")
+    return Health(state, f"{pods.get(WELL, 0)} of {running} ready" if running else "No pod runs")
 
 
-def of_node(node: core.Node) -> Verdict:
+def of_node(node: core.Node) -> Health:
     """Evaluates a node."""
     if not is_ready(node):
-        return Verdict(BAD, "Not ready")
+        return Health(BAD, "Not ready")
     for each in node.status.conditions:
         if each.type in _PRESSURES and each.status == "True":
-            return Verdict(BAD, each.type)
-    return Verdict(IDLE, "Cordoned") if node.spec.unschedulable else Verdict(WELL, "Ready")
+            return Health(BAD, each.type)
+    return Health(IDLE, "Cordoned") if node.spec.unschedulable else Health(WELL, "Ready")
 
 
 def copies_of(volume: storage.PersistentVolume) -> Copies:
@@ -205,17 +205,17 @@ def copies_of(volume: storage.PersistentVolume) -> Copies:
         return Copies()
 
 
-def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVolume | None) -> Verdict:
+def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVolume | None) -> Health:
     """Evaluates a PersistentVolumeClaim, together with the volume that is bound to it."""
     phase = claim.status.phase
     if claim.metadata.HasField("deletionTimestamp"):
-        return Verdict(LEAVING, "Being deleted")
+        return Health(LEAVING, "Being deleted")
     if volume is None or phase != "Bound":
-        return Verdict(BAD if phase == "Lost" else IDLE, phase or "Pending")
+        return Health(BAD if phase == "Lost" else IDLE, phase or "Pending")
     if any(volume_findings([volume])):
-        return Verdict(BAD, "At risk")
+        return Health(BAD, "At risk")
     # The copy, move or restore that is in progress.
     task = copies_of(volume).task if volumes.node_of(volume) else None
     if task is not None:
-        return Verdict(BUSY, title(task).capitalize())
-    return Verdict(WELL, phase)
+        return Health(BUSY, title(task).capitalize())
+    return Health(WELL, phase)

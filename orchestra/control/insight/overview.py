@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from orchestra.base.errors import BadRequest
 from orchestra.control.insight import cards
-from orchestra.control.insight.cluster_index import Groups
-from orchestra.control.insight.permissions import MEMBERS, Rights
-from orchestra.control.insight.publisher import Board
-from orchestra.control.insight.refs import WORKLOAD_NAMED, Name
+from orchestra.control.insight.cluster_index import EntryList
+from orchestra.control.insight.permissions import MEMBERS, CallerPermissions
+from orchestra.control.insight.publisher import OverviewPublisher
+from orchestra.control.insight.refs import WORKLOAD_KINDS_BY_NAME, ObjectName
 from orchestra.control.scheduling.advice.formatting import as_sentence
 from orchestra.objects import kinds
 from orchestra.objects.findings.finding import Finding
@@ -40,9 +40,9 @@ PROBLEMS_DEFAULT: Final = 20
 PROBLEMS_MAX: Final = 200
 _SEARCH_CHARS_MAX: Final = 253
 # By default, the summary names at most this many problems each of nodes, applications and volumes.
-_NAMED_MAX: Final = 6
+_PROBLEMS_PER_LIST: Final = 6
 # The kinds that the lists are built from.
-_SHOWN: Final[tuple[Kind, ...]] = (
+_SHOWN_KINDS: Final[tuple[Kind, ...]] = (
     kinds.NODE,
     kinds.POD,
     kinds.SERVICE,
@@ -52,16 +52,18 @@ _SHOWN: Final[tuple[Kind, ...]] = (
     *WORKLOADS,
 )
 # The (API group, resource) of each kind of site.
-_SITES: Final = {
+_SITE_RESOURCES: Final = {
     kinds.SERVICE.kind: (kinds.SERVICE.group, kinds.SERVICE.plural),
     kinds.INGRESS.kind: (kinds.INGRESS.group, kinds.INGRESS.plural),
     **{kind: (GATEWAYS, f"{kind.lower()}s") for kind in ("Gateway", "HTTPRoute", "GRPCRoute")},
 }
 # Further kinds whose contents may appear in the text of a site's problem.
-_CAUSES: Final[tuple[Kind, ...]] = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
+_CAUSE_KINDS: Final[tuple[Kind, ...]] = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
 
 
-async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:
+async def overview(
+    publisher: OverviewPublisher, request: pb.OverviewRequest
+) -> AsyncGenerator[pb.OverviewUpdate, None]:
     """Yields the overview for the current caller, and then its changes. Raises: ApiError."""
     if max(each.limit for each in (request.nodes, request.applications, request.volumes)) > WINDOW_MAX:
         raise BadRequest(f"a window has at most {WINDOW_MAX} cards: ask for the others with an offset")
@@ -69,33 +71,33 @@ async def overview(board: Board, request: pb.OverviewRequest) -> AsyncGenerator[
         raise BadRequest(f"a search has at most {_SEARCH_CHARS_MAX} characters, as a name has")
     if request.problems > PROBLEMS_MAX:
         raise BadRequest(f"a summary has at most {PROBLEMS_MAX} problems")
-    rights = Rights(is_stream=True)
+    permissions = CallerPermissions(is_stream=True)
     namespace = request.application.namespace or request.namespace
-    listed: set[Kind] = {kind for kind in _SHOWN if await rights.lists(kind, namespace)}
-    sees_all_pods = await rights.lists(kinds.POD)
-    sees_masters = await rights.has(MEMBERS)
+    listed: set[Kind] = {kind for kind in _SHOWN_KINDS if await permissions.may_list(kind, namespace)}
+    sees_all_pods = await permissions.may_list(kinds.POD)
+    sees_masters = await permissions.has(MEMBERS)
     # Taken before Gateways are checked. Most clusters have none, so the summary does not list them as hidden.
-    hidden = rights.hidden
+    hidden = permissions.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
-    sees_gateways = all([await rights.has(each) for each in routing])
+    sees_gateways = all([await permissions.has(each) for each in routing])
     resources = (
-        *_SITES.values(),
-        *((kind.group, kind.plural) for kind in (*listed, *_CAUSES) if kind.namespaced),
+        *_SITE_RESOURCES.values(),
+        *((kind.group, kind.plural) for kind in (*listed, *_CAUSE_KINDS) if kind.namespaced),
     )
-    granted = {each for each in resources if await rights.has(Attributes("list", *each, namespace))}
+    granted = {each for each in resources if await permissions.has(Attributes("list", *each, namespace))}
     viewer = _Viewer(
-        board, request, namespace, listed, sees_all_pods, sees_masters, sees_gateways, hidden, granted
+        publisher, request, namespace, listed, sees_all_pods, sees_masters, sees_gateways, hidden, granted
     )
-    async with aclosing(board.states()) as states:
+    async with aclosing(publisher.states()) as states:
         async for _ in states:
             began = time.thread_time()
             update = viewer.update()
             # The first update is large, and is not charged to the publisher's CPU budget.
             if viewer.has_begun:
-                board.spent_seconds += time.thread_time() - began
+                publisher.spent_seconds += time.thread_time() - began
             viewer.has_begun = True
             if update.ListFields():
-                update.now = board.now
+                update.now = publisher.now
                 yield update
             if not request.watch:
                 return
@@ -105,7 +107,11 @@ class _Section:
     """One of the overview's three lists, and what the caller has been sent of it."""
 
     def __init__(
-        self, window: pb.Window, matches: Callable[[Name], bool], fill: cards.Fill, hidden: Iterable[str]
+        self,
+        window: pb.Window,
+        matches: Callable[[ObjectName], bool],
+        fill: cards.CardFiller,
+        hidden: Iterable[str],
     ) -> None:
         self._window = window
         self.matches = matches
@@ -117,16 +123,18 @@ class _Section:
         # The listing that was last sent.
         self._listing: pb.Listing | None = None
         # The items in the window.
-        self.names: list[Name] = []
+        self.names: list[ObjectName] = []
         # The cards that were last sent, before their hidden fields were cleared.
-        self._sent: dict[Name, pb.Card] = {}
+        self._sent: dict[ObjectName, pb.Card] = {}
 
-    def update(self, board: Board, groups: Groups, update: pb.OverviewUpdate, listing: pb.Listing) -> None:
+    def update(
+        self, publisher: OverviewPublisher, entries: EntryList, update: pb.OverviewUpdate, listing: pb.Listing
+    ) -> None:
         """Adds the changed cards to `update`, and fills `listing` if the window or the total changed."""
-        if self._version != groups.version:
-            self._version = groups.version
+        if self._version != entries.version:
+            self._version = entries.version
             window = self._window
-            matching = [name for _, _, name in groups.order if self.matches(name)]
+            matching = [name for _, _, name in entries.order if self.matches(name)]
             self.names = matching[window.offset : window.offset + window.limit]
             new = pb.Listing(total=len(matching), keys=[name.key for name in self.names])
             if new != self._listing:
@@ -135,7 +143,7 @@ class _Section:
                 listing.MergeFrom(new)
         sent, self._sent = self._sent, {}
         for name in self.names:
-            card = self._sent[name] = cards.card_of(board.census, name, groups.by_name[name], self._fill)
+            card = self._sent[name] = cards.card_of(publisher.index, name, entries.by_name[name], self._fill)
             before = sent.get(name)
             if before is not card and before != card:
                 update.cards.append(card)
@@ -154,7 +162,7 @@ class _Viewer:
 
     def __init__(
         self,
-        board: Board,
+        publisher: OverviewPublisher,
         request: pb.OverviewRequest,
         namespace: str,
         listed: set[Kind],
@@ -164,7 +172,7 @@ class _Viewer:
         hidden: list[str],
         granted: set[tuple[str, str]],
     ) -> None:
-        self._board = board
+        self._publisher = publisher
         self._namespace = namespace
         self._listed = listed
         self._sees_masters = sees_masters
@@ -172,11 +180,11 @@ class _Viewer:
         self.has_begun = False
         self._summary: pb.Summary | None = None
         # The publisher's count of usage refreshes when the nodes' usage was last sent.
-        self._beat = -1
+        self._usage_version = -1
         self._granted = granted
         self._problems_max = request.problems
         # Everything that the summary depends on. Viewers with the same key share one summary.
-        self._view = (
+        self._summary_key = (
             namespace,
             frozenset(listed),
             sees_masters,
@@ -185,14 +193,14 @@ class _Viewer:
             request.problems,
         )
         search = request.search.strip().lower()
-        only = Name.in_ref(request.application) if request.application.name else None
+        only = ObjectName.from_ref(request.application) if request.application.name else None
 
-        def is_listed(kind: Kind) -> Callable[[Name], bool]:
+        def is_listed(kind: Kind) -> Callable[[ObjectName], bool]:
             is_seen = kind in listed and only is None
             scope = namespace if kind.namespaced else ""
             return lambda name: is_seen and search in name.name and scope in ("", name.namespace)
 
-        def is_application(name: Name) -> bool:
+        def is_application(name: ObjectName) -> bool:
             return search in name.name and only in (None, name) and self._sees_application(name)
 
         # The fields of cards that the caller lacks the permissions for.
@@ -212,44 +220,46 @@ class _Viewer:
         )
 
     def _sees_kind(self, kind: str, group: str) -> bool:
-        return kinds.POD in self._listed and WORKLOAD_NAMED.get((group, kind), kinds.POD) in self._listed
+        return (
+            kinds.POD in self._listed and WORKLOAD_KINDS_BY_NAME.get((group, kind), kinds.POD) in self._listed
+        )
 
-    def _sees_application(self, name: Name) -> bool:
+    def _sees_application(self, name: ObjectName) -> bool:
         return self._namespace in ("", name.namespace) and self._sees_kind(name.kind, name.group)
 
     def update(self) -> pb.OverviewUpdate:
         """Returns what has changed since the last call."""
-        board = self._board
-        census = self._board.census
+        publisher = self._publisher
+        index = self._publisher.index
         update = pb.OverviewUpdate()
-        if (summary := board.summaries.get(self._view)) is None:
-            summary = board.summaries[self._view] = self._summarize()
+        if (summary := publisher.summaries.get(self._summary_key)) is None:
+            summary = publisher.summaries[self._summary_key] = self._summarize()
         if summary != self._summary:
             self._summary = summary
             update.summary.CopyFrom(summary)
             update.summary.SetInParent()
-        self._nodes.update(board, census.nodes, update, update.nodes)
-        self._applications.update(board, census.applications, update, update.applications)
-        self._claims.update(board, census.claims, update, update.volumes)
-        if self._beat != board.beats or update.HasField("nodes"):
-            self._beat = board.beats
-            update.now = board.now
+        self._nodes.update(publisher, index.nodes, update, update.nodes)
+        self._applications.update(publisher, index.applications, update, update.applications)
+        self._claims.update(publisher, index.claims, update, update.volumes)
+        if self._usage_version != publisher.usage_version or update.HasField("nodes"):
+            self._usage_version = publisher.usage_version
+            update.now = publisher.now
             if kinds.NODE in self._listed:
-                update.loads.add(used=board.used, allocatable=board.machines.allocatable)
+                update.loads.add(used=publisher.used, allocatable=publisher.machines.allocatable)
             for name in self._nodes.names:
-                update.loads.add(key=name.key, used=board.used_on(name.name))
+                update.loads.add(key=name.key, used=publisher.used_on(name.name))
         return update
 
     def _summarize(self) -> pb.Summary:
-        board = self._board
-        census = self._board.census
+        publisher = self._publisher
+        index = self._publisher.index
         summary = pb.Summary(hidden=self._hidden)
         if kinds.NODE in self._listed:
-            counts = census.nodes.counts.get("", {}).items()
+            counts = index.nodes.counts.get("", {}).items()
             summary.nodes.update(_by_state((state, count) for (_, _, state), count in counts))
         if kinds.POD in self._listed:
-            summary.pods.update(_by_state(census.pod_counts.get(self._namespace, Counter()).items()))
-            counts = census.applications.counts.get(self._namespace, {}).items()
+            summary.pods.update(_by_state(index.pod_counts.get(self._namespace, Counter()).items()))
+            counts = index.applications.counts.get(self._namespace, {}).items()
             summary.applications.update(
                 _by_state(
                     (state, count)
@@ -258,12 +268,12 @@ class _Viewer:
                 )
             )
         if self._sees_masters:
-            summary.masters.extend(board.masters)
-            if board.backup_time is not None:
-                summary.backup_time = board.backup_time
+            summary.masters.extend(publisher.masters)
+            if publisher.backup_time is not None:
+                summary.backup_time = publisher.backup_time
         limit = self._problems_max or PROBLEMS_DEFAULT
-        visible = {kind for kind, resource in _SITES.items() if resource in self._granted}
-        sites = [it for it in board.site_problems.get(self._namespace, ()) if it.subject.kind in visible]
+        visible = {kind for kind, resource in _SITE_RESOURCES.items() if resource in self._granted}
+        sites = [it for it in publisher.site_problems.get(self._namespace, ()) if it.subject.kind in visible]
         summary.bad_sites = sum(each.observation.state == pb.BAD for each in sites)
         problems = [*self._problems(), *map(self._site_problem, sites[:limit])]
         summary.problems.extend(sorted(problems, key=lambda problem: problem.state != pb.BAD)[:limit])
@@ -280,30 +290,39 @@ class _Viewer:
         return pb.Problem(state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref)
 
     def _problems(self) -> Iterator[pb.Problem]:
-        board = self._board
-        census = self._board.census
+        publisher = self._publisher
+        index = self._publisher.index
         if self._sees_masters:
-            is_bad = any(each.state == pb.BAD for each in board.masters)
-            yield from (_problem(each, is_bad=is_bad) for each in board.master_findings)
+            is_bad = any(each.state == pb.BAD for each in publisher.masters)
+            yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
         if kinds.NODE in self._listed:
-            yield from self._named(census.nodes, lambda name: True, _NAMED_MAX)
+            yield from self._problems_of_entries(index.nodes, lambda name: True, _PROBLEMS_PER_LIST)
             # Nodes that are not ready were listed just above, and their explanations include the remedy.
             yield from (
-                _problem(it) for it in board.machines.of_nodes if not it.problem.endswith(" not ready")
+                _problem_of_finding(it)
+                for it in publisher.machines.of_nodes
+                if not it.problem.endswith(" not ready")
             )
-        yield from self._named(census.applications, self._sees_application, self._problems_max or _NAMED_MAX)
+        yield from self._problems_of_entries(
+            index.applications, self._sees_application, self._problems_max or _PROBLEMS_PER_LIST
+        )
         if kinds.PERSISTENT_VOLUME in self._listed:
-            yield from (_problem(each, is_bad=True) for each in board.machines.of_volumes[:_NAMED_MAX])
+            yield from (
+                _problem_of_finding(each, is_bad=True)
+                for each in publisher.machines.of_volumes[:_PROBLEMS_PER_LIST]
+            )
 
-    def _named(self, groups: Groups, is_seen: Callable[[Name], bool], limit: int) -> Iterator[pb.Problem]:
+    def _problems_of_entries(
+        self, entries: EntryList, is_seen: Callable[[ObjectName], bool], limit: int
+    ) -> Iterator[pb.Problem]:
         """Yields a problem for each of the first BAD entries. Those come first in the list's order."""
-        bad = (name for _, _, name in takewhile(lambda rank: not rank[0], groups.order))
+        bad = (name for _, _, name in takewhile(lambda rank: not rank[0], entries.order))
         for name in islice(filter(is_seen, bad), limit):
-            group = groups.by_name[name]
-            assert group.verdict is not None
-            text = group.verdict.status
-            if name.namespace and group.counts[pb.BAD] and name.kind != kinds.POD.kind:
-                worst = next(row.verdict for row in group.pods.values() if row.verdict.state == pb.BAD)
+            entry = entries.by_name[name]
+            assert entry.health is not None
+            text = entry.health.status
+            if name.namespace and entry.counts[pb.BAD] and name.kind != kinds.POD.kind:
+                worst = next(row.health for row in entry.pods.values() if row.health.state == pb.BAD)
                 text += f" ({worst.status})"
             yield pb.Problem(state=pb.BAD, text=text, subject=name.ref)
 
@@ -316,7 +335,7 @@ def _by_state(counts: Iterable[tuple[int, int]]) -> Mapping[str, int]:
     return +total
 
 
-def _problem(finding: Finding, *, is_bad: bool = False) -> pb.Problem:
+def _problem_of_finding(finding: Finding, *, is_bad: bool = False) -> pb.Problem:
     return pb.Problem(
         state=pb.BAD if is_bad or finding.is_fatal else pb.BUSY,
         text=f"{as_sentence(finding.problem)}.",

@@ -18,7 +18,7 @@ def listing(kind: Kind, namespace: str = "") -> Attributes:
     return Attributes("list", kind.group, kind.plural, namespace if kind.namespaced else "")
 
 
-class Rights:
+class CallerPermissions:
     """Checks permissions for one call, and caches each answer.
 
     With `is_stream`, the master ends the call if the caller loses a permission that was granted here.
@@ -29,20 +29,20 @@ class Rights:
         self._caller = CALLER.get()
         self._answers: dict[Attributes, bool] = {}
 
-    async def has(self, asked: Attributes) -> bool:
+    async def has(self, attributes: Attributes) -> bool:
         """Whether the caller has a permission."""
-        if (answer := self._answers.get(asked)) is None:
-            answer = self._answers[asked] = await self._caller.may(asked)
+        if (answer := self._answers.get(attributes)) is None:
+            answer = self._answers[attributes] = await self._caller.may(attributes)
             if answer and self._is_stream:
-                await self._caller.require(asked)
+                await self._caller.require(attributes)
         return answer
 
-    async def lists(self, kind: Kind, namespace: str = "") -> bool:
+    async def may_list(self, kind: Kind, namespace: str = "") -> bool:
         """Whether the caller may list a kind."""
         return await self.has(listing(kind, namespace))
 
     @property
     def hidden(self) -> list[str]:
         """The resources that were checked, and for which every check was denied."""
-        seen = {asked.resource for asked, answer in self._answers.items() if answer}
-        return sorted({asked.resource for asked in self._answers} - seen)
+        granted = {attributes.resource for attributes, answer in self._answers.items() if answer}
+        return sorted({attributes.resource for attributes in self._answers} - granted)

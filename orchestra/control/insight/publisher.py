@@ -22,8 +22,8 @@ from orchestra.base.errors import Unavailable
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.cards import allocatable_of
-from orchestra.control.insight.cluster_index import Census
-from orchestra.control.insight.sources import Masters, Sources
+from orchestra.control.insight.cluster_index import ClusterIndex
+from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
 from orchestra.objects.findings.cluster import node_findings
 from orchestra.objects.findings.finding import Finding
@@ -43,21 +43,21 @@ LOADS_SECONDS: Final = 5.0
 # The polling interval for state that no informer reports, such as a master that has stopped.
 _TICK_SECONDS: Final = 1.0
 # The shortest pause between two publications, and the longest that throttling adds.
-_APART_SECONDS: Final = 0.04
-_APART_SECONDS_MAX: Final = 2.0
+_PAUSE_SECONDS_MIN: Final = 0.04
+_PAUSE_SECONDS_MAX: Final = 2.0
 # Each second of CPU time is paid for by this many seconds of waiting, which bounds the overview's CPU share.
-_REST: Final = 20
+_WAIT_FACTOR: Final = 20
 # Up to this much idle time counts as waiting done in advance, so that a short burst of work delays nothing.
 _BURST_SECONDS: Final = 5.0
 # The index is kept for this long after the last viewer has left, so that reloading the page is cheap.
 _LINGER_SECONDS: Final = 60.0
 # With more Nodes and PersistentVolumes than this, their findings are computed in a thread.
 _FEW_MACHINES: Final = 200
-_MACHINES: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
+_MACHINE_KINDS: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
 
 
 @dataclass(frozen=True, slots=True)
-class Machines:
+class MachineFindings:
     """The findings for nodes and volumes, and the total allocatable resources of the ready nodes."""
 
     of_nodes: Sequence[Finding] = ()
@@ -65,27 +65,29 @@ class Machines:
     allocatable: pb.Amounts | None = None
 
 
-def _examined(nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]) -> Machines:
+def _machine_findings(
+    nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]
+) -> MachineFindings:
     amounts = [allocatable_of(node) for node in nodes if is_ready(node)]
     total = {
         field: sum(getattr(each, field) for each in amounts) for field in ("cores", "memory_bytes", "pods")
     }
     by_name = sorted(nodes, key=lambda node: node.metadata.name)
-    return Machines(list(node_findings(by_name)), list(volume_findings(volumes)), pb.Amounts(**total))
+    return MachineFindings(list(node_findings(by_name)), list(volume_findings(volumes)), pb.Amounts(**total))
 
 
-class Board:
+class OverviewPublisher:
     """There is one for each term of leadership. Start `run` under a supervisor."""
 
-    def __init__(self, sources: Sources, masters: Masters, objects: ObjectStore) -> None:
+    def __init__(self, sources: InsightSources, masters: MastersInfo, objects: ObjectStore) -> None:
         self._objects = objects
         self._clock = objects.clock
         self._sources = sources
         self._hub = sources.hub
         self._sites: SiteMonitor | None = None
         self._masters = masters
-        self.census = Census(self._hub.informers, self._clock)
-        self.machines = Machines()
+        self.index = ClusterIndex(self._hub.informers, self._clock)
+        self.machines = MachineFindings()
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
         # When the last scheduled backup was taken: 0 before the first, and None if none are scheduled.
@@ -94,31 +96,31 @@ class Board:
         self.now = 0.0
         # The total usage of all nodes, and the number of times that it was refreshed, once in LOADS_SECONDS.
         self.used = pb.Amounts()
-        self.beats = 0
+        self.usage_version = 0
         # A cache of the current state's summaries, which streams with the same request and permissions share.
         self.summaries: dict[object, pb.Summary] = {}
         # The CPU time since the last throttling. Streams add their own time, so that it is paid for too.
         self.spent_seconds = 0.0
         # The event loop's time by which the CPU time so far is paid for.
-        self._rested_at = -_BURST_SECONDS
+        self._paid_at = -_BURST_SECONDS
         self._viewers = 0
-        self._is_wanted = asyncio.Event()
+        self._has_viewer = asyncio.Event()
         # Completes at the next publication. Its result is False if the publisher has stopped.
         self._next: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         # Whether the current index has been filled and published at least once.
         self._is_current = False
         self._has_ended = False
         # The index's `machines_version` from which `machines` was computed.
-        self._examined = -1
+        self._findings_version = -1
 
     async def states(self) -> AsyncGenerator[None, None]:
         """Yields once the state is known, and after each change. Raises: Unavailable when the term ends."""
         self._viewers += 1
-        self._is_wanted.set()
+        self._has_viewer.set()
         try:
             # The first state is computed after the call has begun, so that a caller sees its own writes.
             await (await self._site_monitor()).catch_up()
-            self.census.changed.set()
+            self.index.changed.set()
             awaited = self._next
             while not self._has_ended and await asyncio.shield(awaited):
                 # Taken before the yield, so that a publication during the yield is not missed.
@@ -134,27 +136,27 @@ class Board:
         self._has_ended = False
         try:
             while True:
-                await self._is_wanted.wait()
+                await self._has_viewer.wait()
                 async with Supervisor("overview", rng=self._objects.rng) as tasks:
                     with contextlib.ExitStack() as stack:
                         await self._follow_gateways(tasks)
-                        await self.census.follow(stack)
-                        tasks.start("findings", self._examine_many)
+                        await self.index.follow(stack)
+                        tasks.start("findings", self._update_findings_in_background)
                         tasks.start("sites", (await self._site_monitor()).run)
                         await self._publish_changes()
                 # A viewer may have come while the tasks were ending.
                 if not self._viewers:
-                    self._is_wanted.clear()
-                self._forget()
+                    self._has_viewer.clear()
+                self._drop_state()
         finally:
             self._has_ended = True
-            self._forget()
+            self._drop_state()
             self._publish(is_running=False)
 
     async def _follow_gateways(self, tasks: Supervisor) -> None:
         module = await import_in_thread("orchestra.control.insight.gateway_routes")
-        routes = module.GatewayRoutes(self._objects, self.census.outdate_addresses)
-        self.census.gateway_urls = routes.urls
+        routes = module.GatewayRoutes(self._objects, self.index.invalidate_addresses)
+        self.index.gateway_urls = routes.urls
         tasks.start("gateways", routes.run)
         await routes.synced.wait()
 
@@ -169,13 +171,13 @@ class Board:
         """The problems of Ingresses, routes and Services by namespace. The namespace "" has all."""
         return {} if self._sites is None else self._sites.problems
 
-    def _forget(self) -> None:
+    def _drop_state(self) -> None:
         """Drops the index and the site monitor, to free their memory."""
         self._sites = None
-        self.census.clear()
-        self.census = Census(self._hub.informers, self._clock)
+        self.index.clear()
+        self.index = ClusterIndex(self._hub.informers, self._clock)
         self._is_current = False
-        self._examined = -1
+        self._findings_version = -1
 
     def _publish(self, *, is_running: bool = True) -> None:
         self._next.set_result(is_running)
@@ -191,74 +193,77 @@ class Board:
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
             wanted_at = loop.time() if self._viewers else wanted_at
             began = time.thread_time()
-            has_changed = await self.census.settle()
+            has_changed = await self.index.refresh()
             # The first pass is long, and is not charged to the CPU budget.
             if self._is_current:
                 self.spent_seconds += time.thread_time() - began
             if not (self._is_current and self._has_many_machines):
-                await self._examine()
+                await self._update_findings()
             if loop.time() >= ticked_at + _TICK_SECONDS:
                 ticked_at = loop.time()
-                await self._look_at_masters()
+                await self._poll_masters()
             is_usage_due = loop.time() >= usage_refreshed_at + LOADS_SECONDS
             if is_usage_due:
                 usage_refreshed_at = loop.time()
-                self.beats += 1
+                self.usage_version += 1
                 self.used = self._used_by_all()
-            if has_changed or is_usage_due or published != self._beside_the_census:
+            if has_changed or is_usage_due or published != self._state_besides_index:
                 self._is_current = True
                 self.summaries = {}
-                published = self._beside_the_census
+                published = self._state_besides_index
                 self.now = self._clock.wall_ns() / NS_PER_SECOND
                 self._publish()
-                await self._rest()
+                await self._throttle()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_TICK_SECONDS):
-                    await self.census.changed.wait()
+                    await self.index.changed.wait()
 
-    async def _rest(self) -> None:
+    async def _throttle(self) -> None:
         """Waits between two publications: briefly, or longer if the overview has used too much CPU time."""
-        await asyncio.sleep(_APART_SECONDS)
+        await asyncio.sleep(_PAUSE_SECONDS_MIN)
         now = asyncio.get_running_loop().time()
-        paid_at = max(self._rested_at, now - _BURST_SECONDS) + self.spent_seconds * _REST
-        self._rested_at = min(paid_at, now + _APART_SECONDS_MAX)
+        paid_at = max(self._paid_at, now - _BURST_SECONDS) + self.spent_seconds * _WAIT_FACTOR
+        self._paid_at = min(paid_at, now + _PAUSE_SECONDS_MAX)
         self.spent_seconds = 0.0
-        await asyncio.sleep(self._rested_at - now)
+        await asyncio.sleep(self._paid_at - now)
 
     @property
-    def _beside_the_census(self) -> tuple[object, ...]:
+    def _state_besides_index(self) -> tuple[object, ...]:
         return self.machines, self.masters, self.master_findings, self.backup_time, self.site_problems
 
     @property
     def _has_many_machines(self) -> bool:
-        return sum(len(self._hub.informers.of(kind)) for kind in _MACHINES) > _FEW_MACHINES
+        return sum(len(self._hub.informers.of(kind)) for kind in _MACHINE_KINDS) > _FEW_MACHINES
 
-    async def _examine(self) -> None:
+    async def _update_findings(self) -> None:
         """Recomputes the findings for nodes and volumes, if any of them has changed."""
-        version = self.census.machines_version
-        if self._examined != version:
+        version = self.index.machines_version
+        if self._findings_version != version:
             nodes = self._hub.informers.of(kinds.NODE).list()
             volumes = self._hub.informers.of(kinds.PERSISTENT_VOLUME).list()
             self.machines = await compute_in_thread_if(
-                self._has_many_machines, lambda: _examined(nodes, volumes), "insight"
+                self._has_many_machines, lambda: _machine_findings(nodes, volumes), "insight"
             )
-            self._examined = version
+            self._findings_version = version
 
-    async def _examine_many(self) -> None:
+    async def _update_findings_in_background(self) -> None:
         """Recomputes a large cluster's findings in the background, so that publishing need not wait."""
         loop = asyncio.get_running_loop()
         while True:
             began = loop.time()
             if self._is_current and self._has_many_machines:
-                await self._examine()
-            await asyncio.sleep(max(_TICK_SECONDS, (loop.time() - began) * _REST))
+                await self._update_findings()
+            await asyncio.sleep(max(_TICK_SECONDS, (loop.time() - began) * _WAIT_FACTOR))
 
-    async def _look_at_masters(self) -> None:
+    async def _poll_masters(self) -> None:
         members = self._masters.members()
         self.master_findings = list(master_findings(members, {}))
         self.masters = [
             pb.Master(
-                name=each.name or each.id, address=each.api_address, leads=each.leader, state=_state(each)
+                name=each.name or each.id,
+                address=each.api_address,
+                leads=each.leader,
+                state=_member_state(each),
             )
             for each in sorted(members, key=lambda member: member.name)
         ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
@@ -277,7 +282,7 @@ class Board:
         return pb.Amounts(cores=cores, memory_bytes=memory)
 
 
-def _state(member: api.ClusterMember) -> pb.State.ValueType:
+def _member_state(member: api.ClusterMember) -> pb.State.ValueType:
     if member.problem or not member.started or (member.HasField("active") and not member.active):
         return pb.BAD
     return pb.BUSY if member.learner else pb.WELL

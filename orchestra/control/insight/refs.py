@@ -19,15 +19,15 @@ from orchestra.pb import insight_v1_pb2 as pb
 
 # A pseudo kind. The static pods that have the same name on different nodes form one application of this kind.
 STATIC_PODS: Final = "StaticPods"
-WORKLOAD_NAMED: Final = {(kind.group, kind.kind): kind for kind in WORKLOADS}
+WORKLOAD_KINDS_BY_NAME: Final = {(kind.group, kind.kind): kind for kind in WORKLOADS}
 # The kinds of workloads that another workload creates, each with the kind of that parent.
-_MAKERS: Final = {kinds.REPLICA_SET: kinds.DEPLOYMENT, kinds.JOB: kinds.CRON_JOB}
+_PARENT_KINDS: Final = {kinds.REPLICA_SET: kinds.DEPLOYMENT, kinds.JOB: kinds.CRON_JOB}
 
 # Returns a cached object by its kind, namespace and name, or None.
-Find = Callable[[Kind, str, str], ApiObject | None]
+FindObject = Callable[[Kind, str, str], ApiObject | None]
 
 
-class Name(NamedTuple):
+class ObjectName(NamedTuple):
     """A hashable form of the message `pb.Ref`. It sorts by namespace and name, and only then by kind."""
 
     namespace: str
@@ -36,12 +36,12 @@ class Name(NamedTuple):
     group: str = ""
 
     @classmethod
-    def of(cls, obj: ApiObject) -> "Name":
+    def of(cls, obj: ApiObject) -> "ObjectName":
         kind = kind_of(obj)
         return cls(obj.metadata.namespace, obj.metadata.name, kind.kind, kind.group)
 
     @classmethod
-    def in_ref(cls, ref: pb.Ref) -> "Name":
+    def from_ref(cls, ref: pb.Ref) -> "ObjectName":
         return cls(ref.namespace, ref.name, ref.kind, ref.group)
 
     @property
@@ -56,31 +56,33 @@ class Name(NamedTuple):
     @property
     def workload(self) -> Kind[WorkloadOrCronJob] | None:
         """The kind if it is a built-in workload, and otherwise None."""
-        return WORKLOAD_NAMED.get((self.group, self.kind))
+        return WORKLOAD_KINDS_BY_NAME.get((self.group, self.kind))
 
 
-def controller_of(obj: ApiObject) -> Name | None:
+def controller_of(obj: ApiObject) -> ObjectName | None:
     """Returns the object's controller, or None. The Node that owns a mirror pod does not count."""
     for each in obj.metadata.ownerReferences:
         if each.controller and each.kind != kinds.NODE.kind:
-            return Name(obj.metadata.namespace, each.name, each.kind, each.apiVersion.rpartition("/")[0])
+            return ObjectName(
+                obj.metadata.namespace, each.name, each.kind, each.apiVersion.rpartition("/")[0]
+            )
     return None
 
 
-def application_of(name: Name, find: Find) -> Name:
+def application_of(name: ObjectName, find: FindObject) -> ObjectName:
     """Returns the Deployment of a ReplicaSet and the CronJob of a Job. Any other object stands for itself."""
     kind = name.workload
-    if kind is None or kind not in _MAKERS:
+    if kind is None or kind not in _PARENT_KINDS:
         return name
     found = find(kind, name.namespace, name.name)
     if found is None:
         return name
-    return maker_of(found) or name
+    return parent_workload(found) or name
 
 
-def application_of_pod(pod: core.Pod, find: Find) -> Name:
+def application_of_pod(pod: core.Pod, find: FindObject) -> ObjectName:
     """Returns the application of a pod, which is the pod itself if it has no controller."""
-    name = Name.of(pod)
+    name = ObjectName.of(pod)
     owner = controller_of(pod)
     if owner is None:
         stem = name.name.removesuffix(f"-{pod.spec.nodeName}")
@@ -93,8 +95,8 @@ def application_of_pod(pod: core.Pod, find: Find) -> Name:
     return application_of(owner, find)
 
 
-def maker_of(workload: ApiObject) -> Name | None:
+def parent_workload(workload: ApiObject) -> ObjectName | None:
     """Returns the Deployment that controls a ReplicaSet, or the CronJob of a Job. Otherwise None."""
-    parent_kind = _MAKERS.get(kind_of(workload))
+    parent_kind = _PARENT_KINDS.get(kind_of(workload))
     owner = controller_of(workload)
     return owner if parent_kind is not None and owner is not None and owner.workload is parent_kind else None

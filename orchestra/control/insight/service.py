@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest
-from orchestra.control.insight.history.marker import Marker
-from orchestra.control.insight.history.queries import look_back
-from orchestra.control.insight.history.sampler import Sampler
-from orchestra.control.insight.history.storage import History
+from orchestra.control.insight.history.marker import MarkRecorder
+from orchestra.control.insight.history.queries import query_history
+from orchestra.control.insight.history.sampler import UsageSampler
+from orchestra.control.insight.history.storage import ClusterHistory
 from orchestra.control.insight.overview import overview
-from orchestra.control.insight.permissions import Rights
-from orchestra.control.insight.publisher import Board
-from orchestra.control.insight.sources import Masters, Sources
+from orchestra.control.insight.permissions import CallerPermissions
+from orchestra.control.insight.publisher import OverviewPublisher
+from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -30,32 +30,32 @@ from orchestra.security.auth.model import Attributes, User
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
-    from orchestra.control.insight.why.placement import MetricsService
-    from orchestra.control.insight.why.route_chain import SiteChain
+    from orchestra.control.insight.why.placement import UsageSource
+    from orchestra.control.insight.why.route_chain import RouteChain
 
 # Scheduling advice needs a simulation of the whole cluster, so it is cached for this long.
 _ADVICE_SECONDS: Final = 20.0
 _ADVICE_KEPT: Final = 64
 
 
-class Term:
+class InsightLeader:
     """The leader's implementation of the Insight service."""
 
     def __init__(
         self,
         objects: ObjectStore,
-        sources: Sources,
-        history: History,
-        masters: Masters,
-        usage: "MetricsService",
+        sources: InsightSources,
+        history: ClusterHistory,
+        masters: MastersInfo,
+        usage: "UsageSource",
     ) -> None:
         self._objects = objects
         self._sources = sources
         self._hub = sources.hub
         self._history = history
         self._usage = usage
-        self.board = Board(sources, masters, objects)
-        self.marker = Marker(history, objects, self._hub.informers, masters.own_name)
+        self.publisher = OverviewPublisher(sources, masters, objects)
+        self.marker = MarkRecorder(history, objects, self._hub.informers, masters.own_name)
         # By (caller, pod's uid, scheduler's message): (the event loop's time at which it expires, the
         # advice).
         self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
@@ -63,20 +63,20 @@ class Term:
     async def run(self, interval_seconds: float) -> None:
         """Runs until it is cancelled. It samples usage at this interval, or never if the interval is 0."""
         async with Supervisor("insight", rng=self._objects.rng) as supervisor:
-            supervisor.start("overview", self.board.run)
+            supervisor.start("overview", self.publisher.run)
             supervisor.start("marks", self.marker.run)
             if interval_seconds:
-                sampler = Sampler(self._history, self._hub, self._objects.clock, interval_seconds)
+                sampler = UsageSampler(self._history, self._hub, self._objects.clock, interval_seconds)
                 supervisor.start("samples", sampler.run)
             await supervisor.wait_for_failure()
 
     def overview(self, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:
         """Yields the updates of the current caller's overview. Raises: ApiError."""
-        return overview(self.board, request)
+        return overview(self.publisher, request)
 
-    async def look_back(self, request: pb.HistoryRequest, now_seconds: float) -> pb.HistoryResponse:
+    async def query_history(self, request: pb.HistoryRequest, now_seconds: float) -> pb.HistoryResponse:
         """Returns the samples and marks that the current caller may see. Raises: ApiError."""
-        return await look_back(self._history, self._objects, request, now_seconds)
+        return await query_history(self._history, self._objects, request, now_seconds)
 
     async def why(self, ref: pb.Ref) -> pb.Explanation:
         """Explains an object to the current caller. Raises: ApiError."""
@@ -95,24 +95,27 @@ class Term:
         """Explains to the current caller how requests for a URL are routed. Raises: ApiError."""
         return await (await self._chain()).explain_url(url)
 
-    async def _chain(self) -> "SiteChain":
+    async def _chain(self) -> "RouteChain":
         # These modules are loaded on first use, in a thread so that the import does not block the event loop.
         module = await import_in_thread("orchestra.control.insight.why.route_chain")
         checks = await import_in_thread("orchestra.control.insight.route_checks.services")
         await checks.wait_for_caches(self._hub.informers)
-        rights = Rights()
-        chain: SiteChain = module.SiteChain(
-            self._objects, self._sources, rights, lambda pod: self._advise(pod, rights)
+        permissions = CallerPermissions()
+        chain: RouteChain = module.RouteChain(
+            self._objects, self._sources, permissions, lambda pod: self._advise(pod, permissions)
         )
         return chain
 
-    async def _advise(self, pod: core.Pod, rights: Rights) -> pb.Step | None:
+    async def _advise(self, pod: core.Pod, permissions: CallerPermissions) -> pb.Step | None:
         key = (CALLER.get().user, pod.metadata.uid, unscheduled_message(pod))
         now = asyncio.get_running_loop().time()
         cached = self._advice.get(key)
         if cached is None or cached[0] < now:
             placement = await import_in_thread("orchestra.control.insight.why.placement")
-            cached = now + _ADVICE_SECONDS, await placement.advise(self._objects, self._usage, rights, pod)
+            cached = (
+                now + _ADVICE_SECONDS,
+                await placement.advise(self._objects, self._usage, permissions, pod),
+            )
             self._advice[key] = cached
             if len(self._advice) > _ADVICE_KEPT:
                 self._advice.popitem(last=False)

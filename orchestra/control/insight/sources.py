@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Masters:
+class MastersInfo:
     """The leading master's information about all masters."""
 
     own_name: str
@@ -28,7 +28,7 @@ class Masters:
 
 
 @dataclass(frozen=True, slots=True)
-class Sources:
+class InsightSources:
     """The parts of the control plane that the overview and the explanations read."""
 
     # Holds the sessions of the nodes' agents, and the leader's informers.

@@ -11,8 +11,8 @@ from functools import partial
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.insight.service import Term
-from orchestra.control.insight.sources import Masters, Sources
+from orchestra.control.insight.service import InsightLeader
+from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane, LeaderRunner
 from orchestra.master.leader.api_endpoints import MasterEndpoints
@@ -39,8 +39,10 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         masters = _insight_masters(backend, settings)
 
         async def run_insight() -> None:
-            sources = Sources(plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge)
-            term = Term(parts.objects, sources, server.insight.history, masters, server.usage)
+            sources = InsightSources(
+                plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge
+            )
+            term = InsightLeader(parts.objects, sources, server.insight.history, masters, server.usage)
             await server.insight.lead(term, settings.history_seconds)
 
         tasks.start("insight", run_insight)
@@ -79,7 +81,7 @@ def _controller_settings(settings: MasterSettings) -> ControllerSettings:
     )
 
 
-def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> Masters:
+def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> MastersInfo:
     """Returns what the Insight service needs to know about the masters: their members and backups."""
     members = backend.members
 
@@ -89,7 +91,7 @@ def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> Masters
 
         return await last_taken(backend.store, backend.cluster_id())
 
-    return Masters(
+    return MastersInfo(
         settings.name,
         lambda: () if members is None else members.listed().members,
         None if settings.backups is None else last_backup,

@@ -17,7 +17,7 @@ from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.history.field_diff import changed_fields
-from orchestra.control.insight.refs import Name, controller_of
+from orchestra.control.insight.refs import ObjectName, controller_of
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import ApiObject, Kind
@@ -28,11 +28,11 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, Operation
 log = get_logger("insight")
 
 # Programs write these kinds and subresources constantly, so they are not recorded.
-_ROUTINE: Final = (kinds.EVENT, kinds.LEASE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
-_ROUTINE_PARTS: Final = ("status", "binding")
+_ROUTINE_KINDS: Final = (kinds.EVENT, kinds.LEASE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
+_ROUTINE_SUBRESOURCES: Final = ("status", "binding")
 # A process records at most this many changes per second, and only counts the rest.
 CHANGES_PER_SECOND: Final = 200
-_APART_SECONDS: Final = 0.5
+_BATCH_INTERVAL_SECONDS: Final = 0.5
 # A token bucket for computing the changed fields of updates: its burst size and its rate.
 _COMPARED_BURST: Final = 32
 _COMPARED_PER_SECOND: Final = 4
@@ -42,18 +42,18 @@ _COMPARED_BYTES_MAX: Final = 64 << 10
 _UNSENT_MAX: Final = 1000
 
 
-class _Change(NamedTuple):
+class _RecordedChange(NamedTuple):
     time_ns: int
     revision: int
     user: str
     reason: str
-    subject: Name
-    owner: Name | None
+    subject: ObjectName
+    owner: ObjectName | None
     # The object before and after an update, if they are to be compared.
     versions: tuple[ApiObject, ApiObject] | None
 
 
-class Changes(Plugin):
+class ChangeRecorder(Plugin):
     """Sees the writes of API callers after they are stored. Start `run` under a supervisor.
 
     `is_secret` returns whether a kind's field values must be kept out of the history.
@@ -64,25 +64,25 @@ class Changes(Plugin):
     def __init__(self, clock: Clock, is_secret: Callable[[Kind], bool]) -> None:
         self._clock = clock
         self._is_secret = is_secret
-        self._noted: list[_Change] = []
+        self._pending: list[_RecordedChange] = []
         # The number of changes that were dropped from the current batch because it was full.
-        self._uncounted = 0
-        self._is_filled = asyncio.Event()
+        self._dropped = 0
+        self._has_changes = asyncio.Event()
         # The tokens for comparisons, and the monotonic time at which they were last refilled.
         self._comparisons = float(_COMPARED_BURST)
         self._compared_ns = clock.monotonic_ns()
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
-        return kind not in _ROUTINE and subresource not in _ROUTINE_PARTS
+        return kind not in _ROUTINE_KINDS and subresource not in _ROUTINE_SUBRESOURCES
 
     def after_commit(self, request: Request, obj: ApiObject) -> None:
         user = CALLER.get().user
         # Writes by a node's agent are not recorded.
         if user.node:
             return
-        self._is_filled.set()
-        if len(self._noted) >= CHANGES_PER_SECOND * _APART_SECONDS:
-            self._uncounted += 1
+        self._has_changes.set()
+        if len(self._pending) >= CHANGES_PER_SECOND * _BATCH_INTERVAL_SECONDS:
+            self._dropped += 1
             return
         if request.operation is CREATE:
             reason = "Created"
@@ -95,8 +95,10 @@ class Changes(Plugin):
             versions = (request.existing, obj) if self._may_compare() else None
         now_ns = self._clock.wall_ns()
         revision = int(obj.metadata.resourceVersion or 0)
-        self._noted.append(
-            _Change(now_ns, revision, user.name, reason, Name.of(obj), controller_of(obj), versions)
+        self._pending.append(
+            _RecordedChange(
+                now_ns, revision, user.name, reason, ObjectName.of(obj), controller_of(obj), versions
+            )
         )
 
     def _may_compare(self) -> bool:
@@ -109,15 +111,15 @@ class Changes(Plugin):
         self._comparisons -= 1
         return True
 
-    async def run(self, tell: Callable[[pb.HistoryPart], Awaitable[object]]) -> None:
+    async def run(self, send: Callable[[pb.HistoryPart], Awaitable[object]]) -> None:
         """Passes batches of marks to `send` until it is cancelled. After an ApiError it sends them again."""
         unsent: deque[pb.Mark] = deque(maxlen=_UNSENT_MAX)
         while True:
             if not unsent:
-                await self._is_filled.wait()
-            self._is_filled.clear()
-            pending, self._noted = self._noted, []
-            dropped, self._uncounted = self._uncounted, 0
+                await self._has_changes.wait()
+            self._has_changes.clear()
+            pending, self._pending = self._pending, []
+            dropped, self._dropped = self._dropped, 0
             for change in pending:
                 await yield_if_due()
                 unsent.append(self._mark_of(change))
@@ -127,13 +129,13 @@ class Changes(Plugin):
             # Frees the compared objects while this task waits.
             del pending
             try:
-                await tell(pb.HistoryPart(marks=unsent))
+                await send(pb.HistoryPart(marks=unsent))
                 unsent.clear()
             except ApiError as error:
                 log.debug("cannot send changes to the leader now", why=error)
-            await asyncio.sleep(_APART_SECONDS)
+            await asyncio.sleep(_BATCH_INTERVAL_SECONDS)
 
-    def _mark_of(self, change: _Change) -> pb.Mark:
+    def _mark_of(self, change: _RecordedChange) -> pb.Mark:
         mark = pb.Mark(
             id=secrets.token_hex(8),
             time=change.time_ns / NS_PER_SECOND,

@@ -43,8 +43,8 @@ def _differences(path: str, old: Any, new: Any, depth: int) -> Iterator[tuple[st
     """Yields (path, old value, new value) for each difference at or below `path`."""
     if old == new or path in _NOISE:
         return
-    before = _parts(path, old)
-    after = _parts(path, new)
+    before = _children(path, old)
+    after = _children(path, new)
     if before is None or after is None or depth >= _DEPTH_MAX or not (before or after):
         yield path, old, new
     elif before == after:
@@ -55,7 +55,7 @@ def _differences(path: str, old: Any, new: Any, depth: int) -> Iterator[tuple[st
             yield from _differences(part, before.get(part, _ABSENT), after.get(part, _ABSENT), depth + 1)
 
 
-def _parts(path: str, value: Any) -> dict[str, Any] | None:
+def _children(path: str, value: Any) -> dict[str, Any] | None:
     """Returns the children of a map, or of a list of items with unique names, by path. Otherwise None."""
     if value is _ABSENT:
         return {}

@@ -8,7 +8,7 @@ master could miss, and it covers the marks that reach the leader after the delet
 
 from typing import NamedTuple
 
-from orchestra.control.insight.history.series import Series
+from orchestra.control.insight.history.series import UsageSeries
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.objects import ObjectStore
@@ -51,7 +51,7 @@ class Lifetimes:
         # A mark of release 0.5.0 has only its time, and a creation's time is rounded down to a second.
         return mark.time >= creation.time + 1
 
-    async def samples(self, series: Series | None, namespace: str, since: float, until: float) -> bytes:
+    async def samples(self, series: UsageSeries | None, namespace: str, since: float, until: float) -> bytes:
         """Returns the packed samples of a time span, without those of an earlier namespace of this name."""
         if series is None:
             return b""

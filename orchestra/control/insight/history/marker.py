@@ -12,8 +12,8 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.insight.history.storage import History
-from orchestra.control.insight.refs import Name, application_of, controller_of
+from orchestra.control.insight.history.storage import ClusterHistory
+from orchestra.control.insight.refs import ObjectName, application_of, controller_of
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.families import RevisionedObject
@@ -34,7 +34,7 @@ _RETRY_SECONDS: Final = 1.0
 # A node that becomes ready this soon after its creation is joining, not recovering.
 _JOINING_SECONDS: Final = 60
 # A node's Events with these reasons are skipped, because `_node_changed` records the same.
-_TOLD_OTHERWISE: Final = frozenset(("NodeNotReady", "NodeReady"))
+_NODE_READINESS_REASONS: Final = frozenset(("NodeNotReady", "NodeReady"))
 _NAME_CHARS_MAX: Final = 253
 
 
@@ -52,7 +52,7 @@ def mark_of(event: core.Event, now: float) -> pb.Mark:
         id=event.metadata.uid,
         time=min(now, next(filter(None, map(time_ns, times)), 0) / NS_PER_SECOND),
         type=pb.Mark.EVENT,
-        subject=Name(*(text[:_NAME_CHARS_MAX] for text in texts)).ref,
+        subject=ObjectName(*(text[:_NAME_CHARS_MAX] for text in texts)).ref,
         warning=event.type == "Warning",
         reason=event.reason[:_NAME_CHARS_MAX],
         text=event.message[:MESSAGE_LENGTH_MAX],
@@ -61,10 +61,12 @@ def mark_of(event: core.Event, now: float) -> pb.Mark:
     )
 
 
-class Marker:
+class MarkRecorder:
     """There is one for each term of leadership. Start `run` under a supervisor."""
 
-    def __init__(self, history: History, objects: ObjectStore, informers: Informers, master: str) -> None:
+    def __init__(
+        self, history: ClusterHistory, objects: ObjectStore, informers: Informers, master: str
+    ) -> None:
         self._history = history
         self._objects = objects
         self._informers = informers
@@ -78,22 +80,22 @@ class Marker:
     def _mark(self, type_: pb.Mark.Type.ValueType, obj: ApiObject | None, reason: str, text: str) -> None:
         mark = pb.Mark(id=self._objects.new_uid(), time=self._now(), type=type_, reason=reason, text=text)
         if obj is not None:
-            mark.subject.CopyFrom(Name.of(obj).ref)
+            mark.subject.CopyFrom(ObjectName.of(obj).ref)
             mark.warning = reason == "NodeLost"
             mark.revision = int(obj.metadata.resourceVersion or 0)
         self._history.mark(mark)
 
     def add(self, mark: pb.Mark) -> None:
         """Adds a mark, with the application to which its subject belongs."""
-        name = Name.in_ref(mark.subject)
+        name = ObjectName.from_ref(mark.subject)
         find = self._informers.find
         if mark.HasField("application"):
-            name = Name.in_ref(mark.application)
+            name = ObjectName.from_ref(mark.application)
         elif (name.group, name.kind) == ("", kinds.POD.kind):
             pod = find(kinds.POD, name.namespace, name.name)
             if pod is not None:
                 name = controller_of(pod) or name
-        if (application := application_of(name, find)) != Name.in_ref(mark.subject):
+        if (application := application_of(name, find)) != ObjectName.from_ref(mark.subject):
             mark.application.CopyFrom(application.ref)
         self._history.mark(mark)
 
@@ -152,7 +154,8 @@ class Marker:
                         continue
                     is_routine = event.type == "Normal" and event.reason in ROUTINE_REASONS
                     is_duplicate = (
-                        event.reason in _TOLD_OTHERWISE and event.involvedObject.kind == kinds.NODE.kind
+                        event.reason in _NODE_READINESS_REASONS
+                        and event.involvedObject.kind == kinds.NODE.kind
                     )
                     # A user who may write Events in one namespace must not write into the history of another.
                     is_same_namespace = event.metadata.namespace == (

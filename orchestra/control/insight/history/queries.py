@@ -11,10 +11,10 @@ from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.control.insight.history.lifetimes import Lifetimes
-from orchestra.control.insight.history.series import CLUSTER, KEPT_SECONDS, Subject, merged, unpack
-from orchestra.control.insight.history.storage import History
-from orchestra.control.insight.permissions import MEMBERS, Rights
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.history.series import CLUSTER, KEPT_SECONDS, SeriesSubject, merged, unpack
+from orchestra.control.insight.history.storage import ClusterHistory
+from orchestra.control.insight.permissions import MEMBERS, CallerPermissions
+from orchestra.control.insight.refs import ObjectName
 from orchestra.objects import kinds
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.workloads.pod_owners import WORKLOADS
@@ -28,40 +28,42 @@ _BUSIEST: Final = 10
 _WORKLOADS: Final = {kind.kind: kind for kind in WORKLOADS}
 
 
-async def look_back(
-    history: History, objects: ObjectStore, request: pb.HistoryRequest, now: float
+async def query_history(
+    history: ClusterHistory, objects: ObjectStore, request: pb.HistoryRequest, now: float
 ) -> pb.HistoryResponse:
     """Returns the history that the current caller has asked for."""
-    name = Name.in_ref(request.subject)
-    rights = Rights()
+    name = ObjectName.from_ref(request.subject)
+    permissions = CallerPermissions()
     lifetimes = Lifetimes(objects)
     since = request.since
     until = request.until or math.inf
     is_namespace = (name.group, name.kind) == ("", kinds.NAMESPACE.kind)
     namespace = name.name if is_namespace else name.namespace
     response = pb.HistoryResponse(begins=max(history.begins, now - KEPT_SECONDS), now=now)
-    subject: Subject = name.kind, name.namespace, name.name
+    subject: SeriesSubject = name.kind, name.namespace, name.name
     # Series are keyed without the API group, so a custom kind must not get those of a built-in kind.
     is_measured = not name.group or name.workload is not None
     read_usage = Attributes("list", "metrics.k8s.io", "pods" if namespace else "nodes", namespace)
-    series = history.shelf.get(subject) if is_measured else None
-    if series is not None and await rights.has(read_usage):
+    series = history.series.get(subject) if is_measured else None
+    if series is not None and await permissions.has(read_usage):
         _add_samples(response.samples, await lifetimes.samples(series, namespace, since, until))
     is_aggregate = is_namespace or subject == CLUSTER
-    if is_aggregate and await rights.has(read_usage._replace(resource="pods")):
+    if is_aggregate and await permissions.has(read_usage._replace(resource="pods")):
         response.busiest.extend(await _busiest(history, lifetimes, namespace, since, until))
     found = []
     for encoded in history.timeline.between(since, until):
         await yield_if_due(for_response=True)
         mark = pb.Mark.FromString(encoded)
-        about = Name.in_ref(mark.subject)
-        is_relevant = name in (about, Name.in_ref(mark.application)) or (
+        about = ObjectName.from_ref(mark.subject)
+        is_relevant = name in (about, ObjectName.from_ref(mark.application)) or (
             is_aggregate and namespace in ("", about.namespace)
         )
         # A failover may explain the history of any subject, but the loss of a node is not shown for other
         # nodes.
         is_context = mark.type == pb.Mark.FAILOVER and (name.kind != kinds.NODE.kind or not about.name)
-        is_allowed = (is_relevant or is_context) and await _may_see(mark, objects.kinds, rights, namespace)
+        is_allowed = (is_relevant or is_context) and await _may_see(
+            mark, objects.kinds, permissions, namespace
+        )
         if is_allowed and await lifetimes.is_current(mark):
             found.append(mark)
     # If there are too many marks, Events are dropped first.
@@ -74,20 +76,20 @@ async def look_back(
     return response
 
 
-async def _may_see(mark: pb.Mark, registry: Registry, rights: Rights, namespace: str) -> bool:
+async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermissions, namespace: str) -> bool:
     """Whether the caller may list the kind of a mark's subject, or Events if the mark is an Event."""
     if not mark.HasField("subject"):
         # The mark is about a change of the leading master.
-        return await rights.has(MEMBERS)
+        return await permissions.has(MEMBERS)
     if mark.type == pb.Mark.EVENT:
-        return await rights.lists(kinds.EVENT, namespace if mark.subject.namespace else "")
+        return await permissions.may_list(kinds.EVENT, namespace if mark.subject.namespace else "")
     kind = registry.in_group(mark.subject.group, mark.subject.kind)
     if kind is None:
         # The CustomResourceDefinition is gone, so its plural name is unknown. Only a wildcard rule can match.
-        return await rights.has(
+        return await permissions.has(
             Attributes("list", mark.subject.group, "*", mark.subject.namespace and namespace)
         )
-    return await rights.lists(kind, namespace)
+    return await permissions.may_list(kind, namespace)
 
 
 def _add_samples(samples: pb.Samples, packed: bytes) -> None:
@@ -106,15 +108,15 @@ def _add_samples(samples: pb.Samples, packed: bytes) -> None:
 
 
 async def _busiest(
-    history: History, lifetimes: Lifetimes, namespace: str, since: float, until: float
+    history: ClusterHistory, lifetimes: Lifetimes, namespace: str, since: float, until: float
 ) -> list[pb.Consumer]:
     """Returns the workloads with the highest mean cpu usage in a time span."""
     found = []
-    for subject in history.shelf.subjects(with_pods=False):
+    for subject in history.series.subjects(with_pods=False):
         kind, workload_namespace, name = subject
         if kind in _WORKLOADS and namespace in ("", workload_namespace):
             await yield_if_due(for_response=True)
-            packed = await lifetimes.samples(history.shelf.get(subject), workload_namespace, since, until)
+            packed = await lifetimes.samples(history.series.get(subject), workload_namespace, since, until)
             if samples := list(unpack(packed)):
                 total = merged(samples)
                 cores, memory = (
@@ -125,7 +127,7 @@ async def _busiest(
                         cores,
                         memory,
                         total.restarts,
-                        Name(workload_namespace, name, kind, _WORKLOADS[kind].group),
+                        ObjectName(workload_namespace, name, kind, _WORKLOADS[kind].group),
                     )
                 )
     return [

@@ -15,9 +15,9 @@ from orchestra.base.clock import Clock
 from orchestra.base.steps import batches
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
-from orchestra.control.insight.history.series import CLUSTER, POD_KIND, Sample, Subject, pack
-from orchestra.control.insight.history.storage import History
-from orchestra.control.insight.refs import Name, application_of
+from orchestra.control.insight.history.series import CLUSTER, POD_KIND, SeriesSubject, UsageSample, pack
+from orchestra.control.insight.history.storage import ClusterHistory
+from orchestra.control.insight.refs import ObjectName, application_of
 from orchestra.objects import kinds
 from orchestra.pb import metrics_v1_pb2 as metrics
 
@@ -29,16 +29,16 @@ _READINGS_MAX: Final = 2000
 _FIRST_SECONDS: Final = 5.0
 
 
-class Sampler:
+class UsageSampler:
     """There is one for each term of leadership. Start `run` under a supervisor."""
 
-    def __init__(self, history: History, hub: AgentHub, clock: Clock, interval_seconds: float) -> None:
+    def __init__(self, history: ClusterHistory, hub: AgentHub, clock: Clock, interval_seconds: float) -> None:
         self._history = history
         self._hub = hub
         self._clock = clock
         self._interval_seconds = interval_seconds
         # The current round's sums for workloads, namespaces and the cluster.
-        self._sums: dict[Subject, Sample] = {}
+        self._sums: dict[SeriesSubject, UsageSample] = {}
 
     async def run(self) -> None:
         """Samples until it is cancelled."""
@@ -66,7 +66,7 @@ class Sampler:
         now = self._now()
         for subject, total in self._sums.items():
             await yield_if_due()
-            self._history.shelf.add(subject, pack(total._replace(time=now)))
+            self._history.series.add(subject, pack(total._replace(time=now)))
         self._sums = {}
         self._history.end_round(now)
 
@@ -80,9 +80,9 @@ class Sampler:
         readings: Sequence[metrics.Reading] = report.readings[:_READINGS_MAX] if report else ()
         now = self._now()
         pods = self._hub.informers.of(kinds.POD)
-        of_node = Sample(now)
+        of_node = UsageSample(now)
         if (heartbeat := self._hub.usage(node)) is not None:
-            of_node = Sample(now, heartbeat.cpu_millis / 1000, heartbeat.memory_bytes)
+            of_node = UsageSample(now, heartbeat.cpu_millis / 1000, heartbeat.memory_bytes)
         for reading in readings:
             await yield_if_due()
             sample = _sample_of(reading, now)
@@ -93,27 +93,27 @@ class Sampler:
                 # The pod still exists.
                 of_node = of_node._replace(restarts=of_node.restarts + sample.restarts)
                 self._add_pod(reading, sample)
-        self._history.shelf.add((kinds.NODE.kind, "", node), pack(of_node))
+        self._history.series.add((kinds.NODE.kind, "", node), pack(of_node))
         self._add_to(CLUSTER, of_node)
 
-    def _add_pod(self, reading: metrics.Reading, sample: Sample) -> None:
+    def _add_pod(self, reading: metrics.Reading, sample: UsageSample) -> None:
         namespace = reading.namespace
         informers = self._hub.informers
-        self._history.shelf.add((POD_KIND, namespace, reading.name), pack(sample))
+        self._history.series.add((POD_KIND, namespace, reading.name), pack(sample))
         self._add_to((kinds.NAMESPACE.kind, "", namespace), sample)
-        owner = Name(namespace, reading.owner_name, reading.owner_kind, reading.owner_group)
+        owner = ObjectName(namespace, reading.owner_name, reading.owner_kind, reading.owner_group)
         if owner.workload and informers.of(owner.workload).revision_of((namespace, owner.name)) is not None:
             top_level = application_of(owner, informers.find)
             self._add_to((top_level.kind, namespace, top_level.name), sample)
 
-    def _add_to(self, subject: Subject, sample: Sample) -> None:
+    def _add_to(self, subject: SeriesSubject, sample: UsageSample) -> None:
         before = self._sums.get(subject)
         self._sums[subject] = sample if before is None else before.plus(sample)
 
 
-def _sample_of(reading: metrics.Reading, now: int) -> Sample:
+def _sample_of(reading: metrics.Reading, now: int) -> UsageSample:
     cores, memory, received, sent = (
         getattr(reading, field) if reading.HasField(field) else math.nan
         for field in ("cores", "memory_bytes", "received_bytes_per_second", "sent_bytes_per_second")
     )
-    return Sample(now, cores, memory, received, sent, reading.restarts)
+    return UsageSample(now, cores, memory, received, sent, reading.restarts)

@@ -32,12 +32,12 @@ _HALF_MAX: Final = 65504.0
 _SIZE: Final = _PACKED.size
 
 # The kind, the namespace and the name of what was measured.
-Subject = tuple[str, str, str]
-CLUSTER: Final[Subject] = "", "", ""
+SeriesSubject = tuple[str, str, str]
+CLUSTER: Final[SeriesSubject] = "", "", ""
 POD_KIND: Final = "Pod"
 
 
-class Sample(NamedTuple):
+class UsageSample(NamedTuple):
     """The usage at one time. A value that was not measured is NaN."""
 
     time: int
@@ -54,10 +54,10 @@ class Sample(NamedTuple):
         """The fields that may be NaN: cores, memory, received and sent."""
         return self[1:5]
 
-    def plus(self, other: "Sample") -> "Sample":
+    def plus(self, other: "UsageSample") -> "UsageSample":
         """Returns the sum of two samples, with this sample's time."""
         cores, memory, received, sent = map(_add_measured, self.measurements, other.measurements)
-        return Sample(self.time, cores, memory, received, sent, self.restarts + other.restarts)
+        return UsageSample(self.time, cores, memory, received, sent, self.restarts + other.restarts)
 
 
 def _add_measured(first: float, second: float) -> float:
@@ -67,25 +67,25 @@ def _add_measured(first: float, second: float) -> float:
     return second if math.isnan(first) else first + second
 
 
-def pack(sample: Sample) -> bytes:
+def pack(sample: UsageSample) -> bytes:
     """Returns a sample's 14 bytes. Values beyond the range are clamped."""
     scaled = (value / unit for value, unit in zip(sample.measurements, _UNITS, strict=True))
     values = (value if math.isnan(value) else min(max(value, 0.0), _HALF_MAX) for value in scaled)
     return _PACKED.pack(sample.time, *values, min(sample.restarts, 0xFFFF))
 
 
-def unpack(packed: bytes) -> Iterator[Sample]:
+def unpack(packed: bytes) -> Iterator[UsageSample]:
     """Yields the samples in some bytes. An incomplete sample at the end is ignored."""
     _, memory_unit, network_unit, _ = _UNITS
     for time, cores, memory, received, sent, restarts in _PACKED.iter_unpack(
         packed[: len(packed) // _SIZE * _SIZE]
     ):
-        yield Sample(
+        yield UsageSample(
             time, cores, memory * memory_unit, received * network_unit, sent * network_unit, restarts
         )
 
 
-def merged(samples: Sequence[Sample]) -> Sample:
+def merged(samples: Sequence[UsageSample]) -> UsageSample:
     """Merges samples into one: the means of cpu and traffic, the peak of memory, and the sum of restarts."""
     cores, memory, received, sent = (
         [value for value in column if not math.isnan(value)] or [math.nan]
@@ -93,10 +93,10 @@ def merged(samples: Sequence[Sample]) -> Sample:
     )
     mean_cores, mean_received, mean_sent = (sum(values) / len(values) for values in (cores, received, sent))
     restarts = sum(each.restarts for each in samples)
-    return Sample(samples[-1].time, mean_cores, max(memory), mean_received, mean_sent, restarts)
+    return UsageSample(samples[-1].time, mean_cores, max(memory), mean_received, mean_sent, restarts)
 
 
-class Series:
+class UsageSeries:
     """The samples of one subject, oldest first."""
 
     __slots__ = ("_merged", "_packed")
@@ -126,9 +126,9 @@ class Series:
         for at in range(0, len(packed) - _SIZE + 1, _SIZE):
             if int.from_bytes(packed[at : at + 4], "little") > self.newest:
                 self._packed += packed[at : at + _SIZE]
-        self._thin(self.newest)
+        self._downsample(self.newest)
 
-    def _thin(self, now: int) -> None:
+    def _downsample(self, now: int) -> None:
         """Merges each step that is old enough into one sample, and drops the expired samples."""
         while self._merged < len(self):
             step_end = (self._time(self._merged) // STEP_SECONDS + 1) * STEP_SECONDS
@@ -153,25 +153,25 @@ class Series:
         return bytes(self._packed[self._first_from(since) * _SIZE : self._first_from(until + 1) * _SIZE])
 
 
-class Shelf:
+class SeriesStore:
     """All series. When it is full, a new series replaces the one that ended first, or else is not kept."""
 
     def __init__(self) -> None:
         # Both are ordered by their last addition, the oldest first.
-        self._pods: OrderedDict[Subject, Series] = OrderedDict()
-        self._others: OrderedDict[Subject, Series] = OrderedDict()
+        self._pods: OrderedDict[SeriesSubject, UsageSeries] = OrderedDict()
+        self._others: OrderedDict[SeriesSubject, UsageSeries] = OrderedDict()
         # The time of the newest sample.
         self.newest = 0
 
-    def get(self, subject: Subject) -> Series | None:
+    def get(self, subject: SeriesSubject) -> UsageSeries | None:
         """Returns the series of a subject, if it has one."""
         return (self._pods if subject[0] == POD_KIND else self._others).get(subject)
 
-    def subjects(self, *, with_pods: bool) -> list[Subject]:
+    def subjects(self, *, with_pods: bool) -> list[SeriesSubject]:
         """Returns the subjects that have a series."""
         return [*self._others, *(self._pods if with_pods else ())]
 
-    def add(self, subject: Subject, packed: bytes) -> None:
+    def add(self, subject: SeriesSubject, packed: bytes) -> None:
         """Adds packed samples to the series of a subject."""
         is_pod = subject[0] == POD_KIND
         table = self._pods if is_pod else self._others
@@ -181,7 +181,7 @@ class Shelf:
                 if next(iter(table.values())).newest >= self.newest - _ENDED_SECONDS:
                     return
                 table.popitem(last=False)
-            series = table[subject] = Series()
+            series = table[subject] = UsageSeries()
         series.add(packed)
         table.move_to_end(subject)
         self.newest = max(self.newest, series.newest)

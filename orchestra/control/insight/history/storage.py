@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.steps import batches
-from orchestra.control.insight.history.series import Shelf
+from orchestra.control.insight.history.series import SeriesStore
 from orchestra.control.insight.history.timeline import Timeline
 from orchestra.pb import insight_v1_pb2 as pb
 
@@ -21,14 +21,14 @@ _PART_MARKS: Final = 100
 # An allowance for the kind, the namespace and the name of each series in a part.
 _SERIES_OVERHEAD_BYTES: Final = 400
 # After a change, the stream waits this long so that further marks are sent in the same part.
-_APART_SECONDS: Final = 0.1
+_BATCH_DELAY_SECONDS: Final = 0.1
 
 
-class History:
+class ClusterHistory:
     """Lasts as long as the process, whether this master leads or not. It is never written to disk."""
 
     def __init__(self, begins: float) -> None:
-        self.shelf = Shelf()
+        self.series = SeriesStore()
         self.timeline = Timeline()
         # The time at which the history starts. Nothing is known about earlier times.
         self.begins = begins
@@ -44,7 +44,7 @@ class History:
     def end_round(self, now: int) -> None:
         """Records that all samples up to `now` have been added, and drops what has expired."""
         self._complete = now
-        self.shelf.expire(now)
+        self.series.expire(now)
         self.timeline.expire(now)
         self._wake()
 
@@ -52,16 +52,16 @@ class History:
         for waiter in self._waiters:
             waiter.set()
 
-    def take(self, part: pb.HistoryPart) -> None:
+    def add_part(self, part: pb.HistoryPart) -> None:
         """Adds a part of another master's history."""
         self.begins = min(self.begins, part.begins or self.begins)
         for mark in part.marks:
             self.mark(mark)
         for each in part.series:
-            self.shelf.add((each.kind, each.namespace, each.name), each.samples)
+            self.series.add((each.kind, each.namespace, each.name), each.samples)
         if part.series:
-            self.shelf.expire(self.shelf.newest)
-            self.timeline.expire(self.shelf.newest)
+            self.series.expire(self.series.newest)
+            self.timeline.expire(self.series.newest)
 
     async def parts(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
         """Yields all marks, the samples from `since` on, and then everything that is added. It never ends."""
@@ -84,16 +84,16 @@ class History:
                         yield part
                     since = max(since, sent)
                 await changed.wait()
-                await asyncio.sleep(_APART_SECONDS)
+                await asyncio.sleep(_BATCH_DELAY_SECONDS)
         finally:
             self._waiters.discard(changed)
 
     async def _samples(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
         part = pb.HistoryPart()
         size = 0
-        for subject in self.shelf.subjects(with_pods=True):
+        for subject in self.series.subjects(with_pods=True):
             await yield_if_due()
-            series = self.shelf.get(subject)
+            series = self.series.get(subject)
             if series is not None and series.newest >= since:
                 kind, namespace, name = subject
                 packed = series.between(since)

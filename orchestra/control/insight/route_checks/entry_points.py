@@ -22,10 +22,10 @@ from orchestra.control.edge.gateways.plans.inputs import GATEWAY, GATEWAY_CLASS,
 from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.permissions import listing
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.refs import ObjectName
 from orchestra.control.insight.route_checks.observations import GRACE_NS, Observation, worst_first
 from orchestra.control.insight.route_checks.rules import RouteRule, rules_of_ingress, rules_of_route
-from orchestra.control.insight.sources import Sources
+from orchestra.control.insight.sources import InsightSources
 from orchestra.objects import kinds
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.findings.certificates import certificate_finding
@@ -53,7 +53,7 @@ _MALFORMED_ERRORS: Final = KeyError, TypeError, AttributeError, ValueError, Over
 class EntryPoint:
     """The result of checking an Ingress, a Gateway or a route."""
 
-    name: Name
+    name: ObjectName
     # A sentence about where it is served.
     summary: str = ""
     # What is wrong with the object itself, the worst first.
@@ -93,7 +93,7 @@ def is_entry_point(kind: Kind) -> bool:
 class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
-    def __init__(self, sources: Sources, now_ns: int) -> None:
+    def __init__(self, sources: InsightSources, now_ns: int) -> None:
         self._informers = sources.hub.informers
         self._edge = sources.edge()
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
@@ -125,7 +125,7 @@ class EntryPointChecks:
             if kind_of(obj) is kinds.INGRESS:
                 raise
             text = "It does not have the form that the Gateway API defines."
-            return EntryPoint(Name.of(obj), observations=[Observation(pb.BAD, text)])
+            return EntryPoint(ObjectName.of(obj), observations=[Observation(pb.BAD, text)])
         entry.observations = worst_first(entry.observations)
         return entry
 
@@ -133,7 +133,7 @@ class EntryPointChecks:
         return self._now_ns < time_ns(obj.metadata.creationTimestamp) + age_ns
 
     def _check_ingress(self, ingress: networking.Ingress) -> EntryPoint:
-        name = Name.of(ingress)
+        name = ObjectName.of(ingress)
         addresses = addresses_of(ingress)
         class_name = class_of(ingress)
         entry = EntryPoint(name, rules=rules_of_ingress(ingress), is_ours=class_name in self._served_classes)
@@ -208,7 +208,7 @@ class EntryPointChecks:
         is_ours = (
             gateway_class is not None and content_of(gateway_class)["spec"]["controllerName"] == CONTROLLER
         )
-        entry = EntryPoint(Name.of(obj), is_ours=is_ours)
+        entry = EntryPoint(ObjectName.of(obj), is_ours=is_ours)
         if addresses := [str(each["value"]) for each in status.get("addresses", ())[:3]]:
             entry.summary = f"It is served at {', '.join(addresses)}."
         elif gateway_class is not None and not is_ours:
@@ -283,7 +283,7 @@ class EntryPointChecks:
 
     async def _check_route(self, obj: ApiObject) -> EntryPoint:
         content = content_of(obj)
-        name = Name.of(obj)
+        name = ObjectName.of(obj)
         spec = content["spec"]
         statuses = content.get("status", {}).get("parents", ())
         entry = EntryPoint(name, rules=rules_of_route(name.namespace, spec))

@@ -15,12 +15,12 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.refs import ObjectName
 from orchestra.control.insight.route_checks.entry_points import EntryPoint, EntryPointChecks
 from orchestra.control.insight.route_checks.observations import Cause, Observation
 from orchestra.control.insight.route_checks.services import ServiceChecks, wait_for_caches
 from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
-from orchestra.control.insight.sources import Sources
+from orchestra.control.insight.sources import InsightSources
 from orchestra.objects import kinds
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import Key
@@ -43,14 +43,14 @@ _PROBLEMS_MAX: Final = 1000
 class SiteProblem(NamedTuple):
     """The worst observation about an Ingress, a Gateway, a route or a Service."""
 
-    subject: Name
+    subject: ObjectName
     observation: Observation
 
 
 class SiteMonitor:
     """Runs the sweeps, and holds the problems that the last one has found."""
 
-    def __init__(self, sources: Sources, clock: Clock) -> None:
+    def __init__(self, sources: InsightSources, clock: Clock) -> None:
         self._sources = sources
         self._clock = clock
         self._sockets = SocketCache(sources.hub, clock)
@@ -110,7 +110,7 @@ class SiteMonitor:
             if (worst := await _worst_problem(entry, services, reported_services)) is not None:
                 found[entry.name.namespace].append(SiteProblem(entry.name, worst))
         async for service in informers.of(kinds.SERVICE).iterate():
-            name = Name.of(service)
+            name = ObjectName.of(service)
             if (name.namespace, name.name) not in reported_services:
                 # Only the Service's own faults count. Unready pods are reported for their workload.
                 own_causes = (Cause.SELECTOR, Cause.TARGET_PORT)

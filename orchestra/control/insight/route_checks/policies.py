@@ -12,7 +12,7 @@ from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.route_checks.observations import Observation
-from orchestra.control.insight.sources import Sources
+from orchestra.control.insight.sources import InsightSources
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import kinds
 from orchestra.objects.traffic.peers import PROXY_END, SYSTEM, End, node_ends, own_addresses, pod_end
@@ -34,7 +34,7 @@ _ADVICE: Final = (
 class ProxyPolicies:
     """One pass over the policies. It caches their selectors, so create a new one for each pass."""
 
-    def __init__(self, sources: Sources) -> None:
+    def __init__(self, sources: InsightSources) -> None:
         self._sources = sources
         self._informers = sources.hub.informers
         self._policies = self._informers.of(kinds.NETWORK_POLICY)

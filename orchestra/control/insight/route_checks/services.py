@@ -20,13 +20,13 @@ from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, se
 from orchestra.control.insight import health
 from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.permissions import listing
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.refs import ObjectName
 from orchestra.control.insight.route_checks import target_ports
 from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation, worst_first
 from orchestra.control.insight.route_checks.policies import ProxyPolicies
 from orchestra.control.insight.route_checks.rules import RuleBackend
 from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
-from orchestra.control.insight.sources import Sources
+from orchestra.control.insight.sources import InsightSources
 from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.objects import kinds
 from orchestra.objects.kinds import kind_of
@@ -102,7 +102,7 @@ async def wait_for_caches(informers: Informers) -> None:
 class ServiceChecks:
     """One pass over the Services. It caches its results, so create a new one for each pass."""
 
-    def __init__(self, sources: Sources, sockets: SocketCache, now_ns: int) -> None:
+    def __init__(self, sources: InsightSources, sockets: SocketCache, now_ns: int) -> None:
         self._sources = sources
         self._informers = sources.hub.informers
         self._sockets = sockets
@@ -114,14 +114,14 @@ class ServiceChecks:
         # The results of `check_backend`, by its arguments.
         self._backends: dict[tuple[RuleBackend, bool], Observation] = {}
         # By namespace: its workloads, by the labels of their templates.
-        self._workloads: dict[str, LabelIndex[Name]] = {}
+        self._workloads: dict[str, LabelIndex[ObjectName]] = {}
 
     async def pods_to_probe(self, service: core.Service) -> list[PodId]:
         """Returns the pods whose sockets the caller must load into the SocketCache before the checks."""
         sample = self._ready_pods(service, await self._endpoints_of(service))
         return [PodId(pod.spec.nodeName, pod.metadata.uid) for pod, _ in sample]
 
-    async def pods_with_health(self, service: core.Service) -> list[tuple[core.Pod, health.Verdict]]:
+    async def pods_with_health(self, service: core.Service) -> list[tuple[core.Pod, health.Health]]:
         """Returns up to _PODS_MAX pods that a Service selects, each with its health."""
         namespace = service.metadata.namespace
         pods = []
@@ -332,12 +332,12 @@ class ServiceChecks:
         """Returns up to _PODS_MAX workloads whose pod templates a Service's selector matches."""
         namespace = service.metadata.namespace
         if (index := self._workloads.get(namespace)) is None:
-            index = self._workloads[namespace] = LabelIndex[Name]()
+            index = self._workloads[namespace] = LabelIndex[ObjectName]()
             for kind in _WORKLOADS:
                 for name in self._informers.of(kind).names(namespace):
                     await yield_if_due(for_response=True)
                     if (found := self._informers.find(kind, namespace, name)) is not None:
-                        index.add(Name.of(found), namespace, dict(found.spec.template.metadata.labels))
+                        index.add(ObjectName.of(found), namespace, dict(found.spec.template.metadata.labels))
         selector = selector_from_map(service.spec.selector)
         workloads = []
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
@@ -368,10 +368,10 @@ def _evenly_spaced(items: Sequence[T]) -> list[T]:
 def _explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
     """Explains a Service whose selector matches these workloads, although none of them has a pod."""
     workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
-    name = Name.of(workload)
+    name = ObjectName.of(workload)
     what = f"The {name.kind} {name.name}"
     permissions = (listing(kind_of(workload), name.namespace),)
-    if refusal := health.refusal_of(workload):
+    if refusal := health.failure_message(workload):
         return Observation(pb.BAD, f"{what} cannot create its pods. {sentence(refusal)}", permissions)
     if progress_of(workload).wanted:
         return Observation(pb.BUSY, f"{what} is about to create its pods.", permissions, is_minor=True)

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from orchestra.control.insight.formatting import command
 from orchestra.control.insight.permissions import listing
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.refs import ObjectName
 from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation
 from orchestra.control.insight.route_checks.sockets import PodSockets
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
@@ -165,5 +165,5 @@ def _suggest_target_port(
     if len(free) != 1:
         return "Set the targetPort to a port on which the application listens.", ""
     patch = {"spec": {"ports": [{"port": port.port, "targetPort": free[0]}]}}
-    command_line = command("patch", Name.of(service), "-p", json.dumps(patch, separators=(",", ":")))
+    command_line = command("patch", ObjectName.of(service), "-p", json.dumps(patch, separators=(",", ":")))
     return f"Set the targetPort to {free[0]}.", command_line

@@ -19,8 +19,8 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import health
 from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.history.marker import mark_of
-from orchestra.control.insight.permissions import Rights
-from orchestra.control.insight.refs import Name, application_of_pod
+from orchestra.control.insight.permissions import CallerPermissions
+from orchestra.control.insight.refs import ObjectName, application_of_pod
 from orchestra.control.insight.why.containers import container_steps
 from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.objects import kinds, volumes
@@ -46,21 +46,27 @@ _FAULTS_MAX: Final = 3
 # At most this many warnings are shown for each object.
 _EVENTS_MAX: Final = 3
 # The states that need an explanation, the worst first.
-_UNWELL: Final = (pb.BAD, pb.BUSY, pb.FAILED)
+_UNHEALTHY: Final = (pb.BAD, pb.BUSY, pb.FAILED)
 
 # Returns the scheduler's reasons and advice for a pod without a node, or None if they are unavailable.
-Advise = Callable[[core.Pod], Awaitable[pb.Step | None]]
-Judged = list[tuple[core.Pod, health.Verdict]]
+SchedulingAdvisor = Callable[[core.Pod], Awaitable[pb.Step | None]]
+PodsWithHealth = list[tuple[core.Pod, health.Health]]
 
 
-class Chain:
+class CauseChain:
     """Builds one explanation. It does not descend into objects that the caller may not list."""
 
-    def __init__(self, objects: ObjectStore, informers: Informers, rights: Rights, advise: Advise) -> None:
+    def __init__(
+        self,
+        objects: ObjectStore,
+        informers: Informers,
+        permissions: CallerPermissions,
+        advise: SchedulingAdvisor,
+    ) -> None:
         self._objects = objects
         self._informers = informers
         self._find = informers.find
-        self._rights = rights
+        self._permissions = permissions
         self._advise = advise
         self._now_ns = objects.clock.wall_ns()
         self._steps: list[pb.Step] = []
@@ -68,20 +74,22 @@ class Chain:
     async def explain(self, obj: ApiObject) -> pb.Explanation:
         """Returns the steps for an object. There are none if its kind has no explanation."""
         explainers: dict[Kind, Callable[[Any, int], Awaitable[None]]] = {
-            **dict.fromkeys(WORKLOADS, self._workload),
-            kinds.POD: self._pod,
-            kinds.NODE: self._node,
-            kinds.PERSISTENT_VOLUME_CLAIM: self._claim,
+            **dict.fromkeys(WORKLOADS, self._explain_workload),
+            kinds.POD: self._explain_pod,
+            kinds.NODE: self._explain_node,
+            kinds.PERSISTENT_VOLUME_CLAIM: self._explain_claim,
         }
         if (explainer := explainers.get(kind_of(obj))) is not None:
             await explainer(obj, 0)
         return pb.Explanation(steps=self._steps)
 
-    async def _visible(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
-        return self._find(kind, namespace, name) if await self._rights.lists(kind, namespace) else None
+    async def _find_if_visible(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
+        return (
+            self._find(kind, namespace, name) if await self._permissions.may_list(kind, namespace) else None
+        )
 
-    async def _made_by(self, owner: ApiObject, kind: Kind[ObjectT]) -> list[ObjectT]:
-        if not await self._rights.lists(kind, owner.metadata.namespace):
+    async def _controlled_by(self, owner: ApiObject, kind: Kind[ObjectT]) -> list[ObjectT]:
+        if not await self._permissions.may_list(kind, owner.metadata.namespace):
             return []
         return [
             each
@@ -91,7 +99,7 @@ class Chain:
     async def _events(self, obj: ApiObject) -> list[pb.Mark]:
         """Returns an object's warnings and the scheduler's Event about the nearest node, the newest first."""
         namespace = obj.metadata.namespace or "default"
-        if not await self._rights.lists(kinds.EVENT, namespace):
+        if not await self._permissions.may_list(kinds.EVENT, namespace):
             return []
         about = FieldSelector((FieldRequirement("involvedObject.uid", obj.metadata.uid),))
         found = (await self._objects.list(kinds.EVENT, namespace, fields=about, limit=500)).items
@@ -100,10 +108,10 @@ class Chain:
             (it for it in marks if it.warning or it.reason == NEAREST_NODE), key=lambda it: -it.time
         )
 
-    async def _add(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
-        step = pb.Step(depth=depth, ref=Name.of(obj).ref, state=state, text=text.strip())
+    async def _add_step(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
+        step = pb.Step(depth=depth, ref=ObjectName.of(obj).ref, state=state, text=text.strip())
         self._steps.append(step)
-        if state in _UNWELL:
+        if state in _UNHEALTHY:
             # The step for a container is more informative than the pod's BackOff events.
             events = (
                 it for it in await self._events(obj) if (it.reason, it.subject.kind) != ("BackOff", "Pod")
@@ -111,78 +119,91 @@ class Chain:
             step.events.extend(islice(events, _EVENTS_MAX))
         return step
 
-    async def _judged(self, pods: Iterable[core.Pod]) -> Judged:
-        judged = []
+    async def _evaluate_pods(self, pods: Iterable[core.Pod]) -> PodsWithHealth:
+        evaluated = []
         for pod in pods:
             await yield_if_due(for_response=True)
-            judged.append((pod, health.of_pod(pod, self._now_ns)))
-        return judged
+            evaluated.append((pod, health.of_pod(pod, self._now_ns)))
+        return evaluated
 
-    async def _workload(self, obj: WorkloadOrCronJob, depth: int) -> None:
+    async def _explain_workload(self, obj: WorkloadOrCronJob, depth: int) -> None:
         kind = kind_of(obj)
         child_kinds: dict[Kind, Kind[Any]] = {kinds.DEPLOYMENT: kinds.REPLICA_SET, kinds.CRON_JOB: kinds.JOB}
         child_kind = child_kinds.get(kind)
         # The workloads that control the pods directly.
-        parts: list[Any] = await self._made_by(obj, child_kind) if child_kind else [obj]
-        pods = {each.metadata.uid: await self._judged(await self._made_by(each, kinds.POD)) for each in parts}
-        counts: Counter[int] = Counter(verdict.state for judged in pods.values() for _, verdict in judged)
+        direct_owners: list[Any] = await self._controlled_by(obj, child_kind) if child_kind else [obj]
+        pods = {
+            each.metadata.uid: await self._evaluate_pods(await self._controlled_by(each, kinds.POD))
+            for each in direct_owners
+        }
+        counts: Counter[int] = Counter(
+            object_health.state for evaluated in pods.values() for _, object_health in evaluated
+        )
         if not isinstance(obj, (batch.Job, batch.CronJob)) and not any(pods.values()):
             # The caller may lack the permission to list pods, so the workload's status is used instead.
             counts[pb.WELL] = progress_of(obj).available
-        verdict = health.of_workload(obj, counts, parts if kind is kinds.CRON_JOB else ())
-        step = await self._add(obj, depth, verdict.state, _workload_text(obj, verdict, counts[pb.WELL]))
-        if verdict.state not in _UNWELL:
+        object_health = health.of_workload(obj, counts, direct_owners if kind is kinds.CRON_JOB else ())
+        step = await self._add_step(
+            obj, depth, object_health.state, _workload_text(obj, object_health, counts[pb.WELL])
+        )
+        if object_health.state not in _UNHEALTHY:
             return
         if child_kind is None:
-            await self._pods(pods[obj.metadata.uid], depth + 1)
+            await self._explain_pods(pods[obj.metadata.uid], depth + 1)
             return
         newest = (
-            current_replica_set(obj, parts) if isinstance(obj, apps.Deployment) else health.last_ended(parts)
+            current_replica_set(obj, direct_owners)
+            if isinstance(obj, apps.Deployment)
+            else health.last_finished_job(direct_owners)
         )
         if isinstance(obj, apps.Deployment) and obj.spec.paused:
-            step.advice.add(text="Resume it.", commands=[command("rollout resume", Name.of(obj))])
-        elif verdict.state == pb.BAD and kind is kinds.DEPLOYMENT and health.updated_pods(obj) is not None:
+            step.advice.add(text="Resume it.", commands=[command("rollout resume", ObjectName.of(obj))])
+        elif (
+            object_health.state == pb.BAD
+            and kind is kinds.DEPLOYMENT
+            and health.updated_pods(obj) is not None
+        ):
             text = "If the new revision is at fault, go back to the one before."
-            step.advice.add(text=text, commands=[command("rollout undo", Name.of(obj))])
-        for each in sorted(parts, key=lambda each: each is not newest):
+            step.advice.add(text=text, commands=[command("rollout undo", ObjectName.of(obj))])
+        for each in sorted(direct_owners, key=lambda each: each is not newest):
             is_stuck = any(pod_health.state == pb.BAD for _, pod_health in pods[each.metadata.uid])
             if (each is newest or is_stuck) and len(self._steps) < 4 * _FAULTS_MAX:
-                await self._workload(each, depth + 1)
+                await self._explain_workload(each, depth + 1)
 
-    async def _pods(self, judged: Judged, depth: int) -> None:
+    async def _explain_pods(self, evaluated: PodsWithHealth, depth: int) -> None:
         """Groups the unhealthy pods by state and status, and explains one pod of each of the worst groups."""
         alike: defaultdict[tuple[int, str], list[core.Pod]] = defaultdict(list)
-        for pod, verdict in judged:
-            if verdict.state in _UNWELL:
-                alike[_UNWELL.index(verdict.state), verdict.status].append(pod)
+        for pod, object_health in evaluated:
+            if object_health.state in _UNHEALTHY:
+                alike[_UNHEALTHY.index(object_health.state), object_health.status].append(pod)
         for _, pods in sorted(alike.items())[:_FAULTS_MAX]:
-            await self._pod(min(pods, key=lambda pod: pod.metadata.name), depth, len(pods) - 1)
+            await self._explain_pod(min(pods, key=lambda pod: pod.metadata.name), depth, len(pods) - 1)
 
-    async def _pod(self, pod: core.Pod, depth: int, others: int = 0) -> None:
+    async def _explain_pod(self, pod: core.Pod, depth: int, others: int = 0) -> None:
         """Adds the steps for a pod. `others` is the number of further pods with the same problem."""
         state, status, _ = health.of_pod(pod, self._now_ns)
-        step = await self._add(pod, depth, state, _pod_text(pod, state, status))
+        step = await self._add_step(pod, depth, state, _pod_text(pod, state, status))
         if state not in (pb.WELL, pb.IDLE):
-            await self._causes(pod, step, depth)
+            await self._explain_pod_causes(pod, step, depth)
         if others:
             step.text += f" The same holds for {count_text(others, 'other pod')}."
 
-    async def _causes(self, pod: core.Pod, step: pb.Step, depth: int) -> None:
+    async def _explain_pod_causes(self, pod: core.Pod, step: pb.Step, depth: int) -> None:
         events = await self._events(pod)
         if not pod.spec.nodeName:
-            await self._unplaced(pod, step, events)
+            await self._explain_unscheduled(pod, step, events)
         elif is_marked_node_lost(pod) or step.state == pb.LEAVING:
-            node = await self._visible(kinds.NODE, "", pod.spec.nodeName)
+            node = await self._find_if_visible(kinds.NODE, "", pod.spec.nodeName)
             if node is not None and health.of_node(node).state == pb.BAD:
-                await self._node(node, depth + 1)
+                await self._explain_node(node, depth + 1)
         else:
             application = application_of_pod(pod, self._find)
             for each in container_steps(pod, application, events):
                 each.depth = depth + 1
                 self._steps.append(each)
-        await self._claims_of(pod, depth + 1)
+        await self._explain_claims(pod, depth + 1)
 
-    async def _unplaced(self, pod: core.Pod, step: pb.Step, events: Sequence[pb.Mark]) -> None:
+    async def _explain_unscheduled(self, pod: core.Pod, step: pb.Step, events: Sequence[pb.Mark]) -> None:
         message = unscheduled_message(pod)
         if not message and not pod.spec.schedulingGates:
             return
@@ -190,28 +211,28 @@ class Chain:
             nearest = next((each.text for each in events if each.reason == NEAREST_NODE), "")
             why = nearest.partition(" See: ")[0] or message or "it has scheduling gates"
             advice = pb.Step(text=sentence(f"no node takes it: {why}"))
-            advice.advice.add(text="See it node by node.", commands=[command("why", Name.of(pod))])
+            advice.advice.add(text="See it node by node.", commands=[command("why", ObjectName.of(pod))])
         step.text = advice.text
         step.advice.extend(advice.advice)
 
-    async def _claims_of(self, pod: core.Pod, depth: int) -> None:
+    async def _explain_claims(self, pod: core.Pod, depth: int) -> None:
         kind = kinds.PERSISTENT_VOLUME_CLAIM
         namespace = pod.metadata.namespace
-        if not await self._rights.lists(kind, namespace):
+        if not await self._permissions.may_list(kind, namespace):
             return
         for name in volumes.claim_names(pod)[:_FAULTS_MAX]:
             if (claim := self._find(kind, namespace, name)) is None:
-                self._missing(Name(namespace, name, kind.kind), depth)
+                self._add_missing(ObjectName(namespace, name, kind.kind), depth)
             elif health.of_claim(claim, self._volume_of(claim)).state != pb.WELL:
-                await self._claim(claim, depth)
+                await self._explain_claim(claim, depth)
 
-    def _missing(self, name: Name, depth: int) -> None:
+    def _add_missing(self, name: ObjectName, depth: int) -> None:
         self._steps.append(pb.Step(depth=depth, ref=name.ref, state=pb.BAD, text="It does not exist."))
 
     def _volume_of(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolume | None:
         return self._find(kinds.PERSISTENT_VOLUME, "", claim.spec.volumeName)
 
-    async def _claim(self, claim: storage.PersistentVolumeClaim, depth: int) -> None:
+    async def _explain_claim(self, claim: storage.PersistentVolumeClaim, depth: int) -> None:
         volume = self._volume_of(claim)
         state, status, _ = health.of_claim(claim, volume)
         if state == pb.IDLE:
@@ -219,19 +240,19 @@ class Chain:
             text = "It has no volume yet."
             if not events:
                 text += " It gets one with its first pod."
-            await self._add(claim, depth, pb.BAD if events else state, text)
+            await self._add_step(claim, depth, pb.BAD if events else state, text)
             return
-        step = await self._add(
+        step = await self._add_step(
             claim, depth, state, "It has its volume." if state == pb.WELL else f"{status}."
         )
-        if volume is not None and await self._rights.lists(kinds.PERSISTENT_VOLUME):
+        if volume is not None and await self._permissions.may_list(kinds.PERSISTENT_VOLUME):
             _add_findings(step, volume_findings([volume]))
 
-    async def _node(self, node: core.Node, depth: int) -> None:
+    async def _explain_node(self, node: core.Node, depth: int) -> None:
         state, status, _ = health.of_node(node)
         ready = next((each.message for each in node.status.conditions if each.type == "Ready"), "")
         text = f"It is not ready. {sentence(ready)}" if status == "Not ready" else "It is ready."
-        step = await self._add(node, depth, state, text)
+        step = await self._add_step(node, depth, state, text)
         _add_findings(step, node_findings([node]))
         if state == pb.WELL and step.advice:
             step.state = pb.BUSY
@@ -242,13 +263,13 @@ def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:
         step.advice.add(text=f"{sentence(each.problem)} {sentence(each.remedy)}")
 
 
-def _workload_text(obj: WorkloadOrCronJob, verdict: health.Verdict, ready: int) -> str:
-    if isinstance(obj, batch.Job) and verdict.state == pb.BAD:
+def _workload_text(obj: WorkloadOrCronJob, object_health: health.Health, ready: int) -> str:
+    if isinstance(obj, batch.Job) and object_health.state == pb.BAD:
         end = jobs.finished_condition(obj)
         if end is not None:
             return f"It has failed. {sentence(end.message or end.reason)}"
-    if isinstance(obj, (batch.Job, batch.CronJob)) or verdict.state in (pb.IDLE, pb.LEAVING):
-        return f"{verdict.status}."
+    if isinstance(obj, (batch.Job, batch.CronJob)) or object_health.state in (pb.IDLE, pb.LEAVING):
+        return f"{object_health.status}."
     wanted = progress_of(obj).wanted
     updated = health.updated_pods(obj)
     subject = (
@@ -260,7 +281,7 @@ def _workload_text(obj: WorkloadOrCronJob, verdict: health.Verdict, ready: int) 
         sentences.append(f"A rollout has updated {updated}.")
     if isinstance(obj, apps.Deployment) and obj.spec.paused:
         sentences.append("It is paused.")
-    return " ".join((*sentences, sentence(health.refusal_of(obj))))
+    return " ".join((*sentences, sentence(health.failure_message(obj))))
 
 
 def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:

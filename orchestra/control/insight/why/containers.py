@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.control.insight.formatting import command, sentence
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.refs import ObjectName
 from orchestra.control.scheduling.advice.formatting import amount_text, count_text
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
@@ -31,13 +31,13 @@ _SETTABLE: Final = (
 _SIGNALS: Final = {each.value: each.name for each in signal.Signals}
 
 
-def container_steps(pod: core.Pod, application: Name, events: Sequence[pb.Mark]) -> list[pb.Step]:
+def container_steps(pod: core.Pod, application: ObjectName, events: Sequence[pb.Mark]) -> list[pb.Step]:
     """Returns a step for each container that makes a pod unhealthy. `events` are the pod's warnings."""
     specs = {each.name: each for each in (*pod.spec.initContainers, *pod.spec.containers)}
     steps = []
     for statuses in (pod.status.initContainerStatuses, pod.status.containerStatuses):
         for status in statuses:
-            step = pb.Step(ref=Name.of(pod).ref, container=status.name, state=pb.BAD)
+            step = pb.Step(ref=ObjectName.of(pod).ref, container=status.name, state=pb.BAD)
             if status.name in specs and _explain(step, pod, specs[status.name], status, application, events):
                 steps.append(step)
                 if statuses is pod.status.initContainerStatuses:
@@ -53,7 +53,7 @@ def _explain(
     pod: core.Pod,
     spec: core.Container,
     status: core.ContainerStatus,
-    application: Name,
+    application: ObjectName,
     events: Sequence[pb.Mark],
 ) -> bool:
     """Fills a step, and returns whether there is anything to report about the container."""
@@ -98,7 +98,7 @@ def _explain_end(
     spec: core.Container,
     status: core.ContainerStatus,
     ended: core.ContainerStateTerminated,
-    application: Name,
+    application: ObjectName,
 ) -> None:
     # An exit code of 128 + N means that the process was killed by the signal N.
     if ended.reason == "OOMKilled":
@@ -117,10 +117,12 @@ def _explain_end(
     words = ["-c", spec.name]
     if step.log == "previous":
         words.append("--previous")
-    step.advice.add(text="Read what it printed.", commands=[command("logs", Name.in_ref(step.ref), *words)])
+    step.advice.add(
+        text="Read what it printed.", commands=[command("logs", ObjectName.from_ref(step.ref), *words)]
+    )
 
 
-def _explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, application: Name) -> None:
+def _explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, application: ObjectName) -> None:
     """Names the memory limits that can have caused the kill: the container's and the pod-level one."""
     limit = amounts_of(spec.resources.limits).get("memory", 0)
     pod_limit = amounts_of(pod.spec.resources.limits).get("memory", 0)
@@ -141,6 +143,6 @@ def _explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, applic
     step.text = f"It was killed, because {cause}."
 
 
-def _advise_change(step: pb.Step, application: Name, text: str, verb: str, *words: str) -> None:
+def _advise_change(step: pb.Step, application: ObjectName, text: str, verb: str, *words: str) -> None:
     commands = [command(verb, application, *words)] if application.kind in _SETTABLE else []
     step.advice.add(text=text, commands=commands)

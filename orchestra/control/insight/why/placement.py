@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, Protocol
 
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.base.errors import Forbidden, NotSupported
-from orchestra.control.insight.permissions import Rights, listing
+from orchestra.control.insight.permissions import CallerPermissions, listing
 from orchestra.control.scheduling.advice.formatting import as_sentence
 from orchestra.control.why.cluster_reader import ClusterReader, TooManyObjects
 from orchestra.control.why.query import explain_scheduling
@@ -30,7 +30,7 @@ from orchestra.store.objects import ObjectStore
 LISTED_MAX: Final = 3000
 
 
-class MetricsService(Protocol):
+class UsageSource(Protocol):
     """The methods of the master's gRPC service Metrics that return the current resource usage."""
 
     async def Nodes(self, request: metrics.NodesRequest, /) -> metrics.NodesResponse: ...
@@ -38,21 +38,21 @@ class MetricsService(Protocol):
     async def Pods(self, request: metrics.PodsRequest, /) -> metrics.PodsResponse: ...
 
 
-class _OwnStore:
+class _StoreReader:
     """Stands in for the command line's session and its client, and denies what the caller may not read."""
 
     # Suggested commands need no flags to select the cluster.
     cluster_flags: ClassVar[list[str]] = []
 
-    def __init__(self, objects: ObjectStore, usage: MetricsService, rights: Rights) -> None:
+    def __init__(self, objects: ObjectStore, usage: UsageSource, permissions: CallerPermissions) -> None:
         self.client = self
         self._objects = objects
         self._usage = usage
-        self._rights = rights
+        self._permissions = permissions
 
-    async def _require(self, asked: Attributes) -> None:
-        if not await self._rights.has(asked):
-            raise Forbidden(f"you may not {asked.verb} {asked.resource}")
+    async def _require(self, attributes: Attributes) -> None:
+        if not await self._permissions.has(attributes):
+            raise Forbidden(f"you may not {attributes.verb} {attributes.resource}")
 
     async def gather(self, requests: Iterable[Coroutine[Any, Any, None]]) -> object:
         return await asyncio.gather(*requests)
@@ -82,14 +82,14 @@ class _OwnStore:
 
 
 async def advise(
-    objects: ObjectStore, usage: MetricsService, rights: Rights, pod: core.Pod
+    objects: ObjectStore, usage: UsageSource, permissions: CallerPermissions, pod: core.Pod
 ) -> pb.Step | None:
     """Returns the reason and the advice for a pod without a node.
 
     Returns None if the cluster is too large, if the caller may not list everything that the simulation needs,
     or if the pod gets a node in the simulation.
     """
-    reading = ClusterReader(_OwnStore(objects, usage, rights), limit=LISTED_MAX)
+    reading = ClusterReader(_StoreReader(objects, usage, permissions), limit=LISTED_MAX)
     try:
         (result,) = await explain_scheduling(
             reading, [pod], {}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")

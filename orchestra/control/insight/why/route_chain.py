@@ -16,8 +16,8 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import NotFound
 from orchestra.control.agents.requests.usage import ANSWER_SECONDS
 from orchestra.control.insight.addresses import selects
-from orchestra.control.insight.permissions import Rights
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.permissions import CallerPermissions
+from orchestra.control.insight.refs import ObjectName
 from orchestra.control.insight.route_checks.entry_points import EntryPoint, EntryPointChecks, is_entry_point
 from orchestra.control.insight.route_checks.observations import Observation
 from orchestra.control.insight.route_checks.rules import (
@@ -31,8 +31,8 @@ from orchestra.control.insight.route_checks.rules import (
 )
 from orchestra.control.insight.route_checks.services import ServiceChecks
 from orchestra.control.insight.route_checks.sockets import SocketCache
-from orchestra.control.insight.sources import Sources
-from orchestra.control.insight.why.chain import Advise, Chain
+from orchestra.control.insight.sources import InsightSources
+from orchestra.control.insight.why.chain import CauseChain, SchedulingAdvisor
 from orchestra.control.scheduling.advice.formatting import abbreviated_list, count_text
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -50,26 +50,32 @@ _NAMES_COMPARED_MAX: Final = 200
 _SOCKETS_SECONDS: Final = 60.0
 
 
-class SiteChain(Chain):
+class RouteChain(CauseChain):
     """Builds one explanation, of any object or of a URL."""
 
-    def __init__(self, objects: ObjectStore, sources: Sources, rights: Rights, advise: Advise) -> None:
-        super().__init__(objects, sources.hub.informers, rights, advise)
+    def __init__(
+        self,
+        objects: ObjectStore,
+        sources: InsightSources,
+        permissions: CallerPermissions,
+        advise: SchedulingAdvisor,
+    ) -> None:
+        super().__init__(objects, sources.hub.informers, permissions, advise)
         self._sockets = SocketCache(sources.hub, objects.clock)
         self._services = ServiceChecks(sources, self._sockets, self._now_ns)
         self._entries = EntryPointChecks(sources, self._now_ns)
         # The Services whose pods have been explained already.
-        self._followed: set[Name] = set()
+        self._explained_services: set[ObjectName] = set()
 
     async def explain(self, obj: ApiObject) -> pb.Explanation:
         """Returns the steps for an object. There are none if its kind has no explanation."""
         kind = kind_of(obj)
         if isinstance(obj, core.Service):
             await self._probe([obj])
-            await self._service(Name.of(obj), await self._services.check_service(obj), 0)
+            await self._explain_service(ObjectName.of(obj), await self._services.check_service(obj), 0)
         elif is_entry_point(kind):
             entry = await self._entries.check(obj)
-            await self._entry(entry, entry.rules, 0)
+            await self._explain_entry(entry, entry.rules, 0)
         else:
             await super().explain(obj)
             if (
@@ -77,7 +83,7 @@ class SiteChain(Chain):
                 and kind is not kinds.CRON_JOB
                 and self._steps[0].state == pb.WELL
             ):
-                await self._ways_to(obj)
+                await self._explain_routes_to(obj)
         return pb.Explanation(steps=self._steps)
 
     async def explain_url(self, text: str) -> pb.Explanation:
@@ -86,18 +92,18 @@ class SiteChain(Chain):
         # Each entry for the host, with the rules that match the path.
         candidates: list[tuple[EntryPoint, list[tuple[RouteRule, RuleMatch]]]] = []
         async for entry in self._entries.check_all():
-            fits = await _fits(entry, url)
-            if fits is not None and await self._lists_entry(entry.name):
+            fits = await _matching_rules(entry, url)
+            if fits is not None and await self._may_list_entry(entry.name):
                 candidates.append((entry, fits))
         if not candidates:
             raise NotFound(f'no Ingress or route that you may list has the host "{url.host}"')
-        # A match is uncertain if it depends on more than the URL. Rules below the best certain one get
-        # nothing.
+        # A rule that ranks below the best certain match gets no requests. A match is uncertain if it depends
+        # on something that is not evaluated, such as a regular expression.
         certain = [fit.rank for _, fits in candidates for _, fit in fits if fit.is_certain]
         best = max(certain, default=())
         chosen = [(entry, [rule for rule, fit in fits if fit.rank >= best]) for entry, fits in candidates]
         for entry, rules in [each for each in chosen if each[1]][:_SHOWN_MAX]:
-            await self._entry(entry, rules, 0)
+            await self._explain_entry(entry, rules, 0)
         if not self._steps:
             for entry, _ in candidates[:_SHOWN_MAX]:
                 paths = abbreviated_list(list(dict.fromkeys(rule.path[:100] or "/" for rule in entry.rules)))
@@ -105,9 +111,9 @@ class SiteChain(Chain):
                 self._steps.append(pb.Step(ref=entry.name.ref, state=pb.BAD, text=text))
         return pb.Explanation(steps=self._steps)
 
-    async def _lists_entry(self, name: Name) -> bool:
+    async def _may_list_entry(self, name: ObjectName) -> bool:
         kind = self._objects.kinds.in_group(name.group, name.kind)
-        return kind is not None and await self._rights.lists(kind, name.namespace)
+        return kind is not None and await self._permissions.may_list(kind, name.namespace)
 
     async def _probe(self, services: Iterable[core.Service]) -> None:
         """Fetches from the nodes which ports the Services' pods listen on."""
@@ -117,14 +123,16 @@ class SiteChain(Chain):
             pods.update(await self._services.pods_to_probe(service))
         await self._sockets.refresh(pods, _SOCKETS_SECONDS, ANSWER_SECONDS)
 
-    async def _step(self, name: Name, observations: Sequence[Observation], depth: int, start: str) -> pb.Step:
+    async def _add_observations(
+        self, name: ObjectName, observations: Sequence[Observation], depth: int, start: str
+    ) -> pb.Step:
         """Adds the step for an object. `observations` are sorted worst first, and `start` begins the text."""
         state = observations[0].state if observations else pb.WELL
         step = pb.Step(depth=depth, ref=name.ref, state=state)
         texts = [start]
         for each in observations[:_SHOWN_MAX]:
             # Each observation is reduced to the details that the caller may read.
-            granted = {need for need in each.required_permissions if await self._rights.has(need)}
+            granted = {need for need in each.required_permissions if await self._permissions.has(need)}
             seen = each.redacted(granted.__contains__)
             texts.append(seen.text)
             advice = pb.Advice(text=seen.advice, commands=[seen.command] if seen.command else [])
@@ -136,7 +144,7 @@ class SiteChain(Chain):
         self._steps.append(step)
         return step
 
-    async def _backends(
+    async def _check_backends(
         self, entry: EntryPoint, rules: Sequence[RouteRule]
     ) -> list[tuple[RouteRule, RuleBackend, Observation]]:
         """Checks the backends of some rules. Returns each with its first rule, the worst backend first."""
@@ -153,28 +161,28 @@ class SiteChain(Chain):
         ]
         return sorted(checked, key=lambda each: each[2].rank)
 
-    async def _entry(self, entry: EntryPoint, rules: Sequence[RouteRule], depth: int) -> None:
-        step = await self._step(entry.name, entry.observations, depth, entry.summary)
+    async def _explain_entry(self, entry: EntryPoint, rules: Sequence[RouteRule], depth: int) -> None:
+        step = await self._add_observations(entry.name, entry.observations, depth, entry.summary)
         if step.state == pb.IDLE:
             # The observation is only a note, such as one about an ignored annotation.
             step.state = pb.WELL
         below = []
-        for rule, backend, found in (await self._backends(entry, rules))[:_SHOWN_MAX]:
-            name = Name(backend.namespace, backend.service, kinds.SERVICE.kind)
-            below.append(await self._service(name, [found], depth + 1, f"{rule} leads to it."))
+        for rule, backend, found in (await self._check_backends(entry, rules))[:_SHOWN_MAX]:
+            name = ObjectName(backend.namespace, backend.service, kinds.SERVICE.kind)
+            below.append(await self._explain_service(name, [found], depth + 1, f"{rule} leads to it."))
         if pb.BAD in below and step.state != pb.BAD:
             step.state = pb.BAD
             step.text = f"{step.text} Requests fail behind it.".lstrip()
         elif pb.BUSY in below and step.state == pb.WELL:
             step.state = pb.BUSY
 
-    async def _service(
-        self, name: Name, observations: Sequence[Observation], depth: int, start: str = ""
+    async def _explain_service(
+        self, name: ObjectName, observations: Sequence[Observation], depth: int, start: str = ""
     ) -> pb.State.ValueType:
         """Adds the steps for a Service and for its unhealthy pods. Returns the Service's state."""
-        step = await self._step(name, observations, depth, start)
+        step = await self._add_observations(name, observations, depth, start)
         # At depth 0 the caller has named the Service, for which the permission to get it is enough.
-        if depth and not await self._rights.lists(kinds.SERVICE, name.namespace):
+        if depth and not await self._permissions.may_list(kinds.SERVICE, name.namespace):
             return step.state
         if (service := self._find(kinds.SERVICE, name.namespace, name.name)) is None:
             names = self._informers.of(kinds.SERVICE).names(name.namespace)[:_NAMES_COMPARED_MAX]
@@ -184,28 +192,30 @@ class SiteChain(Chain):
                 similar += difflib.get_close_matches(name.name, [other])
             if similar:
                 step.text += f" Did you mean {' or '.join(similar[:3])}?"
-        elif name not in self._followed and await self._rights.lists(kinds.POD, name.namespace):
-            self._followed.add(name)
-            judged = await self._services.pods_with_health(service)
-            bad = sum(verdict.state == pb.BAD for _, verdict in judged)
+        elif name not in self._explained_services and await self._permissions.may_list(
+            kinds.POD, name.namespace
+        ):
+            self._explained_services.add(name)
+            evaluated = await self._services.pods_with_health(service)
+            bad = sum(pod_health.state == pb.BAD for _, pod_health in evaluated)
             if bad and step.state == pb.WELL:
                 step.state = pb.BUSY
                 step.text += f" It has {count_text(bad, 'pod')} with a fault."
             if step.state in (pb.BAD, pb.BUSY):
                 first = len(self._steps)
-                self._closed_port(service, observations[0], depth + 1)
-                await self._pods(judged, depth + 1)
+                self._add_closed_port(service, observations[0], depth + 1)
+                await self._explain_pods(evaluated, depth + 1)
                 # Events may show that pods which count as starting will not get ready by themselves.
                 if observations[0].state == pb.BUSY and any(it.state == pb.BAD for it in self._steps[first:]):
                     step.state = pb.BAD
         return step.state
 
-    def _closed_port(self, service: core.Service, found: Observation, depth: int) -> None:
+    def _add_closed_port(self, service: core.Service, found: Observation, depth: int) -> None:
         """Adds the container that fails to listen on a targetPort. Its log often shows the port it uses."""
         pod = self._find(kinds.POD, service.metadata.namespace, found.pod) if found.pod else None
         if pod is not None:
             container = next((each for each in pod.spec.containers if each.ports), pod.spec.containers[0])
-            ref = Name.of(pod).ref
+            ref = ObjectName.of(pod).ref
             text = f"It is ready, on {pod.spec.nodeName}."
             self._steps.append(pb.Step(depth=depth, ref=ref, state=found.state, text=text))
             text = "It runs, but does not accept the Service's connections."
@@ -220,10 +230,10 @@ class SiteChain(Chain):
                 )
             )
 
-    async def _ways_to(self, obj: ApiObject) -> None:
+    async def _explain_routes_to(self, obj: ApiObject) -> None:
         """Adds the broken entries and Services that lead to a pod or a workload that is itself healthy."""
         namespace = obj.metadata.namespace
-        if not await self._rights.lists(kinds.SERVICE, namespace):
+        if not await self._permissions.may_list(kinds.SERVICE, namespace):
             return
         labels: Mapping[str, str] = (
             obj if isinstance(obj, core.Pod) else cast("WorkloadObject", obj).spec.template
@@ -241,22 +251,22 @@ class SiteChain(Chain):
         shown = 0
         async for entry in self._entries.check_all(namespace):
             rules = [it for it in entry.rules if any(each[:2] in keys for each in it.backends)]
-            if rules and entry.is_ours and shown < _SHOWN_MAX and await self._lists_entry(entry.name):
-                behind = [found for _, _, found in await self._backends(entry, rules)]
+            if rules and entry.is_ours and shown < _SHOWN_MAX and await self._may_list_entry(entry.name):
+                behind = [found for _, _, found in await self._check_backends(entry, rules)]
                 if any(each.is_problem for each in (*entry.observations, *behind)):
                     shown += 1
-                    await self._entry(entry, rules, 1)
+                    await self._explain_entry(entry, rules, 1)
         for service in services.values():
             observations = await self._services.check_service(service)
-            if observations[0].is_problem and Name.of(service) not in self._followed:
-                await self._service(Name.of(service), observations, 1)
+            if observations[0].is_problem and ObjectName.of(service) not in self._explained_services:
+                await self._explain_service(ObjectName.of(service), observations, 1)
         if len(self._steps) > 1:
             first = self._steps[0]
             first.state = pb.BAD if any(each.state == pb.BAD for each in self._steps) else pb.BUSY
             first.text += " But not all requests reach it."
 
 
-async def _fits(entry: EntryPoint, url: QueriedUrl) -> list[tuple[RouteRule, RuleMatch]] | None:
+async def _matching_rules(entry: EntryPoint, url: QueriedUrl) -> list[tuple[RouteRule, RuleMatch]] | None:
     """Returns the rules of an entry that match a URL, or None if it has no rule for the host at all."""
     # The wildcard of an Ingress host matches exactly one DNS label, and that of the Gateway API several.
     one_label = entry.name.kind == kinds.INGRESS.kind

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import health
-from orchestra.control.insight.refs import Name
+from orchestra.control.insight.refs import ObjectName
 from orchestra.control.insight.why.containers import container_steps
 from orchestra.objects.codec import from_json
 from orchestra.pb import apps, core
@@ -111,7 +111,7 @@ def test_a_container_that_ran_out_of_memory_is_offered_twice_its_limit():
     broken = pod(
         {"state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": killed, "restartCount": 4}
     )
-    (step,) = container_steps(broken, Name("shop", "web", "Deployment", "apps"), [])
+    (step,) = container_steps(broken, ObjectName("shop", "web", "Deployment", "apps"), [])
     assert step.text == (
         "It was killed, because it needed more than its limit of 64Mi of memory. "
         "It has been restarted 4 times, and waits longer before each new start (CrashLoopBackOff)."
@@ -137,7 +137,7 @@ def test_an_oom_kill_names_the_pod_level_limit(own, pod_level, cause, verbs):
     for holder, amount in ((broken.spec.containers[0], own), (broken.spec, pod_level)):
         if amount:
             holder.resources.limits["memory"].string = amount
-    (step,) = container_steps(broken, Name("shop", "web", "Deployment", "apps"), [])
+    (step,) = container_steps(broken, ObjectName("shop", "web", "Deployment", "apps"), [])
     assert cause in step.text
     assert [command.split()[1] for advice in step.advice for command in advice.commands] == verbs
 
@@ -147,7 +147,7 @@ def test_a_failing_init_container_is_blamed_and_not_those_that_wait_for_it():
     for name, ended in (("done", {"reason": "Completed"}), ("migrate", {"exitCode": 139})):
         broken.spec.initContainers.add(name=name)
         broken.status.initContainerStatuses.add(name=name, state={"terminated": ended})
-    steps = container_steps(broken, Name.of(broken), [])
+    steps = container_steps(broken, ObjectName.of(broken), [])
     assert [(step.container, step.text) for step in steps] == [
         ("migrate", "It was ended by SIGSEGV, with the exit code 139.")
     ]
@@ -157,5 +157,5 @@ def test_a_pod_that_cannot_mount_a_volume_is_bad_after_seconds():
     waiting = {"reason": "ContainerCreating", "message": 'MountVolume.SetUp failed for volume "v"'}
     status = {"phase": "Pending", "containerStatuses": [{"name": "c", "state": {"waiting": waiting}}]}
     stuck = core.Pod(spec={"nodeName": "n1", "containers": [{"name": "c"}]}, status=status)
-    assert health.of_pod(stuck, 0) == (BUSY, "ContainerCreating", health.MOUNT_PATIENCE_NS)
-    assert health.of_pod(stuck, health.MOUNT_PATIENCE_NS).state == BAD
+    assert health.of_pod(stuck, 0) == (BUSY, "ContainerCreating", health.MOUNT_GRACE_NS)
+    assert health.of_pod(stuck, health.MOUNT_GRACE_NS).state == BAD

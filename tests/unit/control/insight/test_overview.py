@@ -9,8 +9,8 @@ import pytest
 from orchestra.base.errors import ApiError, BadRequest, Unavailable
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.control.insight.overview import overview
-from orchestra.control.insight.publisher import Board
-from orchestra.control.insight.sources import Masters, Sources
+from orchestra.control.insight.publisher import OverviewPublisher
+from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.pb import insight_v1_pb2 as pb
@@ -44,7 +44,9 @@ class Seen:
 
 @asynccontextmanager
 async def board_of(hub, objects):
-    board = Board(Sources(hub, PodSelectorIndex(hub.informers.of(POD)), lambda: None), Masters("m1"), objects)
+    board = OverviewPublisher(
+        InsightSources(hub, PodSelectorIndex(hub.informers.of(POD)), lambda: None), MastersInfo("m1"), objects
+    )
     task = asyncio.create_task(board.run())
     yield board
     task.cancel()
@@ -184,9 +186,9 @@ async def test_the_census_is_dropped_when_nobody_looks_and_a_stream_ends_with_th
             with pytest.raises(BadRequest, match="at most 200"):
                 await anext(overview(board, pb.OverviewRequest(nodes=pb.Window(limit=201))))
             async with following(board):
-                assert board.census.applications.by_name
+                assert board.index.applications.by_name
             await asyncio.sleep(70)
-            assert not board.census.applications.by_name
+            assert not board.index.applications.by_name
             updates = overview(board, pb.OverviewRequest(watch=True))
             assert (await anext(updates)).summary.pods == {"BUSY": 1}
         with pytest.raises(Unavailable):

@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import AlreadyExists, Unavailable
-from orchestra.control.insight.history.changes import Changes
+from orchestra.control.insight.history.changes import ChangeRecorder
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, LEASE, SECRET
 from orchestra.store.kv.memory import MemoryStore
@@ -17,7 +17,7 @@ from tests.unit.store import samples
 
 @asynccontextmanager
 async def noting(failures=0):
-    changes, told = Changes(SystemClock(), lambda kind: kind is SECRET), []
+    changes, told = ChangeRecorder(SystemClock(), lambda kind: kind is SECRET), []
     objects = ObjectStore(MemoryStore(), clock=SystemClock(), plugins=[changes])
     await objects.guarded(()).ensure_namespaces()
 

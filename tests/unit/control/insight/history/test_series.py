@@ -7,7 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.control.insight.history import series, timeline
-from orchestra.control.insight.history.series import CLUSTER, Sample, Series, Shelf, pack, unpack
+from orchestra.control.insight.history.series import (
+    CLUSTER,
+    SeriesStore,
+    UsageSample,
+    UsageSeries,
+    pack,
+    unpack,
+)
 from orchestra.control.insight.history.timeline import Timeline
 from orchestra.pb import insight_v1_pb2 as pb
 
@@ -15,8 +22,8 @@ START = 1_800_000_000
 DAY = 24 * 3600
 
 
-def filled(seconds, step, sample=lambda time: Sample(time, 1.0, 1 << 30, 0, 0, 1)):
-    made = Series()
+def filled(seconds, step, sample=lambda time: UsageSample(time, 1.0, 1 << 30, 0, 0, 1)):
+    made = UsageSeries()
     for time in range(START, START + seconds, step):
         made.add(pack(sample(time)))
     return made
@@ -24,19 +31,19 @@ def filled(seconds, step, sample=lambda time: Sample(time, 1.0, 1 << 30, 0, 0, 1
 
 @given(st.floats(0.001, 1000), st.integers(4 << 20, 1 << 45), st.floats(64, 1e10))
 def test_a_sample_is_exact_to_a_thousandth(cores, memory, rate):
-    (back,) = unpack(pack(Sample(START, cores, memory, rate, rate, 3)))
+    (back,) = unpack(pack(UsageSample(START, cores, memory, rate, rate, 3)))
     assert back == pytest.approx((START, cores, memory, rate, rate, 3), rel=1e-3)
 
 
 @given(st.floats(), st.integers(0, 1 << 40), st.binary(max_size=60))
 def test_whatever_an_agent_or_a_master_sends_can_be_kept(value, restarts, junk):
-    made = Series()
-    made.add(pack(Sample(START, value, value, value, value, restarts)) + junk)
+    made = UsageSeries()
+    made.add(pack(UsageSample(START, value, value, value, value, restarts)) + junk)
     assert list(unpack(made.between(0)))
 
 
 def test_what_was_not_measured_is_never_taken_for_zero():
-    total = Sample(START, memory_bytes=5).plus(Sample(START, cores=2.0, memory_bytes=1, restarts=1))
+    total = UsageSample(START, memory_bytes=5).plus(UsageSample(START, cores=2.0, memory_bytes=1, restarts=1))
     assert (total.cores, total.memory_bytes, total.restarts) == (2.0, 6, 1)
     assert math.isnan(total.sent_per_second)
 
@@ -52,7 +59,7 @@ def test_an_hour_stays_fine_and_a_day_takes_six_kilobytes():
 def test_merging_keeps_the_mean_cpu_the_peak_of_memory_and_every_restart():
     def sample(time):
         is_spike = time == START + 60
-        return Sample(time, 11.0 if is_spike else 1.0, (8 if is_spike else 1) << 30, 0, 0, 1)
+        return UsageSample(time, 11.0 if is_spike else 1.0, (8 if is_spike else 1) << 30, 0, 0, 1)
 
     samples = list(unpack(filled(3 * 3600, 30, sample).between(0)))
     assert samples[0] == (START + 270, 2.0, 8 << 30, 0, 0, 10)
@@ -64,7 +71,7 @@ def test_short_intervals_do_not_make_a_series_longer():
 
 
 def test_a_copy_that_overlaps_gives_the_same_series():
-    original, copy = filled(5 * 3600, 30), Series()
+    original, copy = filled(5 * 3600, 30), UsageSeries()
     copy.add(original.between(0, START + 9000))
     copy.add(original.between(START + 8000))
     assert copy.between(0) == original.between(0)
@@ -72,10 +79,10 @@ def test_a_copy_that_overlaps_gives_the_same_series():
 
 def test_a_full_shelf_replaces_only_series_that_have_ended(monkeypatch):
     monkeypatch.setattr(series, "POD_SERIES_MAX", 2)
-    shelf = Shelf()
+    shelf = SeriesStore()
 
     def add(name, time):
-        shelf.add(("Pod", "default", name), pack(Sample(START + time)))
+        shelf.add(("Pod", "default", name), pack(UsageSample(START + time)))
         return [subject[2] for subject in shelf.subjects(with_pods=True) if subject != CLUSTER]
 
     add("a", 0), add("b", 0)
@@ -118,9 +125,9 @@ def test_an_event_that_repeats_replaces_its_mark_and_a_copy_of_an_older_one_does
 
 
 def test_a_merged_sample_that_may_hold_an_earlier_time_is_passed_over():
-    series = Series()
+    series = UsageSeries()
     for time in range(3000, 3600, 30):
-        series.add(pack(Sample(time, cores=1)))
+        series.add(pack(UsageSample(time, cores=1)))
     assert series.first_after(3100) == 3101
-    series.add(pack(Sample(9000, cores=1)))
+    series.add(pack(UsageSample(9000, cores=1)))
     assert series.first_after(3100) == 3300

@@ -9,10 +9,10 @@ from datetime import UTC, datetime
 import pytest
 
 from orchestra.base.errors import BadRequest, NotFound
-from orchestra.control.insight.history.storage import History
+from orchestra.control.insight.history.storage import ClusterHistory
 from orchestra.control.insight.route_checks.target_ports import unknown_name
-from orchestra.control.insight.service import Term
-from orchestra.control.insight.sources import Masters, Sources
+from orchestra.control.insight.service import InsightLeader
+from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.kinds import INGRESS_CLASS, POD, SERVICE
 from orchestra.objects.manifests import load_documents
@@ -94,9 +94,11 @@ async def running():
     async with leading() as leader:
         agent = await leader.join("n1")
         plane = leader.runner.control_plane
-        sources = Sources(plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge)
-        term = Term(leader.objects, sources, History(0), Masters("m1"), None)
-        task = asyncio.create_task(term.board.run())
+        sources = InsightSources(
+            plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge
+        )
+        term = InsightLeader(leader.objects, sources, ClusterHistory(0), MastersInfo("m1"), None)
+        task = asyncio.create_task(term.publisher.run())
         yield Cluster(leader, agent, term)
         assert not task.done()
         task.cancel()
