@@ -64,8 +64,8 @@ class ProxyPolicies:
         if not isolating:
             return None
         which = "NetworkPolicy" if len(isolating) == 1 else "NetworkPolicies"
-        names = abbreviated_list(isolating)
-        text = f"No rule of the {which} {names} lets the proxy reach port {port} of its pods."
+        policy_names = abbreviated_list(isolating)
+        text = f"No rule of the {which} {policy_names} lets the proxy reach port {port} of its pods."
         return Observation(pb.BAD, text, (listing(kinds.NETWORK_POLICY, namespace),), _ADVICE)
 
     async def _selections_of(self, namespace: str) -> PolicySelections:
