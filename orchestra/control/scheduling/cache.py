@@ -135,6 +135,9 @@ class SchedulerCache:
         uid = pod.metadata.uid
         if uid not in self.assumed or self.view.node_of(uid) != pod.spec.nodeName:
             return False
+        if pod.metadata.generation > 1:
+            # The spec has changed at some time, perhaps by a resize while the binding was being written.
+            return False
         placed = self.view.placed_shape(uid)
         is_terminating = pod.metadata.HasField("deletionTimestamp")
         return placed is not None and placed.labels == labels_of(pod) and not is_terminating

@@ -309,3 +309,25 @@ async def test_a_binding_with_an_unknown_outcome_keeps_its_room() -> None:
         await failures(objects)
         assert store.commit.done()
         assert [pod.spec.nodeName for pod in (await objects.list(POD)).items] == ["late-node", ""]
+
+
+async def test_a_pod_that_is_resized_while_it_is_being_bound_counts_with_its_new_requests(
+    monkeypatch,
+) -> None:
+    def grow(pod: core.Pod) -> None:
+        pod.spec.containers[0].resources.requests["cpu"].string = "900m"
+
+    async with scheduling() as (objects, _):
+        bind = objects.bind
+
+        async def resize_then_bind(namespace, name, uid, node):
+            await objects.mutate(POD, namespace, name, grow, subresource="resize")
+            return await bind(namespace, name, uid, node)
+
+        monkeypatch.setattr(objects, "bind", resize_then_bind)
+        await add_node(objects, "a")
+        await add_pod(objects, "grown", "100m")
+        await bound(objects, "grown")
+        monkeypatch.undo()
+        await add_pod(objects, "next", "600m")
+        await refused(objects, "next")
