@@ -226,6 +226,10 @@ class ClusterIndex:
         key = pod.metadata.namespace, pod.metadata.name
         before = self._rows.get(key)
         row = None if new is None else self._row_of(new)
+        # Without a workload's template, the labels of a pod decide which Services lead to its application.
+        uses_pod_labels = row is not None and row.application.workload is None
+        if uses_pod_labels and old is not None and old.metadata.labels != pod.metadata.labels:
+            self.invalidate_addresses(pod.metadata.namespace)
         if row == before:
             return
         if before is not None:

@@ -193,3 +193,15 @@ async def test_the_census_is_dropped_when_nobody_looks_and_a_stream_ends_with_th
             assert (await anext(updates)).summary.pods == {"BUSY": 1}
         with pytest.raises(Unavailable):
             await anext(updates)
+
+
+async def test_the_addresses_of_a_pod_without_a_workload_follow_its_labels():
+    async with running() as cluster:
+        hub, objects = await cluster.leader(), cluster.objects
+        await objects.create(samples.service("web"))
+        await objects.create(samples.pod("p", app="other"))
+        async with board_of(hub, objects) as board, following(board, applications=ALL) as seen:
+            assert not seen.shown("applications")[0].addresses
+            await objects.mutate(POD, "default", "p", lambda pod: pod.metadata.labels.update(app="web"))
+            await asyncio.sleep(5)
+            assert seen.shown("applications")[0].addresses == ["web.default:80"]
