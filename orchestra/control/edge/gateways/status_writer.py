@@ -153,7 +153,7 @@ class GatewayStatusReconciler:
             # controller.
             await self._write_status(obj, lambda before: {})
         if plan is None or not plan.fronts:
-            await self._edge.services.remove(key.namespace, service_name(key.name))
+            await self._edge.front_services.remove(key.namespace, service_name(key.name))
         if obj is None or plan is None or obj.metadata.HasField("deletionTimestamp"):
             return DONE
         # It is the Service, or why it was refused, or "" if the Gateway needs none.
@@ -195,7 +195,7 @@ class GatewayStatusReconciler:
         metadata = _service_metadata(plan.resource)
         requested_address = plan.requested_addresses[0] if plan.requested_addresses else ""
         try:
-            return await self._edge.services.apply(metadata, [*plan.fronts.values()], requested_address)
+            return await self._edge.front_services.apply(metadata, [*plan.fronts.values()], requested_address)
         except (AlreadyExists, Forbidden, InternalError, Invalid) as error:
             return error.message
 
