@@ -31,6 +31,7 @@ from orchestra.control.edge.ingress.translation import (
 )
 from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE
+from orchestra.objects.network.exposing import is_made_by_up
 from orchestra.objects.network.ingress_classes import class_of, served_names
 from orchestra.pb import core, networking
 from orchestra.store.informer import latest
@@ -108,6 +109,8 @@ class RoutingReconciler:
             or new is None
             or old.spec != new.spec
             or old.metadata.annotations != new.metadata.annotations
+            # A label marks the Ingresses of `orchestra up`, whose rules have a lower precedence.
+            or is_made_by_up(old) != is_made_by_up(new)
         ):
             self.queue.add(key_of(latest(old, new)))
 

@@ -135,6 +135,14 @@ async def test_a_name_that_up_has_made_gives_way_to_a_younger_ingress(leader):
     assert await leader.events("own") == await leader.events("guessed") == []
 
 
+async def test_an_ingress_without_the_label_of_up_ranks_by_its_age_again(leader):
+    guessed = ingress("guessed", "web.localhost/ web")
+    guessed.metadata.labels.update(UP_LABELS)
+    await leader.create(service("other"), guessed, ingress("own", "web.localhost/ other"))
+    await leader.objects.mutate(INGRESS, "default", "guessed", lambda found: found.metadata.labels.clear())
+    await is_answered(leader.agents[0], "http://web.localhost/", "web:80")
+
+
 async def test_a_certificate_makes_only_its_own_namespace_redirect(leader):
     agent = leader.agents[0]
     await leader.create(
