@@ -104,6 +104,12 @@ def is_pattern(path: networking.HTTPIngressPath, settings: IngressSettings) -> b
     return takes_patterns and path.pathType != "Exact" and _REGEX_METACHARACTER.search(path.path) is not None
 
 
+def prefix_of(path: networking.HTTPIngressPath) -> str:
+    """Returns the prefix for a path that is neither exact nor a regular expression."""
+    # Helm charts that are written for the ingress controllers of clouds end a prefix with "/*".
+    return path.path.removesuffix("/*") if path.pathType == "ImplementationSpecific" else path.path
+
+
 def _proxy_pattern(path: str) -> str:
     """Converts a path into a pattern for the proxy, which matches a pattern against the whole path.
 
@@ -234,9 +240,7 @@ class _Translator:
                 return None
             match = routes.Match(type=routes.Match.PATTERN, value=_proxy_pattern(text))
         else:
-            # Helm charts that are written for the ingress controllers of clouds end a prefix with "/*".
-            prefix = text.removesuffix("/*") if ingress_path.pathType == "ImplementationSpecific" else text
-            match = routes.Match(value=prefix.rstrip("/"))
+            match = routes.Match(value=prefix_of(ingress_path).rstrip("/"))
         rule = self._rule(match, ingress_path.backend)
         if rule.backends and target not in ("", text):
             self._rewrite(rule, target)

@@ -14,7 +14,7 @@ from urllib.parse import unquote, urlsplit
 from orchestra.base.errors import BadRequest
 from orchestra.control.edge.gateways.plans.hostnames import covers
 from orchestra.control.edge.gateways.plans.inputs import Json
-from orchestra.control.edge.ingress.translation import PATH_LENGTH_MAX, PATHS_MAX, is_pattern
+from orchestra.control.edge.ingress.translation import PATH_LENGTH_MAX, PATHS_MAX, is_pattern, prefix_of
 from orchestra.objects.network.ingress_annotations import parse_ingress_settings
 from orchestra.objects.network.path_patterns import literal_prefix
 from orchestra.pb import networking
@@ -83,9 +83,7 @@ def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
                 elif path.pathType == "Exact":
                     yield RouteRule((rule.host,), path.path, PathType.EXACT, backends(path.backend))
                 else:
-                    yield RouteRule(
-                        (rule.host,), path.path.removesuffix("/*"), PathType.PREFIX, backends(path.backend)
-                    )
+                    yield RouteRule((rule.host,), prefix_of(path), PathType.PREFIX, backends(path.backend))
         if ingress.spec.HasField("defaultBackend"):
             hosts = ("", *dict.fromkeys(rule.host for rule in ingress.spec.rules[:PATHS_MAX]))
             yield RouteRule(

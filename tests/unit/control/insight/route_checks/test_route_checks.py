@@ -323,6 +323,21 @@ async def test_a_url_leads_to_the_rule_that_gets_it():
                 await cluster.chain(url)
 
 
+async def test_a_star_ends_a_prefix_only_where_the_proxy_takes_it_so():
+    async with running() as cluster:
+        await cluster.pod("web", "0.0.0.0:8080")
+        await cluster.leader.create(
+            service("web", "web", 8080),
+            ingress("literal", "literal.org/* web Prefix"),
+            ingress("cloud", "cloud.org/* web ImplementationSpecific"),
+        )
+        await asyncio.sleep(SETTLE_SECONDS)
+        agent = cluster.leader.agents[0]
+        assert [agent.decide(f"http://{name}.org/a") for name in ("literal", "cloud")] == [404, "web:80"]
+        assert await cluster.chain("literal.org/a") == ["literal BAD"]
+        assert await cluster.chain("cloud.org/a") == ["cloud WELL", "web WELL"]
+
+
 async def test_a_caller_learns_only_what_it_may_list():
     async with running() as cluster:
         await cluster.pod("web", "0.0.0.0:8080")
