@@ -86,7 +86,7 @@ class _CheckedGateway(NamedTuple):
 
 
 def is_entry_point(kind: Kind) -> bool:
-    """Whether EntryChecks can check the objects of a kind."""
+    """Whether EntryPointChecks can check the objects of a kind."""
     return kind is kinds.INGRESS or (kind.group == GROUP and kind.kind in (GATEWAY, *ROUTE_KINDS))
 
 
