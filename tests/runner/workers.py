@@ -123,7 +123,7 @@ def run(
 ) -> None:
     """Runs each list of tests in a new process, and calls `finished` after each test.
 
-    `pacing` decides when each starts, and whether it comes from the front or the back; with `in_order`, all come from
+    `pacing` decides when each starts, and whether it comes from the front or the back; with `sorted_owners`, all come from
     the front. If a process dies, its current test fails, and a new process takes the rest.
     """
     waiting = deque(files)

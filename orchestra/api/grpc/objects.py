@@ -29,7 +29,7 @@ from orchestra.objects.kinds import POD, ApiObject, wrap
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy
 from orchestra.store.objects import ObjectBatch, ObjectStore
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.verbs.patching import parse_patch
 
 # A page for Orchestra's own client, which accepts larger responses than other gRPC libraries do. Programs
@@ -206,7 +206,7 @@ class ObjectsService:
             namespace, name, request.deleteOptions, write_options=Form(POD).how(request)
         )
         pod = await redact_unless_readable(POD, pod)
-        return api.DeleteResponse(object=wrap(public(pod)), removed=removed)
+        return api.DeleteResponse(object=wrap(with_expanded_fields(pod)), removed=removed)
 
     async def DeleteCollection(self, request: api.DeleteCollectionRequest, context: Context) -> Any:
         form = await form_for(self._objects, "DeleteCollection", request)

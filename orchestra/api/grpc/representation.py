@@ -25,7 +25,7 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectEvent, WriteOptions
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 
 _MANAGER_CHARS_MAX: Final = 128
 _PLANNED_KINDS: Final = (NAMESPACE, SERVICE_ACCOUNT, PRIORITY_CLASS, RUNTIME_CLASS, ROLE, CLUSTER_ROLE)
@@ -71,7 +71,7 @@ class Form:
 
     async def written(self, obj: ApiObject) -> bytes:
         """The encoded api.Object of what a write has returned."""
-        return envelope(self.kind, (await self.shown([public(obj).SerializeToString()]))[0])
+        return envelope(self.kind, (await self.shown([with_expanded_fields(obj).SerializeToString()]))[0])
 
     async def entries(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
         """The encoded entries of api.WatchResponse.events."""

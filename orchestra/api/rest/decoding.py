@@ -12,7 +12,7 @@ from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.wire import count_values, from_wire
 from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.generic.strict import wrong_kind
-from orchestra.objects.ownership.recording import with_visible_reset
+from orchestra.objects.ownership.recording import with_explicit_reset
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.json_values import NotJson, check_tree, load_json
 from orchestra.objects.syntax.tree import TreePath, TreeProblem, Unreadable
@@ -162,7 +162,7 @@ def _from_tree(tree: Any, type_: Type) -> tuple[Any, list[TreePath]]:
     if not isinstance(tree, dict):
         raise unhandled(type_, "the body is no object")
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
-    decoded = decode(type_.message, with_visible_reset(tree), null_items=True)
+    decoded = decode(type_.message, with_explicit_reset(tree), null_items=True)
     unknown = [each for each in decoded.problems if each.reason == UNKNOWN]
     # Many unknown fields may have used up the room for other mistakes.
     problems = (

@@ -22,7 +22,7 @@ from orchestra.objects.generic.table import cells, column_definitions
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import meta
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.lists.lister import max_encoded_length
 
 _INCLUDED: Final = ("Metadata", "Object", "None")
@@ -119,7 +119,7 @@ class Showing:
 
     async def written(self, obj: ApiObject, status: int = 200) -> HttpResponse:
         """Returns the response with an object that a write has returned."""
-        return await self.one(public(obj).SerializeToString(), status)
+        return await self.one(with_expanded_fields(obj).SerializeToString(), status)
 
     async def many(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> HttpResponse | None:
         """Answers with a list of encoded objects."""

@@ -24,7 +24,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.pb import meta
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.scaling import scale_of
 
 if TYPE_CHECKING:
@@ -194,7 +194,8 @@ class Writing:
             if showing.version:
                 shown = await self._objects.converted_after_write(shown, call.resource, call.warn)
             items[part] = [
-                public(await redact_deleted_secret(kind, obj)).SerializeToString() for obj in shown
+                with_expanded_fields(await redact_deleted_secret(kind, obj)).SerializeToString()
+                for obj in shown
             ]
         return await showing.many(meta.ListMeta(resourceVersion=str(revision)), items)
 

@@ -25,7 +25,7 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.static_pods import mirrored_hash
-from orchestra.objects.policies.budgets import is_protected, selected
+from orchestra.objects.policies.budgets import is_protected, selected_pods
 from orchestra.objects.volumes.matching import is_reachable
 from orchestra.objects.workloads.replacements import Workload, is_daemon, owner_of
 from orchestra.pb import core, policy, storage
@@ -250,7 +250,7 @@ class ScaleDownPlanner:
         return ""
 
     def _budgets_of(self, pod: core.Pod) -> list[policy.PodDisruptionBudget]:
-        return [each for each in self._budgets.get(pod.metadata.namespace, ()) if selected(each, [pod])]
+        return [each for each in self._budgets.get(pod.metadata.namespace, ()) if selected_pods(each, [pod])]
 
     def _workload(self, uid: str) -> Workload | None:
         owner = self._cluster.owners.get(uid)

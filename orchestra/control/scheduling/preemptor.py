@@ -29,7 +29,7 @@ from orchestra.control.scheduling.model.node_sets import union
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
 from orchestra.objects.pods.static_pods import mirrored_hash
-from orchestra.objects.policies.budgets import selected
+from orchestra.objects.policies.budgets import selected_pods
 from orchestra.pb import core, meta, policy
 from orchestra.store.change_detection import NO_PART
 from orchestra.store.events import Recorder
@@ -159,7 +159,7 @@ class Preemptor:
             labels = shape.namespace, shape.labels
             if labels not in budgets_by_labels:
                 budgets_by_labels[labels] = [
-                    each for each in self.budgets.list(shape.namespace) if selected(each, [pod])
+                    each for each in self.budgets.list(shape.namespace) if selected_pods(each, [pod])
                 ]
             is_bound = bool(pod.spec.nodeName) or uid in cache.assumed
             found.append(make_occupant(pod, shape, budgets_by_labels[labels], is_bound=is_bound))

@@ -14,7 +14,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.docs.columns import COLUMN_DOCS
-from orchestra.objects.ownership.packing import public
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.syntax import jsonpath
 from orchestra.objects.times import parse_rfc3339
@@ -64,7 +64,7 @@ class Columns:
 
     def cells(self, obj: "custom.CustomObject", now_ns: int) -> list[Any]:
         """Returns the cells of an object's row. A missing or mistyped value gives None."""
-        served = copy_of(public(obj) if self._needs_managed_fields else obj)
+        served = copy_of(with_expanded_fields(obj) if self._needs_managed_fields else obj)
         if not self._needs_managed_fields:
             served.metadata.ClearField("managedFields")
         document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(served)}

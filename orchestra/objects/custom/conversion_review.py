@@ -17,7 +17,7 @@ from orchestra.objects.codec import decode
 from orchestra.objects.codec.content import encoded_content
 from orchestra.objects.codec.text import json_of
 from orchestra.objects.copying import copy_of
-from orchestra.objects.ownership.packing import public
+from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.syntax.json_values import check_tree
 from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.validation.metadata import validate_annotations, validate_labels
@@ -139,7 +139,7 @@ class ConversionReview:
 def _object_json(obj: "custom.CustomObject") -> bytes:
     """Returns an object's JSON as clients see it, with apiVersion and kind."""
     head = json.dumps({"apiVersion": obj.apiVersion, "kind": obj.kind}).encode()
-    return b"%b,%b" % (head[:-1], json_of(type(obj), public(obj).SerializeToString())[1:])
+    return b"%b,%b" % (head[:-1], json_of(type(obj), with_expanded_fields(obj).SerializeToString())[1:])
 
 
 def _as_dict(value: Any) -> dict[str, Any]:

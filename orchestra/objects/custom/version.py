@@ -26,7 +26,7 @@ from orchestra.objects.custom.scale import ScalePaths
 from orchestra.objects.kinds import AddedKind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.layouts import Layout
-from orchestra.objects.ownership.scopes import CustomForm
+from orchestra.objects.ownership.scopes import CustomVersionForm
 from orchestra.objects.schemas import CustomSchema
 from orchestra.objects.syntax.json_values import load_json
 from orchestra.pb import apiextensions, custom
@@ -38,7 +38,7 @@ _NULL_ERRORS_MAX: Final = 100
 _serials: Final = count()
 
 
-class CustomVersion(Resource, CustomForm):
+class CustomVersion(Resource, CustomVersionForm):
     """A custom kind in one API version. The base classes document the members that it overrides."""
 
     # The CustomDefinition to which this version belongs, or after its `retire` a weak proxy of it.

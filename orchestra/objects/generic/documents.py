@@ -10,8 +10,8 @@ from orchestra.objects.codec import Decoded, decode, served_json
 from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
-from orchestra.objects.ownership.packing import public
-from orchestra.objects.ownership.recording import with_visible_reset
+from orchestra.objects.ownership.packing import with_expanded_fields
+from orchestra.objects.ownership.recording import with_explicit_reset
 
 if TYPE_CHECKING:
     from orchestra.pb import custom
@@ -24,8 +24,12 @@ def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
     change the result.
     """
     api_version = form.api_version if form.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
-    # `public` expands the managed fields, which the store keeps in a compact encoding.
-    return {"apiVersion": api_version, "kind": form.kind, **served_json(form.from_stored(public(obj)))}
+    # `with_expanded_fields` expands the managed fields, which the store keeps in a compact encoding.
+    return {
+        "apiVersion": api_version,
+        "kind": form.kind,
+        **served_json(form.from_stored(with_expanded_fields(obj))),
+    }
 
 
 def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False) -> Decoded[Any]:
@@ -35,8 +39,8 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     prunes and validates the rest later. With `strict`, unknown fields are problems too. Raises: BadRequest.
     """
     body = {name: value for name, value in document.items() if name not in ("apiVersion", "kind")}
-    # `managedFields: []` asks for a reset. `with_visible_reset` keeps that request from being lost in
+    # `managedFields: []` asks for a reset. `with_explicit_reset` keeps that request from being lost in
     # protobuf, where an empty list is the same as none.
-    decoded = decode(form.message, with_visible_reset(body), strict=strict)
+    decoded = decode(form.message, with_explicit_reset(body), strict=strict)
     clear_zeros(decoded.message)
     return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)

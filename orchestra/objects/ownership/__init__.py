@@ -1,6 +1,11 @@
-"""Managed fields and server-side apply: which client owns which field of an object.
+"""Managed fields and server-side apply: which field manager (client) owns which fields of an object.
 
-`sets` has the sets of fields, `layouts` says how a kind's values fall into fields, and `values` compares and
-merges values by a layout. `entries` and `packing` hold each manager's set. `updates` and `applies` decide who
-owns what after a write, within its `scopes.Scope`.
+This is our counterpart of Kubernetes' field manager and its library structured-merge-diff. It does no I/O.
+Start with `recording`, which is the entry point for the store's write path.
+
+- `field_sets` has set operations on field paths (FieldsV1).
+- `layouts` describes how a kind's JSON divides into fields, and `values` compares and merges JSON by it.
+- `entries` has each manager's set of fields, and `packing` the compact form in which the store keeps them.
+- `updates` and `applies` compute the ownership after a write, which `scopes` describes.
+- `scales`, `last_applied` and `hidden_annotations` handle special cases.
 """

@@ -1,4 +1,12 @@
-"""Server-side apply: merges a manager's configuration into an object, and says who owns what afterwards."""
+"""Server-side apply: merges a manager's configuration into an object, and computes the new managed fields.
+
+`recording` calls this module for the store's write path. The terms are:
+
+- entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
+- scope: the manager, API version, subresource and time of this write;
+- form: one API version of the kind, which converts objects from and to the stored version;
+- layout: the merge schema of a form's JSON, such as which lists are atomic and which have keys.
+"""
 
 from itertools import islice
 from typing import Any, Final
@@ -8,164 +16,196 @@ from orchestra.objects.codec import from_json
 from orchestra.objects.codec.encode import served_json
 from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership import field_sets, last_applied
-from orchestra.objects.ownership.entries import APPLY, Entries, Entry, Owner, released
+from orchestra.objects.ownership.entries import APPLY, Entries, ManagedEntry, Owner, release_changed_fields
 from orchestra.objects.ownership.field_sets import FieldSet
 from orchestra.objects.ownership.layouts import Layout
-from orchestra.objects.ownership.scopes import CustomForm, Form, Scope, layout_in, ownable
-from orchestra.objects.ownership.updates import updated
+from orchestra.objects.ownership.scopes import CustomVersionForm, VersionForm, WriteScope, layout_in, ownable
+from orchestra.objects.ownership.updates import entries_after_update
 from orchestra.objects.ownership.values import (
-    Changes,
+    FieldChanges,
     changes,
     fields_of,
     merged,
-    mistakes,
+    schema_errors,
     with_parents,
     without,
 )
 
-# Owns what an object has when it is applied to without having had managed fields.
+# If an object has no managed fields at its first apply, this manager becomes the owner of its existing
+# fields.
 BEFORE_FIRST_APPLY: Final = "before-first-apply"
-# An error names no more mistakes, or fields in conflict, than this.
-_NAMED_MAX: Final = 1000
+# The maximum number of schema violations or conflicting fields that one error lists.
+_LISTED_MAX: Final = 1000
 
 
-def configuration(form: Form, body: Any) -> dict[str, Any]:
-    """The body of an apply without its apiVersion and kind. Raises: BadRequest if it is not of this form."""
+def validate_configuration(form: VersionForm, body: Any) -> dict[str, Any]:
+    """Validates the body of an apply request, and returns it without its apiVersion and kind.
+
+    Raises: BadRequest if the body is not of this API version and kind, or does not fit the schema.
+    """
     if not isinstance(body, dict):
         raise BadRequest("error decoding YAML: the configuration to apply is not an object")
-    stated = str(body.get("apiVersion") or ""), str(body.get("kind") or "")
-    if stated != (form.api_version, form.kind):
-        raise BadRequest(_printable(f"invalid object type: {_type(*stated)}"))
+    declared = str(body.get("apiVersion") or ""), str(body.get("kind") or "")
+    if declared != (form.api_version, form.kind):
+        raise BadRequest(_escape_surrogates(f"invalid object type: {_format_type(*declared)}"))
     metadata = body.get("metadata")
     if not isinstance(metadata, dict):
         metadata = {}
     if metadata.get("managedFields") is not None:
         raise BadRequest("metadata.managedFields must be nil")
     config = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
-    wrong = list(islice(mistakes(layout_in(form), config), _NAMED_MAX))
-    if wrong:
-        which = f"{metadata.get('namespace') or ''}/{metadata.get('name') or ''}; {_type(*stated)}"
-        why = wrong[0] if len(wrong) == 1 else "\n  ".join(["errors:", *wrong])
-        raise BadRequest(_printable(f"failed to create typed patch object ({which}): {why}"))
+    errors = list(islice(schema_errors(layout_in(form), config), _LISTED_MAX))
+    if errors:
+        subject = f"{metadata.get('namespace') or ''}/{metadata.get('name') or ''}; {_format_type(*declared)}"
+        why = errors[0] if len(errors) == 1 else "\n  ".join(["errors:", *errors])
+        raise BadRequest(_escape_surrogates(f"failed to create typed patch object ({subject}): {why}"))
     return config
 
 
-def _printable(text: str) -> str:
-    """A message without halves of surrogate pairs, which JSON can have and UTF-8 cannot."""
+def _escape_surrogates(text: str) -> str:
+    """Escapes lone surrogates in a message. JSON can contain them, but UTF-8 cannot."""
     return text.encode(errors="backslashreplace").decode()
 
 
-def _type(api_version: str, kind: str) -> str:
-    return f"{'/' * ('/' not in api_version)}{api_version}, Kind={kind}"
+def _format_type(api_version: str, kind: str) -> str:
+    """Formats a type as Go prints a GroupVersionKind: `apps/v1, Kind=Deployment` or `/v1, Kind=Pod`."""
+    group_version = api_version if "/" in api_version else f"/{api_version}"
+    return f"{group_version}, Kind={kind}"
 
 
-def applied(
-    scope: Scope, entries: Entries, live: Any | None, config: dict[str, Any], *, force: bool
+def apply_configuration(
+    scope: WriteScope, entries: Entries, live: ApiObject | None, config: dict[str, Any], *, force: bool
 ) -> tuple[Any, Entries]:
-    """The object and its entries after an apply. Both objects have the stored form; `live` may not exist.
+    """Applies `config` to the object `live`, and returns the new object and its entries.
 
-    force: takes fields from their owners. Raises: Conflict, BadRequest for a value that does not decode.
+    Both objects are in the stored version. `live` is None if the apply creates the object. With `force`,
+    conflicting fields are taken from their owners.
+
+    Raises: Conflict, and BadRequest for a value that cannot be decoded.
     """
     form = scope.form
     layout = layout_in(scope.form)
     if live is not None and not entries:
-        entries = updated(scope._replace(manager=BEFORE_FIRST_APPLY), {}, None, live)
-    before = _json(form, live)
+        entries = entries_after_update(scope._replace(manager=BEFORE_FIRST_APPLY), {}, None, live)
+    before = _to_json(form, live)
     owner = Owner(scope.manager, APPLY, "", scope.subresource)
-    stated = scope.kept(fields_of(layout, config))
+    declared = scope.without_ignored(fields_of(layout, config))
     value = merged(layout, before, config)
     if scope.manager == last_applied.ORCHESTRA and not scope.subresource:
-        value, entries = last_applied.taken_over(form, owner, before, value, entries)
+        value, entries = last_applied.take_over_client_side_fields(form, owner, before, value, entries)
     last = entries.get(owner)
     others = {other: entry for other, entry in entries.items() if other != owner}
     if last is not None:
-        value = _pruned(scope, value, last, [Entry(form.api_version, stated), *others.values()])
-    new = _object(form, value)
+        value = _prune(scope, value, last, [ManagedEntry(form.api_version, declared), *others.values()])
+    new = _to_stored_object(form, value)
 
-    def compare(other: Form) -> Changes:
+    def compare(other: VersionForm) -> FieldChanges:
         if other is form:
             return changes(layout, before, value)
-        return changes(layout_in(other), _json(other, live), _json(other, new))
+        return changes(layout_in(other), _to_json(other, live), _to_json(other, new))
 
-    found, conflicts = released(others, scope.in_each_version(compare))
+    new_entries, conflicts = release_changed_fields(others, scope.in_each_version(compare))
+    # kubectl may take over the fields that its own client-side apply has set, without force.
     if scope.manager == last_applied.KUBECTL and conflicts:
         allowed = last_applied.unchanged_fields(form, before)
         conflicts = {
             other: rest for other in conflicts if (rest := field_sets.difference(conflicts[other], allowed))
         }
     if conflicts and not force:
-        raise _conflict(conflicts)
+        raise _conflict_error(conflicts)
     if scope.manager == last_applied.KUBECTL:
-        last_applied.renew(form, new, config)
-    if fields := ownable(stated):
-        seconds = scope.seconds if value != before else last.seconds if last else 0
-        found[owner] = Entry(form.api_version, fields, seconds)
-    return new, found
+        last_applied.update_annotation(form, new, config)
+    if fields := ownable(declared):
+        # An apply that changes nothing keeps the entry's previous time.
+        if value != before:
+            seconds = scope.seconds
+        else:
+            seconds = last.seconds if last else 0
+        new_entries[owner] = ManagedEntry(form.api_version, fields, seconds)
+    return new, new_entries
 
 
-def _json(form: Form, obj: Any | None) -> dict[str, Any]:
-    """A stored object as the JSON of a form, without its managed fields."""
+def _to_json(form: VersionForm, obj: ApiObject | None) -> dict[str, Any]:
+    """Converts a stored object to the JSON of a form, without its managed fields."""
     shown = form.message() if obj is None else copy_of(form.from_stored(obj))
     shown.metadata.ClearField("managedFields")
     return served_json(shown)
 
 
-def _object(form: Form, value: Any) -> Any:
+def _to_stored_object(form: VersionForm, value: Any) -> Any:
+    """Decodes the JSON of a form, and converts it to a stored object. Raises: BadRequest."""
     obj, violations = from_json(form.message, value or {}, null_items=True)
     if violations:
         why = "; ".join(map(str, violations))
-        raise BadRequest(_printable(f"the applied configuration is no valid {form.kind}: {why}"))
+        raise BadRequest(_escape_surrogates(f"the applied configuration is no valid {form.kind}: {why}"))
     clear_zeros(obj)
     return form.to_stored(obj)
 
 
-def _pruned(scope: Scope, value: Any, last: Entry, owners: list[Entry]) -> Any:
-    """The merged value without the fields that the manager applied last time, and that nobody owns now."""
+def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[ManagedEntry]) -> Any:
+    """Removes from the merged `value` the fields that the manager applied last time, and nobody owns now.
+
+    `last` is the manager's previous entry. `owners` has its new entry first, and then those of all other
+    managers. The steps follow `prune` in structured-merge-diff.
+    """
     if last.api_version == owners[0].api_version and not field_sets.difference(last.fields, owners[0].fields):
         return value
     form = scope.form if last.api_version == scope.form.api_version else scope.form_of(last.api_version)
     if form is None:
         return value
     layout = layout_in(form)
-    whole = _converted(value, scope.form, form)
-    # With its last field goes a whole object, defaults included. Not so in a status, which has fields of
-    # Orchestra's own writers that no entry names.
-    is_built_in_status = scope.subresource == "status" and not isinstance(form, CustomForm)
+    whole = _convert_json(value, scope.form, form)
+    # When a manager gives up the last field of a nested object, remove the whole object, including its
+    # defaulted fields. The status of a built-in kind is an exception: Orchestra's own components write fields
+    # there that no entry lists.
+    is_built_in_status = scope.subresource == "status" and not isinstance(form, CustomVersionForm)
     given_up = last.fields if is_built_in_status else with_parents(layout, last.fields)
     rest = without(layout, whole, given_up)
+    # Add back the removed fields that still have an owner. An entry's paths are valid only in its own API
+    # version, so this is done once for each version, beginning with the current one.
     for version in sorted({entry.api_version for entry in owners}, key=lambda one: one != form.api_version):
         other = form if version == form.api_version else scope.form_of(version)
         if other is not None:
             owned: FieldSet = {}
             for entry in owners:
-                owned = field_sets.union(owned, entry.fields) if entry.api_version == version else owned
-            theirs = layout_in(other)
-            all_there = _converted(whole, form, other)
-            gone = _missing(theirs, all_there, _converted(rest, form, other))
-            rest = without(theirs, all_there, field_sets.difference(gone, with_parents(theirs, owned)))
-            rest = _converted(rest, other, form)
-    result = without(layout, whole, field_sets.intersection(_missing(layout, whole, rest), given_up))
-    return _converted(result, form, scope.form)
+                if entry.api_version == version:
+                    owned = field_sets.union(owned, entry.fields)
+            other_layout = layout_in(other)
+            other_whole = _convert_json(whole, form, other)
+            removed = _missing_fields(other_layout, other_whole, _convert_json(rest, form, other))
+            unowned = field_sets.difference(removed, with_parents(other_layout, owned))
+            rest = _convert_json(without(other_layout, other_whole, unowned), other, form)
+    # Never remove a field that the manager did not own, even if a conversion above has lost it.
+    result = without(layout, whole, field_sets.intersection(_missing_fields(layout, whole, rest), given_up))
+    return _convert_json(result, form, scope.form)
 
 
-def _missing(layout: Layout, whole: Any, rest: Any) -> FieldSet:
+def _missing_fields(layout: Layout, whole: Any, rest: Any) -> FieldSet:
+    """Returns the fields that the JSON value `whole` has and `rest` lacks."""
     return field_sets.difference(*(with_parents(layout, fields_of(layout, value)) for value in (whole, rest)))
 
 
-def _converted(value: Any, source: Form, target: Form) -> Any:
-    return value if source.api_version == target.api_version else _json(target, _object(source, value))
+def _convert_json(value: Any, source: VersionForm, target: VersionForm) -> Any:
+    return (
+        value
+        if source.api_version == target.api_version
+        else _to_json(target, _to_stored_object(source, value))
+    )
 
 
-def _conflict(conflicts: dict[Owner, FieldSet]) -> Conflict:
+def _conflict_error(conflicts: dict[Owner, FieldSet]) -> Conflict:
+    """Builds the error for an apply that changes other managers' fields, in Kubernetes' wording."""
     paths = {owner: list(field_sets.paths(conflicts[owner])) for owner in sorted(conflicts)}
     count = sum(map(len, paths.values()))
     causes: list[Violation] = []
     lines: list[str] = []
-    for owner, every in paths.items():
-        named = every[: _NAMED_MAX - len(causes)]
-        causes += [Violation(path, f"conflict with {owner}", "FieldManagerConflict") for path in named]
-        lines += [f"conflicts with {owner}:", *(f"- {path}" for path in named)] if named else []
+    for owner, all_paths in paths.items():
+        listed = all_paths[: _LISTED_MAX - len(causes)]
+        causes += [Violation(path, f"conflict with {owner}", "FieldManagerConflict") for path in listed]
+        if listed:
+            lines += [f"conflicts with {owner}:", *(f"- {path}" for path in listed)]
     if count == 1:
         message = f"Apply failed with 1 conflict: {causes[0].message}: {causes[0].path}"
     else:

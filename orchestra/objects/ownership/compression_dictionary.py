@@ -1,4 +1,8 @@
-"""The text that deflated managed fields refer to. It is a part of the stored format: never change it."""
+"""The preset zlib dictionary with which `packing` compresses the entries of metadata.managedFields.
+
+It consists of text that is common in serialized entries: field names, manager names, and the fields of a
+typical pod. Stored objects can only be decompressed with exactly these bytes, so never change them.
+"""
 
 from typing import Final
 
@@ -22,7 +26,7 @@ fieldRef env value startupProbe livenessProbe readinessProbe tcpSocket failureTh
 initialDelaySeconds periodSeconds successThreshold timeoutSeconds finalizers args command
 """
 
-WORDS: Final = (
+ZLIB_DICTIONARY: Final = (
     "".join(f'"f:{name}":{{}},' for name in _NAMES.split()).encode()
     + b"before-first-apply kubelet helm orchestra-client-side-apply kubectl-create "
     b"kubectl-client-side-apply\x12\x05Apply\x1a\x07apps/v1 batch/v1 "

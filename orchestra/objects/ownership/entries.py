@@ -1,96 +1,111 @@
-"""The entries of metadata.managedFields: what each manager owns, and how ownership moves between them."""
+"""The parsed form of metadata.managedFields, which records for server-side apply who owns which fields.
+
+`Entries` maps each `Owner` to its `ManagedEntry`. This module converts it from and to Kubernetes' messages,
+and has the operations on it that `updates` and `applies` share.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.field_sets import FieldSet
-from orchestra.objects.ownership.values import Changes
+from orchestra.objects.ownership.values import FieldChanges
 from orchestra.pb import meta
 
 APPLY = "Apply"
 UPDATE = "Update"
 FIELDS_TYPE: Final = "FieldsV1"
-# With more Update entries than this, the oldest ones are joined under the name ANCIENT.
+# If there are more Update entries than this, the oldest are merged into entries of the manager ANCIENT.
 UPDATES_MAX: Final = 10
 ANCIENT: Final = "ancient-changes"
 
 
 class Owner(NamedTuple):
-    """Whom an entry is about. A manager that applies is the same one in every version."""
+    """The identity of an entry: a field manager, and how it has written."""
 
     manager: str
+    # APPLY or UPDATE.
     operation: str
-    # Empty for an Apply.
+    # This is "" for an Apply, because a manager has a single Apply entry across all API versions.
     api_version: str
     subresource: str
 
     def __str__(self) -> str:
-        text = field_sets.compact(self.manager)
+        text = field_sets.canonical_json(self.manager)
         if self.subresource:
-            text += f" with subresource {field_sets.compact(self.subresource)}"
+            text += f" with subresource {field_sets.canonical_json(self.subresource)}"
         return f"{text} using {self.api_version}" if self.api_version else text
 
 
-class Entry(NamedTuple):
+class ManagedEntry(NamedTuple):
     """The fields of one owner."""
 
-    # The version whose paths `fields` has.
+    # The API version in which the paths of `fields` are valid.
     api_version: str
     fields: FieldSet
-    # When the owner last changed the object, in Unix time. 0: not known.
+    # When the owner last changed the object, in seconds since the epoch, or 0 if that is unknown.
     seconds: int = 0
-    # The entry's stored form, if it is known, so that an entry that stays is not compressed again.
+    # The entry's compressed form (see `packing`), if it is known. It saves compressing an unchanged entry
+    # again.
     piece: bytes = b""
 
-    def owning(self, fields: FieldSet) -> "Entry":
-        """The entry with other fields."""
-        return self if fields == self.fields else Entry(self.api_version, fields, self.seconds)
+    def with_fields(self, fields: FieldSet) -> "ManagedEntry":
+        """Returns this entry with another set of fields."""
+        return self if fields == self.fields else ManagedEntry(self.api_version, fields, self.seconds)
 
 
-Entries = dict[Owner, Entry]
+Entries = dict[Owner, ManagedEntry]
 
 
 def from_messages(messages: Iterable[meta.ManagedFieldsEntry]) -> Entries:
-    """Reads entries in Kubernetes' form. Raises: ValueError if one is malformed."""
-    found: Entries = {}
-    for one in messages:
-        if one.operation not in (APPLY, UPDATE) or not one.apiVersion or one.fieldsType != FIELDS_TYPE:
+    """Parses the entries of metadata.managedFields. Raises: ValueError if one is malformed."""
+    result: Entries = {}
+    for message in messages:
+        if (
+            message.operation not in (APPLY, UPDATE)
+            or not message.apiVersion
+            or message.fieldsType != FIELDS_TYPE
+        ):
             raise ValueError("an entry needs an operation, an apiVersion and a fieldsType")
-        version = one.apiVersion if one.operation == UPDATE else ""
-        owner = Owner(one.manager, one.operation, version, one.subresource)
-        found[owner] = Entry(one.apiVersion, field_sets.parsed(one.fieldsV1.Raw), one.time.seconds)
-    return found
+        version = message.apiVersion if message.operation == UPDATE else ""
+        owner = Owner(message.manager, message.operation, version, message.subresource)
+        result[owner] = ManagedEntry(
+            message.apiVersion, field_sets.parse_field_set(message.fieldsV1.Raw), message.time.seconds
+        )
+    return result
 
 
-def to_message(owner: Owner, entry: Entry) -> meta.ManagedFieldsEntry:
-    """An entry in Kubernetes' form, without its time."""
+def to_message(owner: Owner, entry: ManagedEntry) -> meta.ManagedFieldsEntry:
+    """Converts an entry to Kubernetes' message, leaving out its time."""
     return meta.ManagedFieldsEntry(
         manager=owner.manager or None,
         operation=owner.operation,
         apiVersion=entry.api_version,
         fieldsType=FIELDS_TYPE,
-        fieldsV1=meta.FieldsV1(Raw=field_sets.compact(entry.fields).encode()),
+        fieldsV1=meta.FieldsV1(Raw=field_sets.canonical_json(entry.fields).encode()),
         subresource=owner.subresource or None,
     )
 
 
-def in_order(entries: Entries) -> Sequence[Owner]:
-    """The owners in the order in which an object lists them."""
+def sorted_owners(entries: Entries) -> Sequence[Owner]:
+    """Returns the owners in the order in which Kubernetes lists them in metadata.managedFields."""
 
-    def place(owner: Owner) -> tuple[str, int, str, str, str]:
+    def sort_key(owner: Owner) -> tuple[str, int, str, str, str]:
         entry = entries[owner]
         return owner.operation, entry.seconds, owner.manager, entry.api_version, owner.subresource
 
-    return sorted(entries, key=place)
+    return sorted(entries, key=sort_key)
 
 
-def released(
-    entries: Entries, changes_in: Callable[[str], Changes | None]
+def release_changed_fields(
+    entries: Entries, changes_in: Callable[[str], FieldChanges | None]
 ) -> tuple[Entries, dict[Owner, FieldSet]]:
-    """The entries without the fields that a write changes or removes, and whose fields it changes.
+    """Removes from the entries all fields that a write changes or removes.
 
-    changes_in: the write's changes in a version; None if it is not served, which ends its entries.
+    `changes_in` returns the write's changes in a given API version, or None if that version is no longer
+    served. Entries of such a version are dropped.
+
+    Returns the remaining entries, and the conflicts: for each owner, its fields that the write changes.
     """
     kept: Entries = {}
     conflicts: dict[Owner, FieldSet] = {}
@@ -102,18 +117,18 @@ def released(
         if taken:
             conflicts[owner] = taken
         lost = field_sets.union(taken, field_sets.intersection(changes.removed, entry.fields))
-        rest = entry.owning(field_sets.difference(entry.fields, lost)) if lost else entry
+        rest = entry.with_fields(field_sets.difference(entry.fields, lost)) if lost else entry
         if rest.fields:
             kept[owner] = rest
     return kept, conflicts
 
 
-def capped(entries: Entries) -> Entries:
-    """The entries with the oldest Updates of each version joined, until there are UPDATES_MAX."""
+def cap_update_entries(entries: Entries) -> Entries:
+    """Merges the oldest Update entries of each API version, until no more than UPDATES_MAX are left."""
     if len(entries) <= UPDATES_MAX:
         return entries
-    found = dict(entries)
-    updaters = [owner for owner in in_order(entries) if owner.operation == UPDATE]
+    result = dict(entries)
+    updaters = [owner for owner in sorted_owners(entries) if owner.operation == UPDATE]
     excess = len(updaters) - UPDATES_MAX
     oldest: dict[str, Owner] = {}
     for owner in updaters:
@@ -123,8 +138,10 @@ def capped(entries: Entries) -> Entries:
         if first is owner:
             continue
         bucket = Owner(ANCIENT, UPDATE, owner.api_version, "")
-        entry = found.pop(owner)
-        joined = found.pop(bucket if bucket in found else first)
-        found[bucket] = Entry(owner.api_version, field_sets.union(joined.fields, entry.fields), entry.seconds)
+        entry = result.pop(owner)
+        joined = result.pop(bucket if bucket in result else first)
+        result[bucket] = ManagedEntry(
+            owner.api_version, field_sets.union(joined.fields, entry.fields), entry.seconds
+        )
         excess -= 1
-    return found
+    return result

@@ -1,8 +1,10 @@
-"""Sets of fields, in the form of Kubernetes' FieldsV1.
+"""Sets of field paths for server-side apply, in the format of Kubernetes' FieldsV1.
 
-A set is a tree of dicts. A key is one step of a path: `f:NAME` for a field, `k:{"name":"a"}` for an item of a
-keyed list, `v:"a"` for an item of a set. A path is in the set if its dict is empty or has the key ".". Sets
-share their branches, so that nothing may change one.
+A set is a tree of dicts. Each key is one *step* of a path: `f:NAME` for a field, `k:{"name":"a"}` for an item
+of a list with keys, `v:"a"` for an item of a list that is a set, and `i:3` for an item by its index. The dict
+under a step is a *branch*. A path is in the set if its branch is empty or has the key ".".
+
+Sets share their branches with each other, so never modify a set in place.
 """
 
 import json
@@ -13,29 +15,31 @@ from orchestra.base import large_json
 
 FieldSet: TypeAlias = dict[str, "FieldSet"]
 
+# The key which marks that a path is in the set itself, in addition to paths below it.
 SELF: Final = "."
-# In a pattern: every step.
+# A pattern is a set that selects paths by their prefix. In the pattern for `inside`, this matches any step.
 ANY: Final = "*"
 DEPTH_MAX: Final = 100
 
 _ONLY_SELF: Final[FieldSet] = {SELF: {}}
 
-compact: Final = large_json.encoder(sort_keys=True, ensure_ascii=False)
+# Encodes a value as canonical JSON: sorted keys, and no spaces.
+canonical_json: Final = large_json.encoder(sort_keys=True, ensure_ascii=False)
 
 
-def named(*paths: str) -> FieldSet:
-    """The set of some dotted paths, such as `metadata.labels`."""
-    found: FieldSet = {}
+def from_paths(*paths: str) -> FieldSet:
+    """Builds a set from dotted paths, such as `metadata.labels`."""
+    result: FieldSet = {}
     for path in paths:
         branch: FieldSet = {}
         for name in reversed(path.split(".")):
             branch = {name if name == ANY else f"f:{name}": branch}
-        found = union(found, branch)
-    return found
+        result = union(result, branch)
+    return result
 
 
 def with_self(below: FieldSet) -> FieldSet:
-    """The branch of a path that is in the set, with these paths below it."""
+    """Returns the branch for a path that is in the set itself, and has the paths `below` under it."""
     return {SELF: {}, **below} if below else {}
 
 
@@ -45,131 +49,136 @@ def is_member(branch: FieldSet | None) -> bool:
 
 
 def union(left: FieldSet, right: FieldSet) -> FieldSet:
-    """The paths that either set has."""
-    found = dict(left)
-    for step, theirs in right.items():
-        ours = found.get(step)
-        if ours is None:
-            found[step] = theirs
-        elif ours != theirs:
-            found[step] = union(ours or _ONLY_SELF, theirs or _ONLY_SELF)
-    return found
+    """Returns the paths that are in either set."""
+    result = dict(left)
+    for step, right_branch in right.items():
+        left_branch = result.get(step)
+        if left_branch is None:
+            result[step] = right_branch
+        elif left_branch != right_branch:
+            result[step] = union(left_branch or _ONLY_SELF, right_branch or _ONLY_SELF)
+    return result
 
 
 def intersection(left: FieldSet, right: FieldSet) -> FieldSet:
-    """The paths that both sets have. Its cost is that of `left`."""
-    found: FieldSet = {}
-    for step, ours in left.items():
-        theirs = right.get(step)
-        if theirs is None:
+    """Returns the paths that are in both sets. The time is proportional to the size of `left`."""
+    result: FieldSet = {}
+    for step, left_branch in left.items():
+        right_branch = right.get(step)
+        if right_branch is None:
             continue
-        if ours == theirs:
-            found[step] = ours
+        if left_branch == right_branch:
+            result[step] = left_branch
         else:
-            _add(found, step, intersection(ours or _ONLY_SELF, theirs or _ONLY_SELF))
-    return found
+            _add_branch(result, step, intersection(left_branch or _ONLY_SELF, right_branch or _ONLY_SELF))
+    return result
 
 
 def difference(left: FieldSet, right: FieldSet) -> FieldSet:
-    """The paths that only `left` has."""
-    found: FieldSet = {}
-    for step, ours in left.items():
-        theirs = right.get(step)
-        if theirs is None:
-            found[step] = ours
-        elif ours != theirs:
-            _add(found, step, difference(ours or _ONLY_SELF, theirs or _ONLY_SELF))
-    return found
+    """Returns the paths that are in `left` but not in `right`."""
+    result: FieldSet = {}
+    for step, left_branch in left.items():
+        right_branch = right.get(step)
+        if right_branch is None:
+            result[step] = left_branch
+        elif left_branch != right_branch:
+            _add_branch(result, step, difference(left_branch or _ONLY_SELF, right_branch or _ONLY_SELF))
+    return result
 
 
 def outside(fields: FieldSet, pattern: FieldSet) -> FieldSet:
-    """The paths that do not begin with a path of the pattern."""
-    found: FieldSet = {}
+    """Returns the paths of `fields` that do not begin with a path of `pattern`."""
+    result: FieldSet = {}
     for step, branch in fields.items():
         below = pattern.get(step)
         if below is None or (below and not branch):
-            found[step] = branch
+            result[step] = branch
         elif below:
-            _add(found, step, outside(branch, below))
-    return found
+            _add_branch(result, step, outside(branch, below))
+    return result
 
 
 def inside(fields: FieldSet, pattern: FieldSet) -> FieldSet:
-    """The paths that begin with a path of the pattern, or lead to one."""
-    found: FieldSet = {}
+    """Returns the paths of `fields` that begin with a path of `pattern`, or are a prefix of one."""
+    result: FieldSet = {}
     for step, branch in fields.items():
         below = {} if step == SELF else pattern.get(step, pattern.get(ANY))
         if below and branch:
-            _add(found, step, inside(branch, below))
+            _add_branch(result, step, inside(branch, below))
         elif below is not None:
-            found[step] = branch
-    return found
+            result[step] = branch
+    return result
 
 
-def _add(found: FieldSet, step: str, branch: FieldSet) -> None:
+def _add_branch(result: FieldSet, step: str, branch: FieldSet) -> None:
+    """Stores the result of a recursive operation under `step`. Here an empty `branch` means no paths."""
     if branch:
-        found[step] = {} if branch == _ONLY_SELF else branch
+        result[step] = {} if branch == _ONLY_SELF else branch
 
 
 def paths(fields: FieldSet, prefix: str = "") -> Iterator[str]:
-    """The paths as Kubernetes prints them in conflicts, in its order: `.spec.containers[name="a"].image`."""
-    steps = sorted((step for step in fields if step != SELF), key=_order)
-    yield from (prefix + shown(step) for step in steps if is_member(fields[step]))
+    """Yields the paths as Kubernetes lists them in conflicts: `.spec.containers[name="a"].image`."""
+    steps = sorted((step for step in fields if step != SELF), key=_sort_key)
+    yield from (prefix + format_step(step) for step in steps if is_member(fields[step]))
     for step in steps:
-        yield from paths(fields[step], prefix + shown(step))
+        yield from paths(fields[step], prefix + format_step(step))
 
 
-def _order(step: str) -> tuple[str, list[tuple[int, str]]]:
+def _sort_key(step: str) -> tuple[str, list[tuple[int, str]]]:
     value = step[2:] if step[0] == "f" else json.loads(step[2:])
     parts = value.values() if isinstance(value, dict) else (value,)
     return step[0], [(part, "") if isinstance(part, int) else (0, str(part)) for part in parts]
 
 
-def shown(step: str) -> str:
-    """One step as Kubernetes prints it."""
+def format_step(step: str) -> str:
+    """Formats one step as Kubernetes prints it."""
     text = step[2:]
     if step[0] == "f":
         return f".{text}"
     if step[0] == "k":
-        return "[" + ",".join(f"{name}={compact(value)}" for name, value in json.loads(text).items()) + "]"
+        return (
+            "["
+            + ",".join(f"{name}={canonical_json(value)}" for name, value in json.loads(text).items())
+            + "]"
+        )
     return f"[={text}]" if step[0] == "v" else f"[{text}]"
 
 
-def parsed(text: bytes) -> FieldSet:
-    """Reads a set that a client wrote, and spells its steps as we do.
+def parse_field_set(text: bytes) -> FieldSet:
+    """Parses the FieldsV1 JSON that a client has sent, and normalizes the JSON inside its steps.
 
-    Raises: ValueError. Bound: DEPTH_MAX levels.
+    Raises: ValueError if it is malformed, or nested more than DEPTH_MAX levels deep.
     """
     try:
-        found = _checked(large_json.loads(text or b"{}"), DEPTH_MAX)
-        # Half of a surrogate pair could not be stored.
-        compact(found).encode()
+        result = _validate(large_json.loads(text or b"{}"), DEPTH_MAX)
+        # This raises for a lone surrogate, which could not be stored as UTF-8.
+        canonical_json(result).encode()
     except RecursionError:
         raise ValueError("the set is nested too deeply") from None
-    found.pop(SELF, None)
-    return found
+    result.pop(SELF, None)
+    return result
 
 
-def _checked(data: Any, depth: int) -> FieldSet:
+def _validate(data: Any, depth: int) -> FieldSet:
     if not isinstance(data, dict) or not depth:
         raise ValueError("a set of fields is a tree of objects")
-    found: FieldSet = {}
+    result: FieldSet = {}
     for step, below in data.items():
         if step == SELF:
-            found[step] = {}
+            result[step] = {}
         elif step[1:2] != ":":
             raise ValueError("a step begins with a letter and a colon")
         elif step[0] in "fkvi":
-            # Steps of other letters are left for later versions of the format.
-            branch = _checked(below, depth - 1)
-            found[_spelt(step)] = {} if branch == _ONLY_SELF else branch
-    return found
+            # Steps with other letters are skipped: they are reserved for later versions of the format.
+            branch = _validate(below, depth - 1)
+            result[_normalize_step(step)] = {} if branch == _ONLY_SELF else branch
+    return result
 
 
-def _spelt(step: str) -> str:
+def _normalize_step(step: str) -> str:
     if step[0] == "f":
         return step
     value = json.loads(step[2:])
     if step[0] == "k" and not isinstance(value, dict):
         raise ValueError("the key of an item is an object")
-    return step[:2] + compact(value)
+    return step[:2] + canonical_json(value)

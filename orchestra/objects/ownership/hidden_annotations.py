@@ -1,7 +1,8 @@
-"""Decides which annotations of an object a client neither sees nor removes, by who has written them.
+"""Uses an object's managed fields to decide which of its annotations to hide from a client.
 
-The REST API hides Orchestra's annotations from Terraform (see `orchestra.api.rest.terraform`), and the store
-keeps the same ones in that client's updates.
+Terraform treats annotations that are not in its configuration as drift, and removes them. The REST API
+therefore hides Orchestra's own annotations from it (see `orchestra.api.rest.terraform`), and the store
+preserves the same annotations in Terraform's updates.
 """
 
 from collections.abc import Iterable
@@ -12,14 +13,16 @@ from orchestra.objects.ownership.packing import pack_of, unpacked
 
 
 def hidden_from(manager: str, keys: Iterable[str], obj: ApiObject) -> list[str]:
-    """Returns those of `keys` that the object has, and that are not in a user's configuration.
+    """Returns the annotations among `keys` that the object has, and that no user has configured.
 
-    An annotation is in a configuration if `manager` has written it, or if anybody has applied it.
+    An annotation counts as configured if the field manager `manager` has written it, or if any manager owns
+    it through server-side apply.
     """
     metadata = obj.metadata
     present = [key for key in keys if key in metadata.annotations]
     if not present:
         return []
+    # The store keeps managed fields in a compressed form, called a pack.
     pack = pack_of(metadata)
     try:
         entries = unpacked(pack) if pack else from_messages(metadata.managedFields)

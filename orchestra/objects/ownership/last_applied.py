@@ -1,19 +1,27 @@
-"""Lets an object go from client-side apply to server-side apply without conflicts with its own past."""
+"""Migrates an object from client-side apply to server-side apply, without spurious conflicts.
+
+Client-side apply keeps the last applied manifest in an annotation. When kubectl or `orchestra apply` later
+applies the object on the server's side, `applies` uses that manifest to hand the fields over to the new field
+manager. A `VersionForm` is one API version of the object's kind, and `live` is the current object's JSON in
+it.
+"""
 
 from typing import Any, Final
 
 from orchestra.base import large_json
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership import field_sets
-from orchestra.objects.ownership.entries import UPDATE, Entries, Entry, Owner
+from orchestra.objects.ownership.entries import UPDATE, Entries, ManagedEntry, Owner
 from orchestra.objects.ownership.field_sets import FieldSet
-from orchestra.objects.ownership.scopes import Form, layout_in, ownable
-from orchestra.objects.ownership.values import changes, fields_of, mistakes
+from orchestra.objects.ownership.scopes import VersionForm, layout_in, ownable
+from orchestra.objects.ownership.values import changes, fields_of, schema_errors
 
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 # The default managers of `kubectl apply --server-side` and `orchestra apply --server-side`.
 KUBECTL = "kubectl"
 ORCHESTRA = "orchestra"
 
+# Kubernetes' limit for the total size of an object's annotations.
 _ANNOTATIONS_BYTES_MAX: Final = 256 << 10
 _ANNOTATION: Final[FieldSet] = {"f:metadata": {"f:annotations": {f"f:{LAST_APPLIED}": {}}}}
 
@@ -24,12 +32,14 @@ def _annotations(value: Any) -> dict[str, Any]:
 
 def _without_annotation(value: dict[str, Any]) -> dict[str, Any]:
     annotations = {name: text for name, text in _annotations(value).items() if name != LAST_APPLIED}
-    metadata = {name: one for name, one in (value.get("metadata") or {}).items() if name != "annotations"}
+    metadata = {
+        name: member for name, member in (value.get("metadata") or {}).items() if name != "annotations"
+    }
     return {**value, "metadata": {**metadata, "annotations": annotations} if annotations else metadata}
 
 
-def _last(form: Form, live: dict[str, Any]) -> dict[str, Any] | None:
-    """What a client applied last; None if the annotation is missing or does not describe this form."""
+def _last_applied_manifest(form: VersionForm, live: dict[str, Any]) -> dict[str, Any] | None:
+    """Returns the manifest in the annotation, or None if it is missing, invalid or of another API version."""
     try:
         last = large_json.loads(_annotations(live).get(LAST_APPLIED, ""))
     except (ValueError, RecursionError):
@@ -37,47 +47,50 @@ def _last(form: Form, live: dict[str, Any]) -> dict[str, Any] | None:
     if not isinstance(last, dict) or last.pop("apiVersion", None) != form.api_version:
         return None
     last.pop("kind", None)
-    return None if any(mistakes(layout_in(form), last)) else last
+    return None if any(schema_errors(layout_in(form), last)) else last
 
 
-def unchanged_fields(form: Form, live: dict[str, Any]) -> FieldSet:
-    """The fields that still are as a client applied them. kubectl may take these without force."""
-    last = _last(form, live)
+def unchanged_fields(form: VersionForm, live: dict[str, Any]) -> FieldSet:
+    """Returns the fields that still have their last applied value. kubectl may take these without force."""
+    last = _last_applied_manifest(form, live)
     layout = layout_in(form)
     if last is None:
         return {}
     return field_sets.difference(fields_of(layout, last), field_sets.union(*changes(layout, last, live)))
 
 
-def renew(form: Form, obj: Any, config: dict[str, Any]) -> None:
-    """Writes the configuration into the annotation of `obj`, if it has one, for kubectl's way back."""
+def update_annotation(form: VersionForm, obj: ApiObject, config: dict[str, Any]) -> None:
+    """Updates the annotation to `config` if `obj` has it, so that kubectl can return to client-side apply."""
     annotations = obj.metadata.annotations
     if not annotations.get(LAST_APPLIED):
         return
     manifest = {**_without_annotation(config), "apiVersion": form.api_version, "kind": form.kind}
-    annotations[LAST_APPLIED] = field_sets.compact(manifest) + "\n"
+    annotations[LAST_APPLIED] = field_sets.canonical_json(manifest) + "\n"
     if sum(len(name) + len(text.encode()) for name, text in annotations.items()) > _ANNOTATIONS_BYTES_MAX:
         del annotations[LAST_APPLIED]
 
 
-def taken_over(
-    form: Form, owner: Owner, live: dict[str, Any], value: dict[str, Any], entries: Entries
+def take_over_client_side_fields(
+    form: VersionForm, owner: Owner, live: dict[str, Any], value: dict[str, Any], entries: Entries
 ) -> tuple[dict[str, Any], Entries]:
-    """Makes what was applied on the client's side the owner's, and drops the annotation from `value`.
+    """Transfers the fields of a client-side apply to `owner`, and removes the annotation from `value`.
 
-    The entry that has the annotation ends. Its other fields are mostly defaults, which no applier owns.
-    kubectl does the like with further requests.
+    `value` is the JSON of the object after the server-side apply. Returns it and the new managed fields.
+
+    The Update entry that owns the annotation is deleted. Its other fields are mostly defaults, which an
+    applying manager should not own. kubectl achieves the same with additional requests.
     """
-    last = _last(form, live)
+    last = _last_applied_manifest(form, live)
     if last is None:
         return value, entries
-    stated = ownable(fields_of(layout_in(form), _without_annotation(last)))
-    found = dict(entries)
+    applied_fields = ownable(fields_of(layout_in(form), _without_annotation(last)))
+    new_entries = dict(entries)
     for other, entry in entries.items():
-        if other[1:] == (UPDATE, form.api_version, "") and field_sets.intersection(_ANNOTATION, entry.fields):
-            del found[other]
-            ours = found.get(owner, Entry(form.api_version, {}))
-            found[owner] = ours.owning(
-                field_sets.union(ours.fields, field_sets.intersection(stated, entry.fields))
+        is_update = (other.operation, other.api_version, other.subresource) == (UPDATE, form.api_version, "")
+        if is_update and field_sets.intersection(_ANNOTATION, entry.fields):
+            del new_entries[other]
+            own_entry = new_entries.get(owner, ManagedEntry(form.api_version, {}))
+            new_entries[owner] = own_entry.with_fields(
+                field_sets.union(own_entry.fields, field_sets.intersection(applied_fields, entry.fields))
             )
-    return _without_annotation(value), found
+    return _without_annotation(value), new_entries

@@ -1,7 +1,8 @@
-"""Says how the JSON values of a kind fall into fields that managers can own.
+"""Defines `Layout`, the schema by which server-side apply divides a kind's JSON into separately owned fields.
 
-The rest of the package knows a kind only by its Layout. `layout_of` makes one from a message's schema,
-and a custom kind brings its own.
+A layout tells which values are atomic, and which fields identify the items of a list. It corresponds to a
+schema of Kubernetes' structured-merge-diff. `layout_of` derives the layout of a built-in kind from its
+protobuf message, and `objects.custom.layouts` derives that of a custom kind from its OpenAPI schema.
 """
 
 from dataclasses import field
@@ -13,50 +14,54 @@ from google.protobuf.message import Message
 from orchestra.base.memo import RecursiveMemo
 from orchestra.base.records import dataclass
 from orchestra.objects.codec import Field, Schema, Shape, schema_of
-from orchestra.objects.ownership.field_sets import compact
+from orchestra.objects.ownership.field_sets import canonical_json
 
 
 @dataclass(slots=True, eq=False)
 class Layout:
     """The type of one value: an object, a list, or a scalar."""
 
-    # What JSON may have here, as Python's types, and Kubernetes' word for that.
+    # The Python types that the parsed JSON may have here.
     types: tuple[type, ...]
+    # The name of the type in Kubernetes' error messages, such as "map", "list" or "string".
     expected: str
-    # One manager owns the value as a whole. Scalars are atomic.
+    # Whether the value has a single owner, and is replaced as a whole. Scalars are atomic.
     atomic: bool = True
     # The declared fields of an object.
     fields: dict[str, "Layout"] = field(default_factory=dict)
-    # Of a list's items, or of an object's members that are not declared. None: there may be none.
+    # The layout of a list's items, or of an object's undeclared members. With None, those are not allowed.
     items: "Layout | None" = None
-    # The fields that identify an item, each with its default or None. A list without keys is a set.
+    # The fields that identify a list's item, each with its default or None. A list that has no keys and is
+    # not atomic is a set.
     keys: dict[str, Any] = field(default_factory=dict)
 
     def member(self, name: str) -> "Layout":
-        """The layout of an object's member."""
+        """Returns the layout of an object's member. For a list, any name gives the layout of its items."""
         return self.fields.get(name) or self.items or ANYTHING
 
     def is_whole(self, value: Any) -> bool:
-        """Whether one manager owns all of a value. That is also so with one of another type than declared."""
+        """Whether a value is owned as a whole: its layout is atomic, or it is not of the declared type."""
         return self.atomic or not (
             value is None or isinstance(value, list if self.expected == "list" else dict)
         )
 
     def step(self, item: Any) -> str:
-        """The step of a path that leads from a list to this item."""
+        """Returns the FieldsV1 path element for a list item: `k:` and its keys, or `v:` and its value."""
         if not self.keys or not isinstance(item, dict):
-            return f"v:{compact(item)}"
+            return f"v:{canonical_json(item)}"
         key = {
             name: item.get(name, default)
             for name, default in self.keys.items()
             if name in item or default is not None
         }
-        return f"k:{compact(key)}"
+        return f"k:{canonical_json(key)}"
 
 
+# Arbitrary JSON that is owned as a whole.
 ANYTHING: Final = Layout((dict, list, str, int, float, bool), "any value")
 ANYTHING.items = ANYTHING
-# What a custom kind's schema leaves open: each member of an object has its own owner, and a list has one.
+# For the parts of a custom kind without a schema: each member of an object has its own owner, and lists are
+# atomic. Kubernetes calls this type "deduced".
 DEDUCED: Final = Layout(ANYTHING.types, ANYTHING.expected, False)
 DEDUCED.items = DEDUCED
 
@@ -64,6 +69,7 @@ STRING: Final = Layout((str,), "string")
 NUMBER: Final = Layout((int, float), "numeric (int or float)")
 BOOLEAN: Final = Layout((bool,), "boolean")
 SCALAR: Final = Layout((str, int, float, bool), "any scalar")
+# The layouts of fields without nested fields. All shapes that are not listed are strings in JSON.
 _LEAVES: Final = {
     Shape.INT32: NUMBER,
     Shape.INT64: NUMBER,
@@ -78,34 +84,40 @@ _LEAVES: Final = {
 
 @cache
 def layout_of(message_type: type[Message]) -> Layout:
-    """The layout of a message's JSON, without apiVersion and kind."""
+    """Returns the layout of a message's JSON, without apiVersion and kind."""
     return Layout((dict,), "map", False, _fields[schema_of(message_type)])
 
 
 def _fill_fields(schema: Schema, fields: dict[str, Layout]) -> None:
     if schema.name == "PersistentVolumeClaim":
-        # A StatefulSet's claim templates are whole objects, which may state their type.
+        # A StatefulSet's volumeClaimTemplates are complete objects, which may have an apiVersion and a kind.
         fields.update(apiVersion=STRING, kind=STRING)
-    fields.update({one.name: _layout(one) for one in schema})
+    fields.update({message_field.name: _field_layout(message_field) for message_field in schema})
 
 
+# The layouts of each message's fields. The cache allows for messages that contain themselves.
 _fields: Final = RecursiveMemo[Schema, dict[str, Layout]](lambda schema: {}, _fill_fields)
 
 
-def _layout(one: Field) -> Layout:
-    if one.schema is None:
-        single = _LEAVES.get(one.shape, STRING)
+def _field_layout(message_field: Field) -> Layout:
+    if message_field.schema is None:
+        single = _LEAVES.get(message_field.shape, STRING)
     else:
-        single = Layout((dict,), "map", one.atomic, _fields[one.schema])
-    if one.is_map:
-        return Layout((dict,), "map", one.atomic, items=single)
-    if not one.is_list:
+        single = Layout((dict,), "map", message_field.atomic, _fields[message_field.schema])
+    if message_field.is_map:
+        return Layout((dict,), "map", message_field.atomic, items=single)
+    if not message_field.is_list:
         return single
-    keys = {name: _default(one.schema.by_name[name]) for name in one.map_keys} if one.schema else {}
-    return Layout((list,), "list", not (keys or one.list_set), items=single, keys=keys)
+    keys = (
+        {name: _key_default(message_field.schema.by_name[name]) for name in message_field.map_keys}
+        if message_field.schema
+        else {}
+    )
+    return Layout((list,), "list", not (keys or message_field.list_set), items=single, keys=keys)
 
 
-def _default(key: Field) -> Any:
+def _key_default(key: Field) -> str | int | None:
+    """Returns the value that a list's key field has in an item that omits it, or None if it has none."""
     if key.key_default or key.always_written:
         return key.key_default if key.shape is Shape.STRING else 0
     return None

@@ -1,4 +1,12 @@
-"""Keeps the managed fields of objects that are about to be stored: the package's face to the write path."""
+"""Computes the managed fields of an object that is about to be stored. The store's write path calls it.
+
+The terms are:
+
+- entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
+- pack: the compressed bytes in which the store keeps the entries (see `packing`);
+- scope: the field manager, API version (`form`), subresource and time of a write;
+- internal write: a write by Orchestra's own controllers or agents. Its scope has no manager.
+"""
 
 from typing import Any, Final
 from weakref import ref
@@ -6,35 +14,44 @@ from weakref import ref
 from orchestra.base.errors import BadRequest
 from orchestra.base.memo import Memo
 from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership import applies, packing, scales
 from orchestra.objects.ownership.entries import Entries, from_messages
-from orchestra.objects.ownership.scopes import UNOWNED, Scope
-from orchestra.objects.ownership.updates import updated
+from orchestra.objects.ownership.scopes import UNOWNED, WriteScope
+from orchestra.objects.ownership.updates import entries_after_update
 from orchestra.pb import meta
 
-# The managers of Orchestra's own writes. Programs are configured with Kubernetes' names for them.
+# The field managers of internal writes. They have Kubernetes' names, because users' tools are configured with
+# those, for example to ignore differences.
 CONTROLLERS: Final = "kube-controller-manager"
 AGENT: Final = "kubelet"
 
-# A pack that is longer than this could be what makes its object too large for the store.
+# Only a pack that is longer than this is checked for making its object too large for the store.
 _SMALL_PACK_BYTES: Final = 2048
+# The limit for an object with its pack: 8 KiB less than the store's limit of 1.5 MiB.
 _OBJECT_BYTES_MAX: Final = 1528 * 1024
+# A client clears an object's managed fields by sending this empty entry as the only one.
 _RESET: Final = meta.ManagedFieldsEntry()
 
 
-def pack_after(scope: Scope, new: Any, old: Any | None) -> bytes:
-    """The pack of an object after a create, an update or a patch. A scope without a manager is Orchestra's.
+def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -> bytes:
+    """Returns the pack that an object has after a create (`old` is None), an update or a patch.
 
-    An object without entries gets none before its first apply. It loses them if they grow too large.
+    An existing object without entries gets none until its first apply. An object loses all entries if they
+    grow too large.
     """
     live = b"" if old is None else packing.pack_of(old.metadata)
-    # Subresources and controllers cannot write entries.
-    given = None if scope.subresource or not scope.manager else _given(new.metadata, live)
-    entries = scope.current(packing.unpacked(live) if given is None else given)
+    # Writes to subresources and internal writes cannot set metadata.managedFields themselves.
+    sent = None if scope.subresource or not scope.manager else _entries_from_client(new.metadata, live)
+    entries = scope.adapt_to_schema(packing.unpacked(live) if sent is None else sent)
     if old is not None and not entries:
         return b""
     if not scope.manager:
-        if scope.subresource == "status" and pack_kept_by_own_status(old) is not None:
+        if (
+            scope.subresource == "status"
+            and old is not None
+            and pack_kept_by_internal_status_write(old) is not None
+        ):
             return live
         by_agent = (
             scope.subresource == "status"
@@ -44,40 +61,46 @@ def pack_after(scope: Scope, new: Any, old: Any | None) -> bytes:
         scope = scope._replace(manager=AGENT if by_agent else CONTROLLERS)
     try:
         if old is None and not entries:
-            return _fitting(new, _created(scope, new))
+            return _check_size(new, _pack_of_create(scope, new))
         if old is None or scope.subresource != "scale":
-            return _fitting(new, packing.packed(updated(scope, entries, old, new)))
-        of_scale = scales.to_scale(scope, entries)
-        if of_scale:
-            was, now = scales.owned_scale(scope, old), scales.owned_scale(scope, new)
-            of_scale = updated(scales.scope_of_scale(scope), of_scale, was, now)
-        return packing.packed(scales.from_scale(scope, entries, of_scale))
-    except packing.TooLarge:
+            return _check_size(new, packing.packed(entries_after_update(scope, entries, old, new)))
+        scale_entries = scales.to_scale(scope, entries)
+        if scale_entries:
+            old_scale = scales.owned_scale(scope, old)
+            new_scale = scales.owned_scale(scope, new)
+            scale_entries = entries_after_update(
+                scales.scope_of_scale(scope), scale_entries, old_scale, new_scale
+            )
+        return packing.packed(scales.from_scale(scope, entries, scale_entries))
+    except packing.PackTooLarge:
         return b""
 
 
-def pack_kept_by_own_status(old: Any) -> bytes | None:
-    """The pack of an object if Orchestra's write of its status leaves that as it is, and otherwise None.
+def pack_kept_by_internal_status_write(old: ApiObject) -> bytes | None:
+    """Returns the object's pack if an internal write of its status leaves the pack unchanged, or else None.
 
-    Most writes of a cluster are these, and they take nothing from anybody.
+    Most writes in a cluster are internal status writes. As long as no manager owns a part of the status, they
+    cannot take a field from anybody, and so are not recorded.
     """
     live = packing.pack_of(old.metadata)
-    return live if _ignores_status[live] else None
+    return live if _has_no_status_owner[live] else None
 
 
-def _ignore_status(pack: bytes) -> tuple[bool, int]:
+def _check_no_status_owner(pack: bytes) -> tuple[bool, int]:
+    """Returns whether a pack has entries but none for the status subresource, and its size for the cache."""
     entries = packing.unpacked(pack)
-    # A damaged pack has no entries, and is dropped.
+    # A damaged pack has no entries. The result False makes the write drop it.
     return bool(entries) and not any(owner.subresource == "status" for owner in entries), len(pack)
 
 
-_ignores_status: Final = Memo(_ignore_status, 128 << 10)
+_has_no_status_owner: Final = Memo(_check_no_status_owner, 128 << 10)
 
 
-def _given(metadata: meta.ObjectMeta, live: bytes) -> Entries | None:
-    """The entries that a client puts in place of the stored ones; None if it leaves those as they are.
+def _entries_from_client(metadata: meta.ObjectMeta, live: bytes) -> Entries | None:
+    """Returns the entries that a client has sent to replace the stored pack `live`, or None to keep that.
 
-    One empty entry removes them all. Malformed ones are ignored, as they may come from an older client.
+    A single empty entry removes all entries. Malformed entries are ignored: an older client may have sent
+    them.
     """
     written = metadata.managedFields
     if not 0 < len(written) <= packing.ENTRIES_MAX:
@@ -92,81 +115,98 @@ def _given(metadata: meta.ObjectMeta, live: bytes) -> Entries | None:
         return None
 
 
-def pack_given(metadata: meta.ObjectMeta, otherwise: bytes) -> bytes:
-    """The pack of the entries that a webhook has left in an object; `otherwise` if they are malformed."""
-    given = _given(metadata, b"") if metadata.managedFields else {}
+def pack_from_webhook(metadata: meta.ObjectMeta, otherwise: bytes) -> bytes:
+    """Returns the pack of the entries in a mutating webhook's result, or `otherwise` if they are invalid."""
+    sent = _entries_from_client(metadata, b"") if metadata.managedFields else {}
     try:
-        return otherwise if given is None else packing.packed(given)
-    except packing.TooLarge:
+        return otherwise if sent is None else packing.packed(sent)
+    except packing.PackTooLarge:
         return otherwise
 
 
-def with_visible_reset(body: dict[str, Any]) -> dict[str, Any]:
-    """An object's JSON with `managedFields: []` as `[{}]`, which means the same and survives decoding."""
+def with_explicit_reset(body: dict[str, Any]) -> dict[str, Any]:
+    """Replaces `managedFields: []` in an object's JSON by `[{}]`.
+
+    Both ask to clear the managed fields, but protobuf cannot distinguish an empty list from a missing one.
+    """
     metadata = body.get("metadata")
     if isinstance(metadata, dict) and metadata.get("managedFields") == []:
         return {**body, "metadata": {**metadata, "managedFields": [{}]}}
     return body
 
 
-def _created(scope: Scope, new: Any) -> bytes:
-    """The pack of a new object. Objects that differ only in their identity share the work."""
+def _pack_of_create(scope: WriteScope, new: ApiObject) -> bytes:
+    """Returns the pack of a new object. Objects that differ only in name, uid etc. share a cache entry."""
     nameless = copy_of(new)
     for name in UNOWNED:
         nameless.metadata.ClearField(name)
-    # The memory must not keep the schema of a definition that is gone.
+    # The reference is weak so that the cache does not keep the schema of a deleted CustomResourceDefinition.
     pack = _first_packs[
         scope.manager, ref(scope.form), type(new), nameless.SerializeToString(deterministic=True)
     ]
-    return packing.at_time(pack, scope.seconds)
+    return packing.with_time(pack, scope.seconds)
 
 
 def _first_pack(key: tuple[str, Any, Any, bytes]) -> tuple[bytes, int]:
+    """Computes the pack of a new object without times, and its size for the cache.
+
+    The key has the manager, a weak reference to the form, the message class, and the serialized object.
+    """
     manager, form, message, data = key
-    scope = Scope(manager, form(), "", 0, lambda _: None)
-    pack = packing.packed(updated(scope, {}, None, message.FromString(data)))
+    scope = WriteScope(manager, form(), "", 0, lambda _: None)
+    pack = packing.packed(entries_after_update(scope, {}, None, message.FromString(data)))
     return pack, len(data) + len(pack)
 
 
 _first_packs: Final = Memo(_first_pack, 256 << 10)
 
 
-def _fitting(obj: Any, pack: bytes) -> bytes:
+def _check_size(obj: ApiObject, pack: bytes) -> bytes:
+    """Returns `pack`. Raises: TooLarge if the object would be too large to store with it."""
     if len(pack) > _SMALL_PACK_BYTES:
         bare = copy_of(obj)
         bare.metadata.ClearField("managedFields")
         if bare.ByteSize() + len(pack) > _OBJECT_BYTES_MAX:
-            raise packing.TooLarge
+            raise packing.PackTooLarge
     return pack
 
 
-def applied(scope: Scope, live: Any | None, config: dict[str, Any], *, force: bool) -> tuple[Any, bytes]:
-    """The object after an apply, and its pack. Raises: Conflict, BadRequest."""
-    entries = {} if live is None else scope.current(packing.unpacked(packing.pack_of(live.metadata)))
-    new, entries = applies.applied(scope, entries, live, config, force=force)
+def apply_to_object(
+    scope: WriteScope, live: ApiObject | None, config: dict[str, Any], *, force: bool
+) -> tuple[Any, bytes]:
+    """Performs a server-side apply, and returns the new object and its pack. Raises: Conflict, BadRequest."""
+    entries = {} if live is None else scope.adapt_to_schema(packing.unpacked(packing.pack_of(live.metadata)))
+    new, entries = applies.apply_configuration(scope, entries, live, config, force=force)
     return new, _pack_of_apply(new, entries)
 
 
-def applied_to_scale(
-    scope: Scope, live: Any, scale: Any, config: dict[str, Any], *, force: bool
+def apply_to_scale(
+    scope: WriteScope, live: ApiObject, scale: ApiObject, config: dict[str, Any], *, force: bool
 ) -> tuple[Any, bytes]:
-    """The Scale of `live` after an apply, and the pack that `live` gets. Raises: Conflict, BadRequest."""
+    """Performs a server-side apply on `scale`, which is the scale subresource of `live`.
+
+    Returns the new Scale, and the new pack of `live`. Raises: Conflict, BadRequest.
+    """
     entries = packing.unpacked(packing.pack_of(live.metadata))
-    scale, of_scale = applies.applied(
+    new_scale, scale_entries = applies.apply_configuration(
         scales.scope_of_scale(scope), scales.to_scale(scope, entries), scale, config, force=force
     )
-    return scale, _pack_of_apply(live, scales.from_scale(scope, entries, of_scale))
+    return new_scale, _pack_of_apply(live, scales.from_scale(scope, entries, scale_entries))
 
 
-def _pack_of_apply(obj: Any, entries: Entries) -> bytes:
+def _pack_of_apply(obj: ApiObject, entries: Entries) -> bytes:
     try:
-        return _fitting(obj, packing.packed(entries))
-    except packing.TooLarge:
+        return _check_size(obj, packing.packed(entries))
+    except packing.PackTooLarge:
         raise BadRequest("the object is too large to be stored with its managed fields") from None
 
 
-def settle(new: Any, old: Any | None, pack: bytes) -> None:
-    """Gives `new` its pack, or that of `old` if the write changes nothing but the times of entries."""
+def attach_pack(new: ApiObject, old: ApiObject | None, pack: bytes) -> None:
+    """Sets the pack of `new`.
+
+    If the write would change nothing but the times of entries, `new` gets the pack of `old`, so that the
+    write remains a no-op.
+    """
     live = b"" if old is None else packing.pack_of(old.metadata)
     if pack != live and packing.same_but_for_times(pack, live):
         packing.set_pack(new.metadata, live)

@@ -1,18 +1,26 @@
-"""Managed fields of the scale subresource: a Scale has the entries of those who own its object's replicas."""
+"""Translates managed fields between an object and its scale subresource, as Kubernetes' ScaleHandler does.
+
+A Scale is not stored. Its `spec.replicas` is owned by the field managers that own the object's replicas. For
+a write to a Scale, `recording` converts the object's entries (its parsed metadata.managedFields) with
+`to_scale`, records the write in them, and converts them back with `from_scale`.
+
+A `WriteScope` describes the write, and its `form` is the API version of the object's kind in which it is
+made.
+"""
 
 from typing import Any, Final
 
 from orchestra.objects.ownership import field_sets
-from orchestra.objects.ownership.entries import Entries, Entry, Owner
+from orchestra.objects.ownership.entries import Entries, ManagedEntry, Owner
 from orchestra.objects.ownership.field_sets import FieldSet
-from orchestra.objects.ownership.scopes import CustomForm, Scope
+from orchestra.objects.ownership.scopes import CustomVersionForm, WriteScope
 from orchestra.pb import autoscaling
 
-_REPLICAS: Final = field_sets.named("spec.replicas")
+_REPLICAS: Final = field_sets.from_paths("spec.replicas")
 
 
 class _ScaleForm:
-    """A Scale as the only form of a kind of its own."""
+    """The `VersionForm` of a Scale. It has only one API version, so the conversions do nothing."""
 
     api_version = "autoscaling/v1"
     kind = "Scale"
@@ -28,55 +36,58 @@ class _ScaleForm:
 SCALE: Final = _ScaleForm()
 
 
-def scope_of_scale(scope: Scope) -> Scope:
-    """The scope in which the Scale of an object is written."""
+def scope_of_scale(scope: WriteScope) -> WriteScope:
+    """Returns the scope for the same write, but with the Scale as its subject in place of the object."""
     return scope._replace(form=SCALE, form_of=lambda _: None)
 
 
-def owned_scale(scope: Scope, obj: Any) -> autoscaling.Scale:
-    """As much of an object's Scale as can be owned. Its JSON leaves out zero, so that nobody owns that."""
-    replicas = scope.form.replicas(obj) if isinstance(scope.form, CustomForm) else obj.spec.replicas
+def owned_scale(scope: WriteScope, obj: Any) -> autoscaling.Scale:
+    """Returns an object's Scale with only `spec.replicas`. Zero is left unset, so that nobody owns it."""
+    replicas = scope.form.replicas(obj) if isinstance(scope.form, CustomVersionForm) else obj.spec.replicas
     return autoscaling.Scale(spec=autoscaling.ScaleSpec(replicas=replicas or None))
 
 
-def _replicas(scope: Scope, api_version: str) -> FieldSet:
-    """The field that a Scale stands for in one version of the object."""
-    if not isinstance(scope.form, CustomForm):
+def _replicas_path(scope: WriteScope, api_version: str) -> FieldSet:
+    """Returns the path of the object's replicas in one API version, as a field set."""
+    if not isinstance(scope.form, CustomVersionForm):
         return _REPLICAS
     form = scope.form_of(api_version)
     return (
-        field_sets.named(".".join(form.replicas_path))
-        if isinstance(form, CustomForm) and form.replicas_path
+        field_sets.from_paths(".".join(form.replicas_path))
+        if isinstance(form, CustomVersionForm) and form.replicas_path
         else {}
     )
 
 
-def _in(version: str, owner: Owner) -> Owner:
-    return owner._replace(api_version=owner.api_version and version)
+def _owner_in_version(version: str, owner: Owner) -> Owner:
+    """Returns the same owner in another API version. The owner of an Apply entry has no version."""
+    return owner._replace(api_version=version if owner.api_version else "")
 
 
-def to_scale(scope: Scope, entries: Entries) -> Entries:
-    """The entries of an object's Scale."""
+def to_scale(scope: WriteScope, entries: Entries) -> Entries:
+    """Returns the entries of an object's Scale: one for each owner of the object's replicas."""
     return {
-        _in(SCALE.api_version, owner): Entry(SCALE.api_version, _REPLICAS, entry.seconds)
+        _owner_in_version(SCALE.api_version, owner): ManagedEntry(SCALE.api_version, _REPLICAS, entry.seconds)
         for owner, entry in entries.items()
-        if field_sets.intersection(_replicas(scope, entry.api_version), entry.fields)
+        if field_sets.intersection(_replicas_path(scope, entry.api_version), entry.fields)
     }
 
 
-def from_scale(scope: Scope, entries: Entries, of_scale: Entries) -> Entries:
-    """An object's entries, in which the replicas belong to those who own them in its Scale."""
+def from_scale(scope: WriteScope, entries: Entries, scale_entries: Entries) -> Entries:
+    """Returns the object's entries, changed so that its replicas have the same owners as in the Scale."""
     version = scope.form.api_version
-    owners = to_scale(scope_of_scale(scope), of_scale)
-    had = to_scale(scope, entries)
-    found = {
+    owners = to_scale(scope_of_scale(scope), scale_entries)
+    previous_owners = to_scale(scope, entries)
+    result = {
         owner: entry
-        if _in(SCALE.api_version, owner) in owners
-        else entry.owning(field_sets.difference(entry.fields, _replicas(scope, entry.api_version)))
+        if _owner_in_version(SCALE.api_version, owner) in owners
+        else entry.with_fields(field_sets.difference(entry.fields, _replicas_path(scope, entry.api_version)))
         for owner, entry in entries.items()
     }
-    for owner in (_in(version, owner) for owner in owners if owner not in had):
+    for owner in (_owner_in_version(version, owner) for owner in owners if owner not in previous_owners):
         # As in Kubernetes, such an entry has no time.
-        entry = found.get(owner, Entry(version, {}))
-        found[owner] = entry.owning(field_sets.union(entry.fields, _replicas(scope, entry.api_version)))
-    return {owner: entry for owner, entry in found.items() if entry.fields}
+        entry = result.get(owner, ManagedEntry(version, {}))
+        result[owner] = entry.with_fields(
+            field_sets.union(entry.fields, _replicas_path(scope, entry.api_version))
+        )
+    return {owner: entry for owner, entry in result.items() if entry.fields}

@@ -1,41 +1,50 @@
-"""What one write may own: the version in which it is made, and the fields that its subresource keeps."""
+"""Describes a write for the computation of managed fields, and decides which fields the write may own.
+
+A `VersionForm` is one API version of a kind. A `WriteScope` is one write: its field manager, form,
+subresource and time. A write cannot own the fields that its subresource ignores, such as the spec in a write
+to `status`; Kubernetes calls these the reset fields. The store builds a scope for each write, and passes it
+to `recording`.
+"""
 
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol
 
 from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.entries import Entries
-from orchestra.objects.ownership.field_sets import FieldSet, named
+from orchestra.objects.ownership.field_sets import FieldSet, from_paths
 from orchestra.objects.ownership.layouts import Layout, layout_of
-from orchestra.objects.ownership.values import Changes, as_declared
+from orchestra.objects.ownership.values import FieldChanges, adapt_to_layout
 
 
-class Form(Protocol):
-    """One version in which a stored kind is served."""
+class VersionForm(Protocol):
+    """One API version in which a kind is served, with the conversions from and to its stored version."""
 
     api_version: str
     kind: str
 
     @property
     def message(self) -> Any:
-        """The class of the objects in this form."""
+        """The protobuf message class of the objects in this version."""
 
     def from_stored(self, obj: Any) -> Any:
-        """A stored object in this form."""
+        """Converts a stored object to this version."""
 
     def to_stored(self, obj: Any) -> Any:
-        """An object of this form as it is stored."""
+        """Converts an object of this version to the stored version."""
 
 
-class CustomForm:
-    """What the Form of a custom kind says itself, since all such kinds share one message."""
+class CustomVersionForm:
+    """The additional interface of a custom kind's `VersionForm`.
 
-    # The steps to the replicas that a Scale sets. There are none without that subresource.
+    All custom kinds share one protobuf message, so these facts cannot be derived from the message.
+    """
+
+    # The field names on the path to the replicas that a Scale sets. It is empty without a scale subresource.
     replicas_path: tuple[str, ...]
 
     @property
     def layout(self) -> Layout:
-        """The layout of the objects' JSON."""
+        """The merge schema of the objects' JSON."""
         raise NotImplementedError
 
     @property
@@ -44,16 +53,16 @@ class CustomForm:
         raise NotImplementedError
 
     def replicas(self, obj: Any) -> int:
-        """The value at `replicas_path`, 0 if there is none."""
+        """Returns the object's value at `replicas_path`, or 0 if it has none."""
         raise NotImplementedError
 
 
-def layout_in(form: Form) -> Layout:
-    """The layout of a form's JSON."""
-    return form.layout if isinstance(form, CustomForm) else layout_of(form.message)
+def layout_in(form: VersionForm) -> Layout:
+    """Returns the merge schema of a form's JSON."""
+    return form.layout if isinstance(form, CustomVersionForm) else layout_of(form.message)
 
 
-# The fields of metadata that identify an object, or that the server keeps.
+# No manager owns these fields of metadata: they identify the object, or the server maintains them.
 UNOWNED: Final = (
     "name",
     "namespace",
@@ -64,28 +73,29 @@ UNOWNED: Final = (
     "managedFields",
     "resourceVersion",
 )
-_UNOWNED: Final = named("metadata", *(f"metadata.{name}" for name in UNOWNED))
+_UNOWNED: Final = from_paths("metadata", *(f"metadata.{name}" for name in UNOWNED))
 
-_METADATA = named("metadata")
-_SPEC = named("spec")
-_STATUS = named("status")
-_ALL_BUT_STATUS: Final = named("metadata", "spec")
-# What a write ignores, by subresource and kind, where that is not just the other half of the object.
+_METADATA = from_paths("metadata")
+_SPEC = from_paths("spec")
+_STATUS = from_paths("status")
+_ALL_BUT_STATUS: Final = from_paths("metadata", "spec")
+# The fields that a write ignores, by (subresource, kind). By default, a write to `status` ignores the spec,
+# and any other write ignores the status.
 _IGNORED: Final = {
-    ("", "CertificateSigningRequest"): named("spec", "status"),
-    ("approval", "CertificateSigningRequest"): named("spec", "status.certificate"),
-    ("status", "CertificateSigningRequest"): named("spec", "status.conditions"),
-    ("status", "Deployment"): named("spec", "metadata.labels"),
-    ("status", "Pod"): named("spec", "metadata.deletionTimestamp", "metadata.ownerReferences"),
+    ("", "CertificateSigningRequest"): from_paths("spec", "status"),
+    ("approval", "CertificateSigningRequest"): from_paths("spec", "status.certificate"),
+    ("status", "CertificateSigningRequest"): from_paths("spec", "status.conditions"),
+    ("status", "Deployment"): from_paths("spec", "metadata.labels"),
+    ("status", "Pod"): from_paths("spec", "metadata.deletionTimestamp", "metadata.ownerReferences"),
     ("status", "FlowSchema"): _ALL_BUT_STATUS,
     ("status", "PriorityLevelConfiguration"): _ALL_BUT_STATUS,
     ("status", "ValidatingAdmissionPolicy"): _ALL_BUT_STATUS,
     ("status", "VolumeAttachment"): _ALL_BUT_STATUS,
 }
-# The subresources that ignore everything else.
-_ONLY: Final = {
-    "ephemeralcontainers": named("spec.ephemeralContainers"),
-    "resize": named(
+# These subresources store only the listed fields.
+_STORED_FIELDS: Final = {
+    "ephemeralcontainers": from_paths("spec.ephemeralContainers"),
+    "resize": from_paths(
         *(
             f"spec.{containers}.*.{field}"
             for containers in ("containers", "initContainers")
@@ -95,55 +105,69 @@ _ONLY: Final = {
 }
 
 
-class Scope(NamedTuple):
-    """Who writes what, and when."""
+class WriteScope(NamedTuple):
+    """The circumstances of one write: who makes it, in which API version, to which subresource, and when."""
 
+    # The field manager. It is "" for a write by Orchestra's own controllers or agents.
     manager: str
-    form: Form
+    form: VersionForm
+    # This is "" for a write to the object itself.
     subresource: str
-    # In Unix time.
+    # The time of the write, in seconds since the epoch.
     seconds: int
-    # Finds the kind's other forms by their apiVersion.
-    form_of: Callable[[str], Form | None]
-    # False for a subresource that is written over gRPC.
+    # Returns the kind's form for an apiVersion, or None if that version is not served.
+    form_of: Callable[[str], VersionForm | None]
+    # This is False for a write over gRPC to a subresource other than `scale`, which ignores the metadata.
     writes_metadata: bool = True
 
-    def kept(self, fields: FieldSet) -> FieldSet:
-        """The fields that this write does not ignore."""
+    def without_ignored(self, fields: FieldSet) -> FieldSet:
+        """Returns the fields of `fields` that this write does not ignore."""
         if not self.writes_metadata:
             fields = field_sets.outside(fields, _METADATA)
-        if self.subresource in _ONLY:
+        if self.subresource in _STORED_FIELDS:
             # kube-apiserver records every field that such a request changes, although it stores only these.
-            return fields if self.writes_metadata else field_sets.inside(fields, _ONLY[self.subresource])
-        usual = _SPEC if self.subresource == "status" else _STATUS
-        if isinstance(self.form, CustomForm):
-            return field_sets.outside(fields, usual) if self.form.has_status else fields
-        return field_sets.outside(fields, _IGNORED.get((self.subresource, self.form.kind), usual))
+            return (
+                fields
+                if self.writes_metadata
+                else field_sets.inside(fields, _STORED_FIELDS[self.subresource])
+            )
+        default_ignored = _SPEC if self.subresource == "status" else _STATUS
+        if isinstance(self.form, CustomVersionForm):
+            return field_sets.outside(fields, default_ignored) if self.form.has_status else fields
+        return field_sets.outside(fields, _IGNORED.get((self.subresource, self.form.kind), default_ignored))
 
-    def current(self, entries: Entries) -> Entries:
-        """The entries under today's schemas, which for a custom kind may have changed since."""
-        if not isinstance(self.form, CustomForm):
+    def adapt_to_schema(self, entries: Entries) -> Entries:
+        """Adapts stored entries to the current schemas. A custom kind's schema may have changed meanwhile."""
+        if not isinstance(self.form, CustomVersionForm):
             return entries
-        return {
-            owner: entry.owning(as_declared(layout_in(form), entry.fields))
-            if (form := self.form_of(entry.api_version))
-            else entry
-            for owner, entry in entries.items()
-        }
+        adapted: Entries = {}
+        for owner, entry in entries.items():
+            form = self.form_of(entry.api_version)
+            adapted[owner] = (
+                entry.with_fields(adapt_to_layout(layout_in(form), entry.fields)) if form else entry
+            )
+        return adapted
 
-    def in_each_version(self, compare: Callable[[Form], Changes]) -> Callable[[str], Changes | None]:
-        """Makes the function that says what the write changes in a version, comparing once for each."""
-        known: dict[str, Changes | None] = {}
+    def in_each_version(
+        self, compare: Callable[[VersionForm], FieldChanges]
+    ) -> Callable[[str], FieldChanges | None]:
+        """Returns a function that gives this write's changes in an API version, or None if it is not served.
 
-        def changes_in(api_version: str) -> Changes | None:
-            if api_version not in known:
+        `compare` computes the changes in one form. It is called at most once for each version.
+        """
+        by_version: dict[str, FieldChanges | None] = {}
+
+        def changes_in(api_version: str) -> FieldChanges | None:
+            if api_version not in by_version:
                 form = self.form if api_version == self.form.api_version else self.form_of(api_version)
-                known[api_version] = None if form is None else Changes(*map(self.kept, compare(form)))
-            return known[api_version]
+                by_version[api_version] = (
+                    None if form is None else FieldChanges(*map(self.without_ignored, compare(form)))
+                )
+            return by_version[api_version]
 
         return changes_in
 
 
 def ownable(fields: FieldSet) -> FieldSet:
-    """The fields without those that nobody owns."""
+    """Returns the fields without those that no manager can own."""
     return field_sets.difference(fields, _UNOWNED)

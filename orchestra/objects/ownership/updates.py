@@ -1,40 +1,57 @@
-"""Records a create, an update or a patch: its manager takes the fields that it changes from their owners."""
+"""Computes the managed fields after a create, an update or a patch, that is, any write but an apply.
+
+The write's field manager becomes the owner of the fields that it changes, and their previous owners lose
+them. `recording` calls this module. *Entries* are the parsed metadata.managedFields. A `WriteScope` describes
+the write, and a `VersionForm` is one API version of the object's kind.
+"""
 
 from typing import Any
 
 from orchestra.objects.codec import Field, Schema, schema_of
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.codec.encode import served_converter, served_zero
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership import field_sets
-from orchestra.objects.ownership.entries import UPDATE, Entries, Entry, Owner, capped, released
-from orchestra.objects.ownership.scopes import Form, Scope, layout_in, ownable
-from orchestra.objects.ownership.values import Changes, changes
+from orchestra.objects.ownership.entries import (
+    UPDATE,
+    Entries,
+    ManagedEntry,
+    Owner,
+    cap_update_entries,
+    release_changed_fields,
+)
+from orchestra.objects.ownership.scopes import VersionForm, WriteScope, layout_in, ownable
+from orchestra.objects.ownership.values import FieldChanges, changes
 
 
-def updated(scope: Scope, entries: Entries, old: Any | None, new: Any) -> Entries:
-    """The entries after a write that is no apply. The objects have the stored form"""
+def entries_after_update(
+    scope: WriteScope, entries: Entries, old: ApiObject | None, new: ApiObject
+) -> Entries:
+    """Returns the entries after a write. Objects are in the stored version; `old` is None for a create."""
 
-    def compare(form: Form) -> Changes:
+    def compare(form: VersionForm) -> FieldChanges:
         before = form.message() if old is None else form.from_stored(old)
-        return changes(layout_in(form), *_differing(schema_of(form.message), before, form.from_stored(new)))
+        return changes(
+            layout_in(form), *_differing_json(schema_of(form.message), before, form.from_stored(new))
+        )
 
     changes_in = scope.in_each_version(compare)
-    found, _ = released(entries, changes_in)
+    new_entries, _ = release_changed_fields(entries, changes_in)
     version = scope.form.api_version
-    ours = changes_in(version)
-    written = ours and ownable(ours.written)
+    own_changes = changes_in(version)
+    written = own_changes and ownable(own_changes.written)
     if written:
         owner = Owner(scope.manager, UPDATE, version, scope.subresource)
-        before = entries.get(owner, Entry(version, {}))
-        fields = field_sets.union(found[owner].fields, written) if owner in found else written
-        found[owner] = before.owning(fields)._replace(seconds=scope.seconds)
-    return capped(found)
+        before = entries.get(owner, ManagedEntry(version, {}))
+        fields = field_sets.union(new_entries[owner].fields, written) if owner in new_entries else written
+        new_entries[owner] = before.with_fields(fields)._replace(seconds=scope.seconds)
+    return cap_update_entries(new_entries)
 
 
-def _differing(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The JSON of two messages, as far as they differ. Converting the rest would be most of the cost."""
+def _differing_json(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Converts two messages to JSON, but only the parts that differ, since conversion is the main cost."""
     if schema.is_custom:
-        metadata = _differing(schema_of(type(new.metadata)), old.metadata, new.metadata)
+        metadata = _differing_json(schema_of(type(new.metadata)), old.metadata, new.metadata)
         contents = ({}, {}) if old.content == new.content else (content_of(old), content_of(new))
         return {**contents[0], "metadata": metadata[0]}, {**contents[1], "metadata": metadata[1]}
     left: dict[str, Any] = {}
@@ -42,22 +59,26 @@ def _differing(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict
     before = dict(old.ListFields())
     after = dict(new.ListFields())
     for descriptor in before | after:
-        was = before.get(descriptor)
-        now = after.get(descriptor)
+        old_value = before.get(descriptor)
+        new_value = after.get(descriptor)
         field = schema.direct[descriptor.number]
         name = field.name
-        if name == "managedFields" or was == now:
+        if name == "managedFields" or old_value == new_value:
             continue
-        if field.is_list and was and now and not (field.map_keys or field.list_set):
-            was, now = _telling_apart(was, now)
+        if field.is_list and old_value and new_value and not (field.map_keys or field.list_set):
+            old_value, new_value = _shorten_atomic_lists(old_value, new_value)
+        # The JSON of both messages has this field, even if one message does not, when it is inlined into its
+        # parent, or when Go would write it as a struct that is not a pointer.
         is_in_both = (
-            field.inline or (field.plain and field.always_written) or (was is not None and now is not None)
+            field.inline
+            or (field.plain and field.always_written)
+            or (old_value is not None and new_value is not None)
         )
         if field.schema is None or field.is_list or field.is_map or field.atomic or not is_in_both:
-            _put(left, field, was)
-            _put(right, field, now)
+            _put(left, field, old_value)
+            _put(right, field, new_value)
             continue
-        inner = _differing(field.schema, getattr(old, name), getattr(new, name))
+        inner = _differing_json(field.schema, getattr(old, name), getattr(new, name))
         if field.inline:
             left |= inner[0]
             right |= inner[1]
@@ -66,18 +87,21 @@ def _differing(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict
     return left, right
 
 
-def _telling_apart(was: Any, now: Any) -> tuple[list[Any], list[Any]]:
-    """Returns short lists whose JSON differs if that of two lists does. No more counts of an atomic list."""
-    if len(was) != len(now):
-        return was[:1], now[:1] * 2
-    pairs = [(left, right) for left, right in zip(was, now, strict=True) if left != right]
+def _shorten_atomic_lists(old_value: Any, new_value: Any) -> tuple[list[Any], list[Any]]:
+    """Shortens two atomic lists, so that the short lists differ in JSON exactly if the full ones do.
+
+    For an atomic list it only matters whether it has changed, and not how.
+    """
+    if len(old_value) != len(new_value):
+        return old_value[:1], new_value[:1] * 2
+    pairs = [(left, right) for left, right in zip(old_value, new_value, strict=True) if left != right]
     return [left for left, _ in pairs], [right for _, right in pairs]
 
 
 def _put(data: dict[str, Any], field: Field, value: Any) -> None:
-    """Adds a field to an object's JSON, if Kubernetes would write it."""
-    shown = None if value is None or (field.plain and not value) else served_converter(field)(value)
-    if shown is not None:
-        data[field.name] = shown
+    """Adds a field to an object's JSON, unless kube-apiserver would omit it. None means an unset field."""
+    converted = None if value is None or (field.plain and not value) else served_converter(field)(value)
+    if converted is not None:
+        data[field.name] = converted
     elif field.always_written:
         data[field.name] = served_zero(field)

@@ -1,20 +1,31 @@
-"""Compares, merges and cuts JSON values by their Layout, as Kubernetes' structured merge does.
+"""Validates, compares, merges and prunes parsed JSON for server-side apply, like structured-merge-diff.
 
-No function changes a value that it is given, and results share parts with them.
+A `Layout` is the merge schema of a value: which parts are atomic, and which fields identify a list's items. A
+`FieldSet` is a tree of paths in the FieldsV1 format. Each of its keys is a *step* of a path, such as
+`f:spec`, and the subtree under a step is a *branch*.
+
+No function modifies its arguments, and results may share parts with them.
 """
 
 from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-from orchestra.objects.ownership.field_sets import SELF, FieldSet, compact, is_member, shown, with_self
+from orchestra.objects.ownership.field_sets import (
+    SELF,
+    FieldSet,
+    canonical_json,
+    format_step,
+    is_member,
+    with_self,
+)
 from orchestra.objects.ownership.layouts import Layout
 
 # Stands for a member that an object does not have, which differs from one that is null.
 _ABSENT: Final = object()
 
 
-class Changes(NamedTuple):
+class FieldChanges(NamedTuple):
     """How one value differs from another."""
 
     # The fields that were added, or got another value.
@@ -22,8 +33,9 @@ class Changes(NamedTuple):
     removed: FieldSet
 
 
-def mistakes(layout: Layout, value: Any, path: str = "") -> Iterator[str]:
-    """Says, in Kubernetes' words, where a client's value does not fit the layout."""
+def schema_errors(layout: Layout, value: Any, path: str = "") -> Iterator[str]:
+    """Yields a message, in Kubernetes' wording, for each place where a value does not fit the layout."""
+    # A layout that contains itself allows arbitrary JSON.
     if value is None or layout.items is layout:
         return
     type_ = dict if isinstance(value, dict) else type(value)
@@ -33,42 +45,43 @@ def mistakes(layout: Layout, value: Any, path: str = "") -> Iterator[str]:
     elif isinstance(value, dict):
         for name, member in value.items():
             if isinstance(name, str) and (name in layout.fields or layout.items):
-                yield from mistakes(layout.member(name), member, f"{path}.{name}")
+                yield from schema_errors(layout.member(name), member, f"{path}.{name}")
             else:
                 yield f"{path}.{name}: field not declared in schema"
-    elif isinstance(value, list):
-        yield from _list_mistakes(layout, value, path) if layout.expected == "list" else ()
+    elif isinstance(value, list) and layout.expected == "list":
+        yield from _list_errors(layout, value, path)
 
 
-def _list_mistakes(layout: Layout, items: list[Any], path: str) -> Iterator[str]:
+def _list_errors(layout: Layout, items: list[Any], path: str) -> Iterator[str]:
     seen: set[str] = set()
     for index, item in enumerate(items):
         where = f"[{index}]"
         if not layout.atomic:
-            why = _without_identity(layout, item)
+            why = _why_unidentifiable(layout, item)
             if why:
                 yield f"{path}: element {index}: associative list {why}"
                 return
             step = layout.step(item)
-            where = shown(step)
+            where = format_step(step)
             if step in seen:
                 yield f"{path}: duplicate entries for key {where}"
             seen.add(step)
-        yield from mistakes(layout.member(""), item, path + where)
+        yield from schema_errors(layout.member(""), item, path + where)
 
 
-def _without_identity(layout: Layout, item: Any) -> str:
+def _why_unidentifiable(layout: Layout, item: Any) -> str:
+    """Returns why an item of an associative list cannot be identified, or "" if it can."""
     if not layout.keys:
         if item is None:
             return "without keys has an element that's an explicit null"
-        return "without keys has an element that's a map type" * isinstance(item, dict | list)
+        return "without keys has an element that's a map type" if isinstance(item, dict | list) else ""
     if not isinstance(item, dict):
         return "with keys may not have " + ("a null element" if item is None else "non-map elements")
     if any(isinstance(item.get(name), dict | list) for name in layout.keys):
         return "with keys may not have a key that is no scalar"
     if layout.step(item) != "k:{}":
         return ""
-    names = " ".join(map(compact, layout.keys))
+    names = " ".join(map(canonical_json, layout.keys))
     return (
         f"with keys has an element that omits all key fields [{names}] "
         "(and doesn't have default values for any key fields)"
@@ -76,173 +89,186 @@ def _without_identity(layout: Layout, item: Any) -> str:
 
 
 def _by_step(layout: Layout, items: Any) -> dict[str, list[Any]]:
-    """The items of a list by their identity. An update can store several with the same one."""
-    found: dict[str, list[Any]] = {}
-    for item in items if isinstance(items, list) else ():
-        found.setdefault(layout.step(item), []).append(item)
-    return found
+    """Groups a list's items by their step. An update, unlike an apply, can store duplicates of one key."""
+    result: dict[str, list[Any]] = {}
+    if isinstance(items, list):
+        for item in items:
+            result.setdefault(layout.step(item), []).append(item)
+    return result
 
 
 def fields_of(layout: Layout, value: Any) -> FieldSet:
-    """The fields that a manager owns by applying an object or a list."""
-    found: FieldSet = {}
+    """Returns the fields that a manager owns after applying this object or list."""
+    result: FieldSet = {}
     if isinstance(value, list):
         inner = layout.member("")
-        for step, same in _by_step(layout, value).items():
-            found[step] = (
-                {} if inner.is_whole(same[0]) or len(same) > 1 else with_self(fields_of(inner, same[0]))
+        for step, group in _by_step(layout, value).items():
+            result[step] = (
+                {} if inner.is_whole(group[0]) or len(group) > 1 else with_self(fields_of(inner, group[0]))
             )
-        return found
+        return result
     for name, member in (value or {}).items():
         inner = layout.member(name)
         is_whole = inner.is_whole(member)
         below = {} if is_whole else fields_of(inner, member)
         if is_whole or member is None or member == {} or name not in layout.fields:
-            found[f"f:{name}"] = with_self(below)
+            result[f"f:{name}"] = with_self(below)
         elif below:
-            found[f"f:{name}"] = below
-    return found
+            result[f"f:{name}"] = below
+    return result
 
 
 def with_parents(layout: Layout, fields: FieldSet) -> FieldSet:
-    """The set with each declared field below which it has anything."""
-    found: FieldSet = {}
+    """Adds to the set every declared field that is an ancestor of one of its paths."""
+    result: FieldSet = {}
     for step, branch in fields.items():
         name = step[2:] if step[0] == "f" else ""
         below = with_parents(layout.member(name), branch) if branch else branch
-        found[step] = with_self(below) if name in layout.fields else below
-    return found
+        result[step] = with_self(below) if name in layout.fields else below
+    return result
 
 
-def as_declared(layout: Layout, fields: FieldSet) -> FieldSet:
-    """The set under a changed schema: the owner of a part of a value that is now atomic owns all of it."""
+def adapt_to_layout(layout: Layout, fields: FieldSet) -> FieldSet:
+    """Adapts a set to a changed schema: the owner of a part of a value that is now atomic owns all of it."""
     changed: FieldSet = {}
     for step, branch in fields.items():
         if branch and step != SELF:
             inner = layout.member(step[2:] if step[0] == "f" else "")
-            below = {} if inner.atomic else as_declared(inner, branch)
+            below = {} if inner.atomic else adapt_to_layout(inner, branch)
             if below is not branch:
                 changed[step] = below
     return fields | changed if changed else fields
 
 
-def changes(layout: Layout, old: Any, new: Any) -> Changes:
-    """How two objects or two lists differ. Either may be None. The order of items is no difference."""
-    found = Changes({}, {})
+def changes(layout: Layout, old: Any, new: Any) -> FieldChanges:
+    """Compares two objects or two lists. Either may be None. The order of a list's items is ignored."""
+    result = FieldChanges({}, {})
     if layout.expected == "list":
         inner = layout.member("")
         before = _by_step(layout, old)
         after = _by_step(layout, new)
         for step in before.keys() | after.keys():
-            was = before.get(step, [_ABSENT])
-            now = after.get(step, [_ABSENT])
-            if was == now:
+            old_value = before.get(step, [_ABSENT])
+            new_value = after.get(step, [_ABSENT])
+            if old_value == new_value:
                 continue
-            if len(was) == len(now) == 1:
-                _compare(inner, was[0], now[0], step, found)
+            if len(old_value) == len(new_value) == 1:
+                _compare(inner, old_value[0], new_value[0], step, result)
                 continue
             # Items with the same identity are owned together, as one value.
-            if was[0] is not _ABSENT and (len(was) == 1 or len(now) == 1):
-                found.removed[step] = _all(inner, was[0]) if len(was) == 1 else {}
-            if now[0] is not _ABSENT:
-                found.written[step] = _all(inner, now[0]) if len(now) == 1 else {}
-        return found
+            if old_value[0] is not _ABSENT and (len(old_value) == 1 or len(new_value) == 1):
+                result.removed[step] = _full_branch(inner, old_value[0]) if len(old_value) == 1 else {}
+            if new_value[0] is not _ABSENT:
+                result.written[step] = _full_branch(inner, new_value[0]) if len(new_value) == 1 else {}
+        return result
     old = old or {}
     new = new or {}
     for name in old.keys() | new.keys():
-        was = old.get(name, _ABSENT)
-        now = new.get(name, _ABSENT)
-        if was != now:
-            _compare(layout.member(name), was, now, f"f:{name}", found)
-    return found
+        old_value = old.get(name, _ABSENT)
+        new_value = new.get(name, _ABSENT)
+        if old_value != new_value:
+            _compare(layout.member(name), old_value, new_value, f"f:{name}", result)
+    return result
 
 
-def _compare(layout: Layout, was: Any, now: Any, step: str, found: Changes) -> None:
-    if was is _ABSENT:
-        found.written[step] = _all(layout, now)
-    elif now is _ABSENT:
-        found.removed[step] = _all(layout, was)
-    elif layout.atomic or not (was or now):
-        found.written[step] = {}
-    elif layout.is_whole(was) or layout.is_whole(now):
-        found.written[step] = _all(layout, now)
-        if below := {key: branch for key, branch in _all(layout, was).items() if key != SELF}:
-            found.removed[step] = below
+def _compare(layout: Layout, old_value: Any, new_value: Any, step: str, result: FieldChanges) -> None:
+    """Adds to `result`, under `step`, the changes between two unequal values. Either may be _ABSENT."""
+    if old_value is _ABSENT:
+        result.written[step] = _full_branch(layout, new_value)
+    elif new_value is _ABSENT:
+        result.removed[step] = _full_branch(layout, old_value)
+    elif layout.atomic or not (old_value or new_value):
+        result.written[step] = {}
+    elif layout.is_whole(old_value) or layout.is_whole(new_value):
+        result.written[step] = _full_branch(layout, new_value)
+        if below := {key: branch for key, branch in _full_branch(layout, old_value).items() if key != SELF}:
+            result.removed[step] = below
     else:
-        written, removed = changes(layout, was, now)
+        written, removed = changes(layout, old_value, new_value)
         if written:
-            found.written[step] = written
+            result.written[step] = written
         if removed:
-            found.removed[step] = removed
+            result.removed[step] = removed
 
 
-def _all(layout: Layout, value: Any) -> FieldSet:
-    """The branch of a value that comes or goes, with everything in it."""
+def _full_branch(layout: Layout, value: Any) -> FieldSet:
+    """Returns the branch for a value that is added or removed: the value itself, and everything in it."""
     if layout.is_whole(value) or not value:
         return {}
     if isinstance(value, dict):
-        return with_self({f"f:{name}": _all(layout.member(name), one) for name, one in value.items()})
+        return with_self({f"f:{name}": _full_branch(layout.member(name), one) for name, one in value.items()})
     inner = layout.member("")
     return with_self(
-        {step: {} if same[1:] else _all(inner, same[0]) for step, same in _by_step(layout, value).items()}
+        {
+            step: {} if group[1:] else _full_branch(inner, group[0])
+            for step, group in _by_step(layout, value).items()
+        }
     )
 
 
 def merged(layout: Layout, live: Any, applied: Any) -> Any:
-    """The live value with all that the applied one says. A null empties only what is atomic."""
+    """Merges an applied value into the live one. An applied null replaces only an atomic value."""
     if not live or layout.is_whole(live) or layout.is_whole(applied):
         return applied
     if isinstance(live, list):
         return _merged_list(layout, live, applied or [])
-    found = dict(live)
+    result = dict(live)
     for name, member in (applied or {}).items():
-        found[name] = merged(layout.member(name), live.get(name), member)
-    return found
+        result[name] = merged(layout.member(name), live.get(name), member)
+    return result
 
 
 def _merged_list(layout: Layout, live: list[Any], applied: list[Any]) -> list[Any]:
-    """The applied items keep their order, and the others stay as near to their neighbours as they can."""
+    """Merges two associative lists.
+
+    The applied items keep their order. Items that only the live list has stay as close to their old
+    neighbors as possible.
+    """
     inner = layout.member("")
     present = _by_step(layout, live)
     wanted = {layout.step(item): item for item in applied}
-    left = deque((layout.step(item), item) for item in live)
-    right = deque(wanted)
+    # What is left to process: the live items with their steps, the applied steps, and the applied steps that
+    # the live list has too.
+    live_queue = deque((layout.step(item), item) for item in live)
+    applied_queue = deque(wanted)
     shared = deque(step for step in wanted if step in present)
-    found: list[Any] = []
-    while left or right:
-        if left:
-            step = left[0][0]
+    result: list[Any] = []
+    while live_queue or applied_queue:
+        if live_queue:
+            step = live_queue[0][0]
             if step not in wanted:
-                found.append(left.popleft()[1])
+                result.append(live_queue.popleft()[1])
                 continue
             if not shared or step != shared[0]:
-                # It is placed, or will be, where the applied order has it.
-                left.popleft()
-                if shared or not right:
+                # This live item is also applied, and gets its position from the applied list.
+                live_queue.popleft()
+                if shared or not applied_queue:
                     continue
-            elif step == right[0]:
-                left.popleft()
-        step = right.popleft()
-        same = present.get(step, ())
-        if same:
+            elif step == applied_queue[0]:
+                live_queue.popleft()
+        step = applied_queue.popleft()
+        group = present.get(step, ())
+        if group:
             shared.popleft()
-        found.append(merged(inner, same[0] if len(same) == 1 else None, wanted[step]))
-    return found
+        result.append(merged(inner, group[0] if len(group) == 1 else None, wanted[step]))
+    return result
 
 
 def without(layout: Layout, value: Any, fields: FieldSet) -> Any:
-    """An object or a list without some of its fields. What becomes empty becomes None."""
+    """Returns an object or a list without the given fields. A value that becomes empty gives None."""
     if layout.is_whole(value) or not value:
         return None
 
-    def rest(inner: Layout, member: Any, step: str) -> Any:
+    def prune_member(inner: Layout, member: Any, step: str) -> Any:
         branch = fields.get(step)
         if branch is None:
             return member
         return _ABSENT if is_member(branch) else without(inner, member, branch)
 
     if isinstance(value, list):
-        items = (rest(layout.member(""), item, layout.step(item)) for item in value)
+        items = (prune_member(layout.member(""), item, layout.step(item)) for item in value)
         return [item for item in items if item is not _ABSENT and item is not None] or None
-    members = ((name, rest(layout.member(name), member, f"f:{name}")) for name, member in value.items())
+    members = (
+        (name, prune_member(layout.member(name), member, f"f:{name}")) for name, member in value.items()
+    )
     return {name: member for name, member in members if member is not _ABSENT} or None

@@ -1,1 +1,9 @@
-"""The rules of disruption budgets, quotas and limit ranges, for the store, controllers and scheduler."""
+"""The rules of Kubernetes' policy objects, which admission, controllers and the scheduler share.
+
+- `budgets`: PodDisruptionBudgets.
+- `quotas` and `scopes`: ResourceQuotas.
+- `limit_ranges`: LimitRanges.
+- `flow_defaults`: the default objects of API Priority and Fairness.
+
+No module here does I/O. NetworkPolicies are in `objects.traffic`.
+"""

@@ -1,4 +1,4 @@
-"""Exact amounts of resources, by the resource's name, for the arithmetic of quotas and limit ranges."""
+"""Exact quantities by resource name, for the arithmetic of ResourceQuotas and LimitRanges."""
 
 from collections.abc import Mapping
 
@@ -14,24 +14,28 @@ from orchestra.pb import meta
 Amounts = dict[str, Quantity]
 
 
-def parsed(quantities: Mapping[str, meta.Quantity]) -> Amounts:
-    """The amounts in a field of a valid object, in the order of their names."""
+def parse_amounts(quantities: Mapping[str, meta.Quantity]) -> Amounts:
+    """Parses a ResourceList of an object that has passed validation. The result is sorted by name."""
     return {name: parse_quantity(quantities[name].string) for name in sorted(quantities)}
 
 
 def from_integers(amounts: Mapping[str, int]) -> Amounts:
-    """Converts the integers that `pods.resources` sums up to quantities."""
+    """Converts the integer totals of `objects.pods.resources` to quantities. CPU is given in millicores."""
     return {name: _quantity(name, amount) for name, amount in amounts.items()}
 
 
 def _quantity(name: str, amount: int) -> Quantity:
     if name == "cpu":
         return quantity_of_milli(amount)
-    return quantity_of(amount) if "/" in name else shortest(quantity_of(amount))
+    # A name with a slash is an extended resource, which counts devices and not bytes.
+    return quantity_of(amount) if "/" in name else in_shortest_format(quantity_of(amount))
 
 
-def shortest(amount: Quantity) -> Quantity:
-    """The amount with the suffix that reads best, so that a sum does not depend on the order of its parts."""
+def in_shortest_format(amount: Quantity) -> Quantity:
+    """Returns the amount in binary format (Mi, Gi) if that is exact and shorter, and otherwise in decimal.
+
+    A quantity otherwise inherits its format, so the text of a sum would depend on the order of its terms.
+    """
     decimal = Quantity(amount.nanos)
     binary = quantity_of_bytes(amount.value())
     is_large = amount.value() >= 1 << 20

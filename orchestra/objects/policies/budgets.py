@@ -1,4 +1,6 @@
-"""Counts the pods of a PodDisruptionBudget, and decides whether one of them may be evicted.
+"""Computes the status of a PodDisruptionBudget, and decides whether one of its pods may be evicted.
+
+The disruption controller, the Eviction API, preemption and node drains all use these functions.
 
 Source: Kubernetes, "Specifying a Disruption Budget for your Application".
 """
@@ -17,7 +19,7 @@ from orchestra.pb import core, meta, policy
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ScalableObject
 
-# Finds an object of the budget's namespace by kind and name.
+# Returns the object with this kind and name in the budget's namespace, or None.
 Lookup = Callable[[Kind[Any], str], "ScalableObject | None"]
 
 # How long a pod counts as unhealthy after a client has entered it in status.disruptedPods.
@@ -28,7 +30,7 @@ _DISRUPTION_TARGET: Final = "DisruptionTarget"
 
 
 class _Uncountable(Exception):
-    """Raised when a budget cannot tell how many pods there should be."""
+    """Raised if the expected number of a budget's pods cannot be determined."""
 
 
 def selector_of(budget: policy.PodDisruptionBudget) -> Selector:
@@ -36,14 +38,14 @@ def selector_of(budget: policy.PodDisruptionBudget) -> Selector:
     return selector_from(budget.spec.selector if budget.spec.HasField("selector") else None)
 
 
-def selected(budget: policy.PodDisruptionBudget, pods: Iterable[core.Pod]) -> list[core.Pod]:
+def selected_pods(budget: policy.PodDisruptionBudget, pods: Iterable[core.Pod]) -> list[core.Pod]:
     """Returns the pods that the budget selects. `pods` must be of the budget's namespace."""
     selector = selector_of(budget)
     return [pod for pod in pods if selector.matches(pod.metadata.labels)]
 
 
 def is_protected(pod: core.Pod) -> bool:
-    """Whether budgets protect the pod. They ignore one that has not started, has ended or is deleted."""
+    """Whether budgets protect the pod. They ignore a pod that is pending, finished or being deleted."""
     return pod.status.phase not in ("Pending", *FINISHED) and not pod.metadata.HasField("deletionTimestamp")
 
 
@@ -58,32 +60,39 @@ def needs_replicas(budget: policy.PodDisruptionBudget) -> bool:
 
 
 def scalable_controller(obj: ApiObject) -> tuple[Kind, str] | None:
-    """Kind and name of the object's controller, if that has replicas."""
+    """Returns the kind and name of the object's controller, if that is a built-in kind with replicas."""
     for owner in obj.metadata.ownerReferences:
-        if owner.controller and (kind := kind_for(owner.apiVersion, owner.kind)) and kind.scalable:
-            return kind, owner.name
+        if owner.controller:
+            kind = kind_for(owner.apiVersion, owner.kind)
+            if kind and kind.scalable:
+                return kind, owner.name
     return None
 
 
-def _replicas(pods: Iterable[core.Pod], lookup: Lookup, custom: Mapping[str, int]) -> int:
-    """Sums the replicas that the pods' controllers want. A Deployment stands for all its ReplicaSets."""
+def _expected_replicas(pods: Iterable[core.Pod], lookup: Lookup, custom_replicas: Mapping[str, int]) -> int:
+    """Sums the desired replicas of the pods' controllers. A Deployment counts in place of its ReplicaSets."""
+    # The desired replicas by the controller's uid.
     replicas: dict[str, int] = {}
+    # The uids of the pods' direct controllers that have been looked up already.
     seen = set[str]()
     for pod in pods:
         references = pod.metadata.ownerReferences[:]
         if len(references) == 1 and references[0].controller and references[0].uid in seen:
             continue
-        named = scalable_controller(pod)
-        if named is not None and (owner := lookup(*named)) is not None:
-            above = scalable_controller(owner)
-            if above is not None and above[0] is DEPLOYMENT:
-                owner = lookup(*above) or owner
+        controller = scalable_controller(pod)
+        owner = None if controller is None else lookup(*controller)
+        if owner is not None:
+            parent = scalable_controller(owner)
+            if parent is not None and parent[0] is DEPLOYMENT:
+                owner = lookup(*parent) or owner
             replicas[owner.metadata.uid] = owner.spec.replicas
             seen.update(each.uid for each in references if each.controller)
         elif uids := [
-            each.uid for each in pod.metadata.ownerReferences if each.controller and each.uid in custom
+            each.uid
+            for each in pod.metadata.ownerReferences
+            if each.controller and each.uid in custom_replicas
         ]:
-            replicas[uids[0]] = custom[uids[0]]
+            replicas[uids[0]] = custom_replicas[uids[0]]
         elif is_protected(pod):
             raise _Uncountable(
                 f"pod {pod.metadata.name} has no controller with replicas: set minAvailable to a number"
@@ -92,10 +101,14 @@ def _replicas(pods: Iterable[core.Pod], lookup: Lookup, custom: Mapping[str, int
 
 
 def _expected_and_desired(
-    budget: policy.PodDisruptionBudget, pods: Sequence[core.Pod], lookup: Lookup, custom: Mapping[str, int]
+    budget: policy.PodDisruptionBudget,
+    pods: Sequence[core.Pod],
+    lookup: Lookup,
+    custom_replicas: Mapping[str, int],
 ) -> tuple[int, int]:
+    """Returns the values of status.expectedPods and status.desiredHealthy. Raises: _Uncountable."""
     spec = budget.spec
-    expected = _replicas(pods, lookup, custom) if needs_replicas(budget) else len(pods)
+    expected = _expected_replicas(pods, lookup, custom_replicas) if needs_replicas(budget) else len(pods)
     if spec.HasField("maxUnavailable"):
         return expected, max(0, expected - intstr.resolve(spec.maxUnavailable, expected, round_up=True))
     if not spec.HasField("minAvailable"):
@@ -108,24 +121,27 @@ def status_of(
     pods: Sequence[core.Pod],
     lookup: Lookup,
     now_ns: int,
-    custom: Mapping[str, int],
+    custom_replicas: Mapping[str, int],
 ) -> policy.PodDisruptionBudgetStatus:
     """Computes the budget's status from the pods that it selects.
 
-    custom: the replicas of the custom objects that control pods, by uid.
+    `custom_replicas` has the desired replicas of the custom objects that control pods, by their uid.
     """
     status = policy.PodDisruptionBudgetStatus(observedGeneration=budget.metadata.generation, currentHealthy=0)
     for pod in filter(is_protected, pods):
         since = budget.status.disruptedPods.get(pod.metadata.name)
         if since is not None and now_ns < ns_of(since) + DISRUPTED_NS:
             status.disruptedPods[pod.metadata.name].CopyFrom(since)
-        else:
-            status.currentHealthy += is_healthy(pod)
+        elif is_healthy(pod):
+            status.currentHealthy += 1
     try:
-        status.expectedPods, status.desiredHealthy = _expected_and_desired(budget, pods, lookup, custom)
+        status.expectedPods, status.desiredHealthy = _expected_and_desired(
+            budget, pods, lookup, custom_replicas
+        )
     except _Uncountable as error:
         status.disruptionsAllowed = 0
-        reason, message = _SYNC_FAILED, str(error)
+        reason = _SYNC_FAILED
+        message = str(error)
     else:
         status.disruptionsAllowed = max(0, status.currentHealthy - status.desiredHealthy)
         reason = "SufficientPods" if status.disruptionsAllowed else "InsufficientPods"
@@ -138,41 +154,44 @@ def status_of(
 def _condition(
     budget: policy.PodDisruptionBudget, status: str, reason: str, message: str, now_ns: int
 ) -> meta.Condition:
-    same = (
+    """Builds the condition DisruptionAllowed. Its lastTransitionTime changes only with its status."""
+    previous_times = (
         c.lastTransitionTime for c in budget.status.conditions if (c.type, c.status) == (_ALLOWED, status)
     )
     return meta.Condition(
         type=_ALLOWED,
         status=status,
         observedGeneration=budget.metadata.generation,
-        lastTransitionTime=next(same, time_from_ns(now_ns)),
+        lastTransitionTime=next(previous_times, time_from_ns(now_ns)),
         reason=reason,
         message=message,
     )
 
 
 def problem_of(status: policy.PodDisruptionBudgetStatus) -> str:
-    """Why the budget cannot be counted, "" if it can."""
+    """Returns why the budget's expected number of pods could not be determined, or "" if it could."""
     return next((each.message for each in status.conditions if each.reason == _SYNC_FAILED), "")
 
 
-def refusal(
+def why_eviction_refused(
     budget: policy.PodDisruptionBudget, status: policy.PodDisruptionBudgetStatus, pod: core.Pod
 ) -> str:
-    """Why a budget with this status keeps one of its pods, "" if the pod may be evicted."""
+    """Returns why a budget with this status forbids evicting one of its pods, or "" if it allows that."""
     healthy = is_healthy(pod) and pod.metadata.name not in status.disruptedPods
     if not is_protected(pod) or (not healthy and budget.spec.unhealthyPodEvictionPolicy == "AlwaysAllow"):
         return ""
     if problem := problem_of(status):
         return f"budget {budget.metadata.name} cannot be counted: {problem}"
-    if status.currentHealthy - healthy >= status.desiredHealthy:
+    healthy_after_eviction = status.currentHealthy - 1 if healthy else status.currentHealthy
+    if healthy_after_eviction >= status.desiredHealthy:
         return ""
-    needed = f"{status.desiredHealthy} healthy pod{'s' * (status.desiredHealthy != 1)}"
+    noun = "pod" if status.desiredHealthy == 1 else "pods"
+    needed = f"{status.desiredHealthy} healthy {noun}"
     return f"budget {budget.metadata.name} needs {needed} and has {status.currentHealthy}"
 
 
 def mark_disrupted(pod: core.Pod, reason: str, message: str, now_ns: int) -> None:
-    """Sets the condition DisruptionTarget, which tells the pod's owner that its end is not its own fault."""
+    """Sets the pod's condition DisruptionTarget, which shows that the cluster is terminating the pod."""
     found = next((each for each in pod.status.conditions if each.type == _DISRUPTION_TARGET), None)
     condition = found or pod.status.conditions.add(type=_DISRUPTION_TARGET)
     if condition.status != "True":

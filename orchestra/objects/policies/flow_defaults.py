@@ -1,4 +1,7 @@
-"""The FlowSchemas and priority levels that every cluster has.
+"""The default FlowSchemas and PriorityLevelConfigurations of API Priority and Fairness.
+
+A controller creates these objects in every cluster, validation protects the mandatory ones, and the masters'
+flow control uses them too.
 
 Source: k8s.io/apiserver/pkg/apis/flowcontrol/bootstrap.
 """
@@ -10,9 +13,9 @@ from orchestra.pb import flowcontrol
 
 EXEMPT: Final = "exempt"
 CATCH_ALL: Final = "catch-all"
-# The schemas and levels of these names always exist, with fixed specs. The others are suggestions.
+# The schemas and levels with these names always exist, and have fixed specs. Users may change the others.
 MANDATORY: Final = (EXEMPT, CATCH_ALL)
-# While this annotation is true, the masters own an object's spec.
+# While this annotation is "true", the controller resets the object's spec to the default.
 AUTO_UPDATE: Final = "apf.kubernetes.io/autoupdate-spec"
 
 Json = dict[str, Any]
@@ -28,30 +31,41 @@ def _level(name: str, **spec: Any) -> flowcontrol.PriorityLevelConfiguration:
 
 
 def _limited(
-    name: str, shares: int, lendable: int, queues: int = 0, hand: int = 6
+    name: str, shares: int, lendable_percent: int, queues: int = 0, hand_size: int = 6
 ) -> flowcontrol.PriorityLevelConfiguration:
-    queuing = {"queues": queues, "handSize": hand, "queueLengthLimit": 50}
+    """Builds a priority level of type Limited. Without queues, it rejects the requests above its limit."""
+    queuing = {"queues": queues, "handSize": hand_size, "queueLengthLimit": 50}
     response = {"type": "Queue", "queuing": queuing} if queues else {"type": "Reject"}
-    limited = {"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": response}
+    limited = {
+        "nominalConcurrencyShares": shares,
+        "lendablePercent": lendable_percent,
+        "limitResponse": response,
+    }
     return _level(name, type="Limited", limited=limited)
 
 
 def _resources(
-    group: str, *resources: str, verbs: Sequence[str] = ("*",), has_cluster: bool | None = True
+    group: str, *resources: str, verbs: Sequence[str] = ("*",), cluster_scope: bool | None = True
 ) -> Json:
+    """Builds a ResourcePolicyRule for all namespaces. A `cluster_scope` of None leaves that field unset."""
     return {
         "verbs": verbs,
         "apiGroups": [group],
         "resources": resources,
         "namespaces": ["*"],
-        "clusterScope": has_cluster,
+        "clusterScope": cluster_scope,
     }
 
 
 def _schema(
-    name: str, level: str, precedence: int, by: str, subjects: Sequence[Json], **rules: Sequence[Json]
+    name: str,
+    level: str,
+    precedence: int,
+    distinguisher: str,
+    subjects: Sequence[Json],
+    **rules: Sequence[Json],
 ) -> flowcontrol.FlowSchema:
-    """Without rules, a schema matches all requests of its subjects."""
+    """Builds a FlowSchema. Without `rules`, it matches all requests of its subjects."""
     rules = rules or {
         "resourceRules": [_resources("*", "*")],
         "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
@@ -59,7 +73,7 @@ def _schema(
     spec = {
         "priorityLevelConfiguration": {"name": level},
         "matchingPrecedence": precedence,
-        "distinguisherMethod": {"type": by} if by else None,
+        "distinguisherMethod": {"type": distinguisher} if distinguisher else None,
         "rules": [{"subjects": subjects, **rules}],
     }
     fields: Json = {"metadata": _metadata(name), "spec": spec}
@@ -113,7 +127,7 @@ SCHEMAS: Final = {
             100,
             "ByUser",
             [*_users(*_COMPONENTS), _SYSTEM_ACCOUNTS],
-            resourceRules=[_resources(*_LEASES, verbs=("get", "create", "update"), has_cluster=None)],
+            resourceRules=[_resources(*_LEASES, verbs=("get", "create", "update"), cluster_scope=None)],
         ),
         _schema(
             "system-node-high",
@@ -121,7 +135,7 @@ SCHEMAS: Final = {
             400,
             "ByUser",
             _groups("nodes"),
-            resourceRules=[_resources("", "nodes", "nodes/status"), _resources(*_LEASES, has_cluster=None)],
+            resourceRules=[_resources("", "nodes", "nodes/status"), _resources(*_LEASES, cluster_scope=None)],
         ),
         _schema("system-nodes", "system", 500, "ByUser", _groups("nodes")),
         *(_schema(name, "workload-high", 800, "ByNamespace", _users(name)) for name in _COMPONENTS),

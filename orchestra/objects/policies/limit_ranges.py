@@ -1,4 +1,7 @@
-"""Gives containers the defaults of LimitRanges, and checks pods and claims against their bounds.
+"""Applies the defaults of LimitRanges to pods, and checks pods and PersistentVolumeClaims against the limits.
+
+The admission plugin for LimitRanges calls this module, and so do the simulations that explain why a pod would
+be rejected.
 
 Source: Kubernetes, "Limit Ranges".
 """
@@ -10,21 +13,25 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.defaults import set_pod_defaults
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD, ObjectT, kind_of
 from orchestra.objects.pods.resources import pod_amounts, pod_limits
-from orchestra.objects.policies.amounts import Amounts, from_integers, parsed
+from orchestra.objects.policies.amounts import Amounts, from_integers, parse_amounts
 from orchestra.objects.quantity import NANO
 from orchestra.pb import core
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ObjectWithSpec
 
+# The kinds to which LimitRanges apply.
 LIMITED = (POD, PERSISTENT_VOLUME_CLAIM)
-# This annotation tells the reader of a pod where the values come from that its manifest does not have.
+# This annotation of a pod lists the defaults that LimitRanges have filled in.
 _ANNOTATION = "kubernetes.io/limit-ranger"
 _AMOUNTS = ("min", "max", "default", "defaultRequest", "maxLimitRequestRatio")
 
 
-def combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> int:
-    """How many pairs of a container and a bound or a default there are, which is the work on an object."""
+def count_combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> int:
+    """Estimates the work of applying the ranges to an object, so that the caller can limit it.
+
+    The estimate is the number of containers times the number of limits and defaults.
+    """
     items = (item for each in ranges for item in each.spec.limits)
     amounts = sum(1 + sum(len(getattr(item, field)) for field in _AMOUNTS) for item in items)
     is_pod = kind_of(obj) is POD
@@ -32,35 +39,43 @@ def combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> in
 
 
 def with_defaults(obj: ObjectT, ranges: Sequence[core.LimitRange]) -> ObjectT:
-    """Returns a pod with the default requests and limits filled in. Of several ranges, the first wins."""
+    """Returns a copy of a pod with the default requests and limits filled in. Other objects are unchanged.
+
+    If several ranges have a default for a resource, the first wins.
+    """
     if not ranges or not isinstance(obj, core.Pod):
         return obj
     pod = copy_of(obj)
-    notes = [
-        f"LimitRange {each.metadata.name} set {', '.join(filled)} for container {container.name}"
-        for each in ranges
-        for item in each.spec.limits
-        for container in (*pod.spec.initContainers, *pod.spec.containers)
-        if item.type == "Container" and (filled := _fill(container, item))
-    ]
+    notes = []
+    for each in ranges:
+        for item in each.spec.limits:
+            if item.type != "Container":
+                continue
+            for container in (*pod.spec.initContainers, *pod.spec.containers):
+                if filled := _fill_defaults(container, item):
+                    fields = ", ".join(filled)
+                    notes.append(
+                        f"LimitRange {each.metadata.name} set {fields} for container {container.name}"
+                    )
     if notes:
         pod.metadata.annotations[_ANNOTATION] = "; ".join(notes)
         set_pod_defaults(pod)
     return pod
 
 
-def _fill(container: core.Container, item: core.LimitRangeItem) -> list[str]:
+def _fill_defaults(container: core.Container, item: core.LimitRangeItem) -> list[str]:
+    """Sets the container's missing requests and limits, and returns their paths, such as `limits.cpu`."""
     filled = []
-    for which, defaults in (("requests", item.defaultRequest), ("limits", item.default)):
-        own = getattr(container.resources, which)
+    for section, defaults in (("requests", item.defaultRequest), ("limits", item.default)):
+        own = getattr(container.resources, section)
         for name in sorted(set(defaults) - set(own)):
             own[name].CopyFrom(defaults[name])
-            filled.append(f"{which}.{name}")
+            filled.append(f"{section}.{name}")
     return filled
 
 
 def violations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> list[str]:
-    """The bounds that a valid pod or claim breaks."""
+    """Returns a message for each limit that a pod or a claim violates. The object must be valid."""
     return [
         f"{problem} ({where}LimitRange {each.metadata.name})"
         for each in ranges
@@ -71,29 +86,33 @@ def violations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> list
 
 
 def _subjects(obj: "ObjectWithSpec", type_: str) -> Iterator[tuple[str, Amounts, Amounts]]:
-    """The parts of the object that a type of limit is about, with their requests and limits."""
+    """Yields (label for messages, requests, limits) for each part to which this type of limit applies."""
     if kind_of(obj) is not POD:
         if type_ == PERSISTENT_VOLUME_CLAIM.kind:
             # A claim has no limits, so its request serves as both.
-            yield "", parsed(obj.spec.resources.requests), parsed(obj.spec.resources.requests)
+            yield "", parse_amounts(obj.spec.resources.requests), parse_amounts(obj.spec.resources.requests)
     elif type_ == "Pod":
         yield "", from_integers(pod_amounts(obj.spec)), from_integers(pod_limits(obj.spec))
     elif type_ == "Container":
         for each in (*obj.spec.initContainers, *obj.spec.containers):
-            yield f"container {each.name}, ", parsed(each.resources.requests), parsed(each.resources.limits)
+            yield (
+                f"container {each.name}, ",
+                parse_amounts(each.resources.requests),
+                parse_amounts(each.resources.limits),
+            )
 
 
 def _problems(item: core.LimitRangeItem, requests: Amounts, limits: Amounts) -> Iterator[str]:
-    for name, least in parsed(item.min).items():
-        if name not in requests or requests[name] < least:
-            given = requests.get(name, "not set")
-            yield f"minimum {name} usage per {item.type} is {least}, but request is {given}"
+    for name, minimum in parse_amounts(item.min).items():
+        if name not in requests or requests[name] < minimum:
+            actual = requests.get(name, "not set")
+            yield f"minimum {name} usage per {item.type} is {minimum}, but request is {actual}"
     upper = "request" if item.type == PERSISTENT_VOLUME_CLAIM.kind else "limit"
-    for name, most in parsed(item.max).items():
-        if name not in limits or limits[name] > most:
-            given = limits.get(name, "not set")
-            yield f"maximum {name} usage per {item.type} is {most}, but {upper} is {given}"
-    for name, ratio in parsed(item.maxLimitRequestRatio).items():
+    for name, maximum in parse_amounts(item.max).items():
+        if name not in limits or limits[name] > maximum:
+            actual = limits.get(name, "not set")
+            yield f"maximum {name} usage per {item.type} is {maximum}, but {upper} is {actual}"
+    for name, ratio in parse_amounts(item.maxLimitRequestRatio).items():
         rule = f"{name} max limit to request ratio per {item.type} is {ratio.nanos / NANO:g}"
         request = requests.get(name)
         limit = limits.get(name)

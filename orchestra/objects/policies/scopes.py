@@ -1,4 +1,7 @@
-"""The scopes by which a ResourceQuota counts only some pods or claims."""
+"""The scopes of a ResourceQuota (spec.scopes and spec.scopeSelector), which restrict it to some objects.
+
+`quotas` uses them to decide which pods and PersistentVolumeClaims count, and validation to check a quota.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
@@ -9,11 +12,12 @@ from orchestra.objects.pods.qos import qos_class
 from orchestra.pb import core, storage
 
 
-class Scope(NamedTuple):
+class QuotaScope(NamedTuple):
     """One scope of a ResourceQuota: the kind that it applies to, and how an object is tested."""
 
     kind: Kind
-    # Tells whether an object is in the scope. With `has_names`, it returns the names of the object's classes.
+    # Returns whether an object is in the scope. If `has_names` is set, it instead returns the names of the
+    # object's classes (such as its PriorityClass), which a scopeSelector compares with its values.
     value: Callable[[Any], bool | set[str]]
     has_names: bool = False
 
@@ -23,7 +27,11 @@ def _crosses_namespaces(pod: core.Pod) -> bool:
 
 
 def _attributes_classes(claim: storage.PersistentVolumeClaim) -> set[str]:
-    """While a claim changes its class, it counts for the current, the wanted and an intermediate one."""
+    """Returns a claim's VolumeAttributesClasses, or {""} if it has none.
+
+    While a claim changes its class, it counts for the requested class, the current class, and the class to
+    which it is being modified.
+    """
     names = {
         claim.spec.volumeAttributesClassName,
         claim.status.currentVolumeAttributesClassName,
@@ -32,14 +40,14 @@ def _attributes_classes(claim: storage.PersistentVolumeClaim) -> set[str]:
     return names - {""} or {""}
 
 
-SCOPES: Final[Mapping[str, Scope]] = {
-    "BestEffort": Scope(POD, lambda pod: qos_class(pod.spec) == "BestEffort"),
-    "NotBestEffort": Scope(POD, lambda pod: qos_class(pod.spec) != "BestEffort"),
-    "Terminating": Scope(POD, lambda pod: pod.spec.HasField("activeDeadlineSeconds")),
-    "NotTerminating": Scope(POD, lambda pod: not pod.spec.HasField("activeDeadlineSeconds")),
-    "CrossNamespacePodAffinity": Scope(POD, _crosses_namespaces),
-    "PriorityClass": Scope(POD, lambda pod: {pod.spec.priorityClassName}, has_names=True),
-    "VolumeAttributesClass": Scope(PERSISTENT_VOLUME_CLAIM, _attributes_classes, has_names=True),
+SCOPES: Final[Mapping[str, QuotaScope]] = {
+    "BestEffort": QuotaScope(POD, lambda pod: qos_class(pod.spec) == "BestEffort"),
+    "NotBestEffort": QuotaScope(POD, lambda pod: qos_class(pod.spec) != "BestEffort"),
+    "Terminating": QuotaScope(POD, lambda pod: pod.spec.HasField("activeDeadlineSeconds")),
+    "NotTerminating": QuotaScope(POD, lambda pod: not pod.spec.HasField("activeDeadlineSeconds")),
+    "CrossNamespacePodAffinity": QuotaScope(POD, _crosses_namespaces),
+    "PriorityClass": QuotaScope(POD, lambda pod: {pod.spec.priorityClassName}, has_names=True),
+    "VolumeAttributesClass": QuotaScope(PERSISTENT_VOLUME_CLAIM, _attributes_classes, has_names=True),
 }
 
 

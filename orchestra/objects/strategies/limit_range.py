@@ -13,7 +13,7 @@ from itertools import pairwise
 
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.names import qualified_name
-from orchestra.objects.policies.amounts import parsed
+from orchestra.objects.policies.amounts import parse_amounts
 from orchestra.objects.printers.description import Description
 from orchestra.objects.quantity import NANO, ZERO
 from orchestra.objects.strategies.strategy import Strategy
@@ -120,7 +120,9 @@ def _validate_ordering(errors: FieldErrors, path: str, item: core.LimitRangeItem
     """Checks that min <= defaultRequest <= default <= max for each resource, and that the ratios fit."""
     from orchestra.objects.validation.pod.resources import may_overcommit
 
-    fields = {field: parsed(getattr(item, field)) for field in ("min", "defaultRequest", "default", "max")}
+    fields = {
+        field: parse_amounts(getattr(item, field)) for field in ("min", "defaultRequest", "default", "max")
+    }
     for name in sorted(set().union(*fields.values())):
         present = [(field, amounts[name]) for field, amounts in fields.items() if name in amounts]
         for (field, amount), (next_field, bound) in pairwise(present):
@@ -131,7 +133,7 @@ def _validate_ordering(errors: FieldErrors, path: str, item: core.LimitRangeItem
                 detail = f"must not be above {bound_field}, {bound}"
                 errors.invalid(f"{path}.{field}[{name}]", str(amount), detail)
     # `nanos` is a quantity in billionths, so NANO stands for 1.
-    for name, ratio in parsed(item.maxLimitRequestRatio).items():
+    for name, ratio in parse_amounts(item.maxLimitRequestRatio).items():
         if ratio.nanos < NANO:
             errors.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), "must be at least 1")
         elif (

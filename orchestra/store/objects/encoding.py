@@ -7,7 +7,8 @@ protobuf.js, keep only the last one and lose the name.)
 
 In stored and decoded objects, metadata.managedFields is "packed": compressed into a single entry that ends
 with the byte MARK (see `orchestra.objects.ownership.packing`). The bytes sent to clients have the managed
-fields expanded to Kubernetes' form. The re-exported function `public` expands them in a decoded object.
+fields expanded to Kubernetes' form. The re-exported function `with_expanded_fields` expands them in a decoded
+object.
 """
 
 from collections import OrderedDict
@@ -24,7 +25,7 @@ from orchestra.objects.kinds import (
     Kind,
     ObjectT,
 )
-from orchestra.objects.ownership.packing import MARK, expanded, public
+from orchestra.objects.ownership.packing import MARK, expanded, with_expanded_fields
 from orchestra.store.mvcc.model import KeyValue
 
 __all__ = [
@@ -33,7 +34,7 @@ __all__ = [
     "encode_for_client",
     "encode_for_storage",
     "name_only",
-    "public",
+    "with_expanded_fields",
     "with_revision",
 ]
 

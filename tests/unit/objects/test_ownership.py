@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from orchestra.base.memo import Memo
 from orchestra.objects.ownership import field_sets, packing
-from orchestra.objects.ownership.compression_dictionary import WORDS
-from orchestra.objects.ownership.entries import APPLY, UPDATE, Entries, Entry, Owner, from_messages
+from orchestra.objects.ownership.compression_dictionary import ZLIB_DICTIONARY
+from orchestra.objects.ownership.entries import APPLY, UPDATE, Entries, ManagedEntry, Owner, from_messages
 from orchestra.objects.ownership.field_sets import FieldSet
 from orchestra.pb import meta
 
@@ -54,10 +54,10 @@ def test_sets_are_sets_of_paths(left: frozenset[Path], right: frozenset[Path]) -
 @given(JSON)
 def test_a_clients_set_is_refused_or_can_be_stored_and_printed(data: Any) -> None:
     try:
-        fields = field_sets.parsed(json.dumps(data).encode())
+        fields = field_sets.parse_field_set(json.dumps(data).encode())
     except ValueError:
         return
-    assert field_sets.parsed(field_sets.compact(fields).encode()) == fields
+    assert field_sets.parse_field_set(field_sets.canonical_json(fields).encode()) == fields
     assert all(path[0] in ".[" for path in field_sets.paths(fields))
 
 
@@ -74,12 +74,12 @@ def test_a_clients_set_is_refused_or_can_be_stored_and_printed(data: Any) -> Non
 )
 def test_malformed_sets(text: bytes) -> None:
     with pytest.raises(ValueError):
-        field_sets.parsed(text)
+        field_sets.parse_field_set(text)
 
 
 def test_keys_are_spelt_in_one_way() -> None:
     written = {'k:{ "protocol": "TCP", "port": 80 }': {".": {}}}
-    assert field_sets.parsed(json.dumps(written).encode()) == {'k:{"port":80,"protocol":"TCP"}': {}}
+    assert field_sets.parse_field_set(json.dumps(written).encode()) == {'k:{"port":80,"protocol":"TCP"}': {}}
 
 
 @given(PATHS, PATHS, st.integers(-(2**40), 2**40))
@@ -87,8 +87,8 @@ def test_a_pack_expands_to_its_entries(
     applied: frozenset[Path], written: frozenset[Path], seconds: int
 ) -> None:
     entries = {
-        Owner("b", UPDATE, "v1", "status"): Entry("v1", tree(written), seconds),
-        Owner("ä", APPLY, "", ""): Entry("v2", tree(applied), 7),
+        Owner("b", UPDATE, "v1", "status"): ManagedEntry("v1", tree(written), seconds),
+        Owner("ä", APPLY, "", ""): ManagedEntry("v2", tree(applied), 7),
     }
     pack = packing.packed(entries)
     assert plain(packing.unpacked(pack)) == entries
@@ -100,7 +100,7 @@ def test_a_pack_expands_to_its_entries(
 @given(st.integers(0, 200), st.binary(max_size=4), st.integers(0, 4))
 def test_a_damaged_pack_leaves_its_object_readable(at: int, noise: bytes, lost: int) -> None:
     pack = packing.packed(
-        {Owner("a", APPLY, "", ""): Entry("v1", field_sets.named("spec.x", "spec.replicas"), 7)}
+        {Owner("a", APPLY, "", ""): ManagedEntry("v1", field_sets.from_paths("spec.x", "spec.replicas"), 7)}
     )
     at %= len(pack)
     damaged = pack[:at] + noise + pack[at + lost :]
@@ -109,7 +109,7 @@ def test_a_damaged_pack_leaves_its_object_readable(at: int, noise: bytes, lost: 
 
 
 def test_the_vocabulary_of_stored_packs_has_not_changed() -> None:
-    assert hashlib.sha256(WORDS).hexdigest()[:16] == "1b21a5237a3414ae"
+    assert hashlib.sha256(ZLIB_DICTIONARY).hexdigest()[:16] == "1b21a5237a3414ae"
 
 
 def test_a_memo_stays_within_its_bound() -> None:

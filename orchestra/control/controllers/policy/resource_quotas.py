@@ -32,7 +32,7 @@ class _KindUsage:
 
     cache: Informer
     # The running sum of the usage.
-    tally: quotas.Tally
+    tally: quotas.UsageTally
     # The names of the objects that the initial count has not reached yet, as an ordered set.
     uncounted: dict[str, None]
     # The objects that have changed since they were counted, by name: the counted state and the newest state.
@@ -86,7 +86,7 @@ class QuotasReconciler:
         obj = latest(old, new)
         namespace, name = key_of(obj)
         namespace_quotas = self._quotas.list(namespace)
-        if namespace_quotas and (old is None or new is None or quotas.may_differ(old, new)):
+        if namespace_quotas and (old is None or new is None or quotas.usage_may_differ(old, new)):
             for key in map(key_of, namespace_quotas):
                 usage = self._usages.get(key, {}).get(kind_of(obj))
                 if usage and name not in usage.uncounted:
@@ -115,7 +115,7 @@ class QuotasReconciler:
             usage = usages.get(kind)
             if usage is None or usage.cache is not cache:
                 usage = usages[kind] = _KindUsage(
-                    cache, quotas.Tally(quota, kind), dict.fromkeys(cache.names(key[0]))
+                    cache, quotas.UsageTally(quota, kind), dict.fromkeys(cache.names(key[0]))
                 )
             async for name in iterate_time_sliced(list(usage.uncounted)):
                 del usage.uncounted[name]
@@ -125,7 +125,7 @@ class QuotasReconciler:
             used |= await run_time_sliced(usage.tally.used_at(now_ns))
             expiries_ns.append(usage.tally.next_ns())
             object_count += usage.tally.size
-        updated = quotas.with_use(quota, used)
+        updated = quotas.with_usage(quota, used)
         if updated.status != quota.status:
             await self._context.objects.update(updated, subresource="status")
         next_ns = min(filter(None, expiries_ns), default=None)

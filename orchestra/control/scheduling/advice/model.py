@@ -89,7 +89,7 @@ class SimulatedCluster:
             self.budgets[budget.metadata.namespace].append(budget)
         self._selections = PolicySelections(snapshot.policies)
         # The simulated `status.used` of each of the snapshot's quotas, in the same order.
-        self._quota_usage = [amounts.parsed(quota.status.used) for quota in snapshot.quotas]
+        self._quota_usage = [amounts.parse_amounts(quota.status.used) for quota in snapshot.quotas]
         self._undo = ExitStack()
         # A lower bound for the priorities of all placed pods. A pod at or below it cannot preempt.
         self.lowest_priority = USER_PRIORITY_MAX
@@ -144,8 +144,8 @@ class SimulatedCluster:
         found = limit_ranges.violations(pod, ranges) if ranges else []
         for quota, used in zip(self.snapshot.quotas, self._quota_usage, strict=True):
             if quota.metadata.namespace == namespace:
-                more = quotas.growth(quota, pod, old, 0)
-                found.append(quotas.excess(quota, defaultdict(lambda: ZERO, used), more))
+                more = quotas.usage_increase(quota, pod, old, 0)
+                found.append(quotas.why_exceeded(quota, defaultdict(lambda: ZERO, used), more))
         return next(filter(None, found), "")
 
     def set_pod(self, uid: str, pod: core.Pod | None, node: str = "") -> None:
@@ -198,5 +198,5 @@ def _quota_usage_after(
     """Returns the usage of a quota with a pod added (sign 1) or removed (sign -1)."""
     if pod is None or pod.metadata.namespace != quota.metadata.namespace:
         return used
-    of_pod = quotas.growth(quota, pod, None, 0)
+    of_pod = quotas.usage_increase(quota, pod, None, 0)
     return used | {name: used.get(name, ZERO) + (a if sign > 0 else -a) for name, a in of_pod.items()}

@@ -23,7 +23,7 @@ from orchestra.control.scheduling.algorithm import preemption
 from orchestra.control.scheduling.model.pod_shape import SCHEDULER_NAME, PodShape
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored_hash
-from orchestra.objects.policies.budgets import selected
+from orchestra.objects.policies.budgets import selected_pods
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core
 
@@ -87,7 +87,7 @@ def preempt(
             if each.spec.priority >= priority or mirrored_hash(each) or each.metadata.uid in spared:
                 continue
             if placed := model.view.placed_shape(each.metadata.uid):
-                budgets = [it for it in model.budgets[each.metadata.namespace] if selected(it, [each])]
+                budgets = [it for it in model.budgets[each.metadata.namespace] if selected_pods(it, [each])]
                 found.append(
                     preemption.make_occupant(each, placed, budgets, is_bound=bool(each.spec.nodeName))
                 )

@@ -57,7 +57,7 @@ def make_occupant(
     counting = [
         budget
         for budget in selecting
-        if budgets.is_healthy(pod) or budgets.refusal(budget, budget.status, pod)
+        if budgets.is_healthy(pod) or budgets.why_eviction_refused(budget, budget.status, pod)
     ]
     return Occupant(pod, shape, not is_bound or pod.metadata.HasField("deletionTimestamp"), counting)
 

@@ -32,7 +32,7 @@ from orchestra.control.scheduling.plugins.spreading import (
 from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, Kind, name_of
 from orchestra.objects.nodes.reboots import UNDER_WAY, reboot_of
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.policies.budgets import selected
+from orchestra.objects.policies.budgets import selected_pods
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads.replacements import Workload
@@ -132,7 +132,7 @@ def _movable_pods(
         return []
     if not workload.can_spare_one:
         return []
-    kept = {pod.metadata.uid for budget in exhausted_budgets for pod in selected(budget, workload.pods)}
+    kept = {pod.metadata.uid for budget in exhausted_budgets for pod in selected_pods(budget, workload.pods)}
     return [pod for pod in workload.pods if pod.metadata.uid not in kept and not _must_stay(pod)]
 
 

@@ -53,7 +53,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Plugin, Request
 from orchestra.store.objects.authors import Author
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleLike
@@ -119,7 +119,7 @@ class AuditedObject(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         if _audits_objects(self._gate, self._store, request.kind):
-            manifest = await request.run_pure_step(lambda: to_manifest(public(request.obj)))
+            manifest = await request.run_pure_step(lambda: to_manifest(with_expanded_fields(request.obj)))
             CALLER.get().add_audit_field("requestObject", manifest)
 
 
@@ -295,8 +295,8 @@ def _changes_only_ownership(new: ApiObject, old: ApiObject | None) -> bool:
     for obj in (new, old):
         for field in ("finalizers", "ownerReferences", "managedFields"):
             obj.metadata.ClearField(field)
-    # `public` converts the objects from their stored form to the form that the API serves.
-    return bool(public(new) == public(old))
+    # `with_expanded_fields` converts the objects from their stored form to the form that the API serves.
+    return bool(with_expanded_fields(new) == with_expanded_fields(old))
 
 
 class TrustBundleAttest(_CallerPlugin):

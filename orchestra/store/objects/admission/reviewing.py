@@ -30,7 +30,7 @@ from orchestra.objects.kinds import NAMESPACE, Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
-from orchestra.objects.ownership.packing import public, set_pack
+from orchestra.objects.ownership.packing import set_pack, with_expanded_fields
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
 from orchestra.store.objects.admission.attributes import CONNECT, Attributes, Convert, Json, ObjectType
@@ -172,8 +172,11 @@ class WriteReview:
         else:
             # As in Kubernetes, no manager owns the fields that a webhook sets, unless the webhook also
             # patches metadata.managedFields.
-            if not request.subresource and metadata.managedFields != public(shown).metadata.managedFields:
-                request.packed_managed_fields = recording.pack_given(
+            if (
+                not request.subresource
+                and metadata.managedFields != with_expanded_fields(shown).metadata.managedFields
+            ):
+                request.packed_managed_fields = recording.pack_from_webhook(
                     metadata, request.packed_managed_fields or b""
                 )
             request.obj = obj

@@ -181,7 +181,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
                 wanted.content = rules.with_status_of(wanted.content, old.content)
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
-        recording.settle(self.obj, old, self.packed_managed_fields or b"")
+        recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)
 

@@ -1,8 +1,9 @@
 """Builds the write requests for custom objects: chooses their version, and computes their managed fields.
 
 The verbs in `verbs/` call `CustomWriter` for every kind that is not built in. `write_options.view` and `form`
-are the `CustomVersion` of the CustomResourceDefinition (CRD) in which a request is made. A `Scope` is the
-context in which managed fields are recorded: the field manager, the version, the subresource and the time.
+are the `CustomVersion` of the CustomResourceDefinition (CRD) in which a request is made. A `WriteScope` is
+the context in which managed fields are recorded: the field manager, the version, the subresource and the
+time.
 
 Each field manager's entry is in the version that the manager used. Updating the entries may therefore need
 the conversion webhook, which is why it happens here and not in the synchronous steps of the write chain.
@@ -21,7 +22,7 @@ from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.layouts import Layout
-from orchestra.objects.ownership.scopes import CustomForm, Scope
+from orchestra.objects.ownership.scopes import CustomVersionForm, WriteScope
 from orchestra.store.objects.admission.contract import run_pure, weight_of
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.operations import CustomCreate, CustomUpdate
@@ -87,7 +88,7 @@ class CustomWriter:
         self,
         kind: Kind[Any],
         stored: Any,
-        make: Callable[[Scope, WriteOptions, Any], tuple[Any | None, bytes | None]],
+        make: Callable[[WriteScope, WriteOptions, Any], tuple[Any | None, bytes | None]],
         subresource: str,
         dry_run: bool,
         write_options: WriteOptions,
@@ -139,7 +140,7 @@ class CustomWriter:
         new = request.obj
         old = request.old
         scope = self._managers.scope(request.kind, request.subresource, request.write_options)
-        pack = partial(recording.pack_after, new=new, old=old)
+        pack = partial(recording.pack_after_write, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
             # If the webhook fails, fall back to comparing the fields of other versions by their paths alone.
             with suppress(InternalError):
@@ -147,7 +148,9 @@ class CustomWriter:
                 return
         request.packed_managed_fields = await request.run_pure_step(partial(pack, scope))
 
-    async def run_with_conversions(self, scope: Scope, is_long: bool, step: Callable[[Scope], T]) -> T:
+    async def run_with_conversions(
+        self, scope: WriteScope, is_long: bool, step: Callable[[WriteScope], T]
+    ) -> T:
         """Runs a synchronous step that may convert objects through its scope.
 
         The step cannot await the webhook. So it is aborted at each conversion that is not cached yet, and is
@@ -178,7 +181,7 @@ class _ConversionNeeded(Exception):
     """Aborts a step that needs a conversion. The arguments are the cache key, the version and the object."""
 
 
-class _CachedConversions(CustomForm):
+class _CachedConversions(CustomVersionForm):
     """Wraps a version, so that `from_stored` returns a cached conversion or raises `_ConversionNeeded`."""
 
     def __init__(

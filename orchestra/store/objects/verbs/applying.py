@@ -4,7 +4,8 @@
 but runs on the master; Orchestra's gRPC API calls it. `server_apply` is Kubernetes' server-side apply, whose
 merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
 
-`write_options.view` is the API version of the request. A `Scope` is the context in which managed fields are
+`write_options.view` is the API version of the request. A `WriteScope` is the context in which managed fields
+are
 recorded: the field manager, the API version, the subresource and the time.
 """
 
@@ -19,9 +20,9 @@ from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
-from orchestra.objects.ownership.applies import configuration
+from orchestra.objects.ownership.applies import validate_configuration
 from orchestra.objects.ownership.scales import SCALE
-from orchestra.objects.ownership.scopes import Scope
+from orchestra.objects.ownership.scopes import WriteScope
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, exceeds_size, json_size
 from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
@@ -129,11 +130,11 @@ class ApplyingWriter(Writer):
             if not kind.is_built_in:
                 json_size(body, PATCH_BYTES_MAX)
                 # Called only for its check: it raises if the body is too large.
-            return configuration(SCALE if subresource == "scale" else scope.form, body)
+            return validate_configuration(SCALE if subresource == "scale" else scope.form, body)
 
         config = await self._run_pure(kind, write_options, size, parse_manifest)
 
-        def merge(scope: Scope, write_options: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
+        def merge(scope: WriteScope, write_options: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
             new, packed_managed_fields = _merge_manifest(scope, old, config, force, write_options.view)
             _check_name_and_namespace(kind, new, namespace, name)
             return new, packed_managed_fields
@@ -192,11 +193,11 @@ class ApplyingWriter(Writer):
 
 
 def _merge_manifest(
-    scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
+    scope: WriteScope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
 ) -> tuple[ApiObject, bytes]:
     """Merges the manifest `config` into `old`. Returns the new object and its packed managed fields."""
     if scope.subresource != "scale":
-        new, packed_managed_fields = recording.applied(scope, old, config, force=force)
+        new, packed_managed_fields = recording.apply_to_object(scope, old, config, force=force)
         if view is not None:
             view.check_applied(new, config, scope.subresource)
         if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and sets_zero_replicas(config):
@@ -206,7 +207,7 @@ def _merge_manifest(
         return new, packed_managed_fields
     # Only an apply of a whole object can create one.
     assert old is not None
-    scale, packed_managed_fields = recording.applied_to_scale(
+    scale, packed_managed_fields = recording.apply_to_scale(
         scope, old, scaling.scale_of(old, view), config, force=force
     )
     new = scaling.with_scale(old, scale, None, view)

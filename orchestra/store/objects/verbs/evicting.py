@@ -101,7 +101,7 @@ class Evictor:
         )
         reservations = NO_RESERVATIONS
         for budget in found:
-            if budgets.selected(budget, [pod]):
+            if budgets.selected_pods(budget, [pod]):
                 reservations += await self._charge_budget(budget, pod)
         return ReservationSet(
             reservations.acquired,
@@ -180,7 +180,7 @@ async def custom_replicas(
 def _check_budget(
     budget: policy.PodDisruptionBudget, status: policy.PodDisruptionBudgetStatus, pod: core.Pod
 ) -> None:
-    if why := budgets.refusal(budget, status, pod):
+    if why := budgets.why_eviction_refused(budget, status, pod):
         raise TooManyRequests(
             f"{_REFUSED}: {why}",
             kind=POD_DISRUPTION_BUDGET.resource,

@@ -33,7 +33,7 @@ from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
-from orchestra.objects.ownership.recording import with_visible_reset
+from orchestra.objects.ownership.recording import with_explicit_reset
 from orchestra.objects.patches import (
     json_patch,
     load_patch,
@@ -47,7 +47,7 @@ from orchestra.objects.patches.strategic import is_directive
 from orchestra.objects.strategies.secret import fold_string_data
 from orchestra.objects.workloads.templates import forget_copied_requests
 from orchestra.pb import core
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.scaling import check_scalable, scale_of, with_scale
 
@@ -172,7 +172,7 @@ def _apply_patch(
     else:
         raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
     if isinstance(body, dict):
-        body = dict(with_visible_reset(body))
+        body = dict(with_explicit_reset(body))
         stated = body.pop("apiVersion", None), body.pop("kind", None)
         _check_type(old, stated, type_, patch_type, write_options)
     elif write_options.strict and patch_type == "merge":
@@ -238,7 +238,7 @@ def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions)
     It has managedFields only for a JSON patch, which can read them.
     """
     if patch_type == "json":
-        return (served_json if write_options.strict else to_json)(public(old))
+        return (served_json if write_options.strict else to_json)(with_expanded_fields(old))
     shown = to_json(old, fill_required=False)
     shown.get("metadata", {}).pop("managedFields", None)
     return shown

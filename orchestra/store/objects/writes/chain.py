@@ -45,7 +45,7 @@ from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import packing, recording
-from orchestra.objects.ownership.scopes import Scope
+from orchestra.objects.ownership.scopes import WriteScope
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
@@ -117,15 +117,15 @@ class FieldManagers:
         elif request.packed_managed_fields is None and isinstance(request, _CHANGES_MANAGED_FIELDS):
             if request.subresource == "status" and not write_options.manager:
                 # A fast path for the most common write: a status update by one of Orchestra's controllers.
-                request.packed_managed_fields = recording.pack_kept_by_own_status(request.old)
+                request.packed_managed_fields = recording.pack_kept_by_internal_status_write(request.old)
                 if request.packed_managed_fields is not None:
                     return
             scope = self.scope(request.kind, request.subresource, write_options)
-            request.packed_managed_fields = recording.pack_after(scope, request.obj, request.old)
+            request.packed_managed_fields = recording.pack_after_write(scope, request.obj, request.old)
 
-    def scope(self, kind: Kind, subresource: str, write_options: WriteOptions) -> Scope:
+    def scope(self, kind: Kind, subresource: str, write_options: WriteOptions) -> WriteScope:
         """Returns the context for recording a write: its field manager, API version, subresource and time."""
-        return Scope(
+        return WriteScope(
             write_options.manager,
             write_options.view or self.form_in_version(kind, kind.api_version) or Resource(kind),
             subresource,

@@ -117,7 +117,7 @@ class CreateWrite(WriteRequest[ObjectT_co]):
         self.obj = lifecycle.prepare_create(
             self.obj, now_ns=now_ns, uid=self.uid, name_suffix=self.name_suffix
         )
-        recording.settle(self.obj, None, self.packed_managed_fields or b"")
+        recording.attach_pack(self.obj, None, self.packed_managed_fields or b"")
         return True
 
     def violations(self) -> list[Violation]:
@@ -158,7 +158,7 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
         self.obj = lifecycle.prepare_update(wanted, old, subresource=subresource, now_ns=now_ns)
         if subresource and self.write_options.strict:
             strict.write_metadata(self.obj, wanted.metadata, subresource)
-        recording.settle(self.obj, old, self.packed_managed_fields or b"")
+        recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return bool(self.obj != old)
 
@@ -190,7 +190,7 @@ class PhaseChangeWrite(UpdateWrite[ObjectT_co]):
             return super().prepare(now_ns)
         strategy_of(self.kind).prepare_status_update(self.obj, self.old)
         if self.packed_managed_fields != packing.pack_of(self.old.metadata):
-            recording.settle(self.obj, self.old, self.packed_managed_fields or b"")
+            recording.attach_pack(self.obj, self.old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return True
 

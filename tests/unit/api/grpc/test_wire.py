@@ -15,7 +15,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 
 
 def pod(name: str, text: str = "") -> core.Pod:
@@ -60,7 +60,7 @@ async def test_watch_response() -> None:
     made = wire.watch_response([wire.watch_event(POD, event) for event in events], 9, True)
     expected = api.WatchResponse(resource_version="9", initial_events_end=True)
     for event in events:
-        expected.events.add(type=event.type, object=wrap(public(event.obj)))
+        expected.events.add(type=event.type, object=wrap(with_expanded_fields(event.obj)))
     assert api.WatchResponse.FromString(made) == expected
     assert [event.type for event in expected.events] == [1, 2, 3]
     assert api.WatchResponse.FromString(wire.watch_response([], None, False)) == api.WatchResponse()

@@ -19,7 +19,7 @@ from orchestra.base.errors import forbidden
 from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA
 from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.policies import limit_ranges, quotas
-from orchestra.objects.policies.amounts import parsed
+from orchestra.objects.policies.amounts import parse_amounts
 from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Request, run_pure_for_kind
 from orchestra.store.objects.admission.lookups import LookupPlugin
@@ -64,7 +64,7 @@ class LimitRanger(LookupPlugin[ObjectWithSpec]):
 
 def _is_long(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitRange]) -> bool:
     """Returns whether applying the ranges needs a thread. Raises: Forbidden above COMBINATIONS_MAX."""
-    count = limit_ranges.combinations(request.obj, ranges)
+    count = limit_ranges.count_combinations(request.obj, ranges)
     if count > COMBINATIONS_MAX and request.old is None:
         _forbid(
             request,
@@ -99,7 +99,7 @@ class Quotas:
             return kind.namespaced and kind is not EVENT
         return (
             request.subresource in _USAGE_SUBRESOURCES
-            and kind in quotas.MEASURED
+            and kind in quotas.USAGE_FUNCTIONS
             and not request.removes
             and request.obj.spec != request.existing.spec
         )
@@ -134,14 +134,14 @@ class Quotas:
         kind = request.kind
         new = request.obj
         old = request.old
-        if kind is POD and (old is None or not quotas.unspecified(quota, old)):
-            _forbid(request, quotas.unspecified(quota, new))
+        if kind is POD and (old is None or not quotas.why_unspecified(quota, old)):
+            _forbid(request, quotas.why_unspecified(quota, new))
         now_ns = self._clock.wall_ns()
-        growth = quotas.growth(quota, new, old, now_ns)
+        growth = quotas.usage_increase(quota, new, old, now_ns)
         if not growth:
             return None
-        used = parsed(quota.status.used)
-        if not growth.keys() <= used.keys() or quotas.excess(quota, used, growth):
+        used = parse_amounts(quota.status.used)
+        if not growth.keys() <= used.keys() or quotas.why_exceeded(quota, used, growth):
             # Count the objects before refusing. The quota controller may not have computed the usage yet, or
             # not since the last deletion.
             existing, _ = await self._lister.current(Filter(kind, request.namespace))
@@ -150,9 +150,9 @@ class Quotas:
                 # instead.
                 existing = [each for each in existing if each.metadata.name != new.metadata.name]
             used |= quotas.total(quota, kind, existing, now_ns)
-            _forbid(request, quotas.excess(quota, used, growth))
+            _forbid(request, quotas.why_exceeded(quota, used, growth))
         return rewrite_reservation(
-            quotas.with_use(quota, used | {name: used[name] + growth[name] for name in growth})
+            quotas.with_usage(quota, used | {name: used[name] + growth[name] for name in growth})
         )
 
 

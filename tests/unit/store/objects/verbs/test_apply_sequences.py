@@ -17,7 +17,7 @@ from orchestra.objects.kinds import BY_NAME, Kind
 from orchestra.objects.patches import merge_patch
 from orchestra.pb import autoscaling
 from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 
 CODES = {"BadRequest": 400, "NotFound": 404, "Conflict": 409, "Invalid": 422}
 IDENTITY = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp", "generation", "managedFields")
@@ -70,7 +70,7 @@ async def write(objects: ObjectStore, kind: Kind, place: tuple[str, str], step: 
         await objects.update_scale(kind, decoded(autoscaling.Scale, whole), write_options=how)
         return 200
     if op == "update":
-        whole = merge_patch(to_json(public(await objects.get(kind, *place))), body)
+        whole = merge_patch(to_json(with_expanded_fields(await objects.get(kind, *place))), body)
     await objects.update(decoded(kind.message, whole), write_options=how)
     return 200
 

@@ -9,7 +9,7 @@ from orchestra.objects.kinds import POD, Kind
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.lists.lister import CHUNK_KEYS
 from tests.contract.apis.steps import EVERY_KIND, place
 from tests.unit.store.samples import node, pod, sample
@@ -51,7 +51,7 @@ async def test_an_event_has_the_previous_state_and_its_encoded_object(
         modified, deselected = (await _next(watch)).events
     assert (modified.previous, modified.obj) == (created, changed)
     for event in (modified, deselected):
-        assert kind.message.FromString(event.encoded()) == public(event.obj)
+        assert kind.message.FromString(event.encoded()) == with_expanded_fields(event.obj)
 
 
 async def test_a_field_selector_follows_the_field(objects: ObjectStore) -> None:

@@ -15,7 +15,7 @@ from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 
 SECOND = 1_000_000_000
 CONTAINER = {"name": "web", "image": "nginx", "ports": [{"containerPort": 80}]}
@@ -48,7 +48,7 @@ async def apply(objects: ObjectStore, manager: str, body: dict[str, Any], **more
 
 
 def managers(obj: Any) -> list[str]:
-    return [entry.manager for entry in public(obj).metadata.managedFields]
+    return [entry.manager for entry in with_expanded_fields(obj).metadata.managedFields]
 
 
 async def test_a_controller_takes_what_it_changes_and_keeps_what_it_adds(objects: ObjectStore) -> None:
@@ -97,7 +97,10 @@ async def test_times_and_order_follow_changes_only(objects: ObjectStore, clock: 
     async def later(manager: str, **data: str) -> list[tuple[str, int]]:
         clock.advance(1)
         obj = await apply(objects, manager, manifest("Secret", stringData=data))
-        return [(entry.manager, entry.time.seconds - start) for entry in public(obj).metadata.managedFields]
+        return [
+            (entry.manager, entry.time.seconds - start)
+            for entry in with_expanded_fields(obj).metadata.managedFields
+        ]
 
     start = clock.wall_ns() // SECOND
     await later("b", x="1")
@@ -132,8 +135,10 @@ async def test_every_read_sends_kubernetes_form(objects: ObjectStore) -> None:
         (event,) = (await anext(watch)).events
     (listed,) = (await objects.list_encoded(CONFIG_MAP, "default")).items
     for data in (event.encoded(), listed, await objects.get_encoded(CONFIG_MAP, "default", "a")):
-        assert core.ConfigMap.FromString(data) == public(made)
-    assert json.loads(public(made).metadata.managedFields[0].fieldsV1.Raw) == {"f:data": {"f:x": {}}}
+        assert core.ConfigMap.FromString(data) == with_expanded_fields(made)
+    assert json.loads(with_expanded_fields(made).metadata.managedFields[0].fieldsV1.Raw) == {
+        "f:data": {"f:x": {}}
+    }
 
 
 async def test_an_unknown_field_of_metadata_does_not_hide_the_entries(objects: ObjectStore) -> None:

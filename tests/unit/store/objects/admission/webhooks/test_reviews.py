@@ -18,7 +18,7 @@ from orchestra.pb import core, meta
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.objects import ObjectStore, WriteOptions, authors
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.encoding import with_expanded_fields
 from tests.unit.api.rest.asking import Exchange
 from tests.unit.objects.custom import samples as custom
 from tests.unit.store import samples
@@ -128,7 +128,7 @@ async def test_a_sidecar_gets_defaults_and_a_token_and_no_manager(objects, serve
     )
     assert len(made.spec.volumes) == 1
     assert not made.metadata.annotations
-    (entry,) = public(made).metadata.managedFields
+    (entry,) = with_expanded_fields(made).metadata.managedFields
     assert (entry.manager, b"side" in entry.fieldsV1.Raw) == ("me", False)
 
 
