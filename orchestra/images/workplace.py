@@ -1,4 +1,8 @@
-"""The files of a build: scratch space that is removed when it ends, and a cache for later builds."""
+"""The working files of a build: a scratch folder that is removed afterwards, and a cache for later builds.
+
+Image builds (`images/building`) use it, and so does `orchestra/hosts` for the software that it downloads and
+packs. The cache has one subfolder for each kind of entry, and evicts the least recently used entries.
+"""
 
 import contextlib
 import itertools
@@ -14,7 +18,7 @@ from orchestra.images.oci.digests import digest_of
 
 
 class Workplace:
-    """The scratch folder and the cache of one build. `say` tells the user of slow steps and of risks."""
+    """The scratch folder and the cache of one build. `report` shows the user progress and warnings."""
 
     def __init__(self, cache: Path, scratch: Path, say: Callable[[str], None]) -> None:
         self._cache = cache
@@ -34,17 +38,18 @@ class Workplace:
         return path
 
     def keep(self, made: Path, cached: Path, count_max: int) -> None:
-        """Moves a file or a folder into the cache, and removes the least recently used of its kind."""
+        """Moves a file or a folder to its `cache_path`, and keeps at most `count_max` of its kind."""
         cached.parent.mkdir(exist_ok=True)
         try:
             made.rename(cached)
         except OSError:
-            # Another build may have been first.
+            # A concurrent build may have stored the same entry first.
             if not cached.exists():
                 raise
         kept = list(cached.parent.iterdir())
         if len(kept) > count_max:
-            # Another build may remove the same, or have it open, which keeps it in place on Windows.
+            # Entries are evicted by moving them to the scratch folder. A concurrent build may evict the same
+            # entry, or have it open, which prevents the move on Windows.
             with contextlib.suppress(FileNotFoundError, PermissionError):
                 for old in sorted(kept, key=os.path.getmtime)[:-count_max]:
                     old.rename(self.new_path())
@@ -59,7 +64,7 @@ class Workplace:
 
 @contextlib.contextmanager
 def workplace(say: Callable[[str], None], cache: Path | None = None) -> Iterator[Workplace]:
-    """Opens a Workplace for the block.
+    """Opens a BuildWorkspace for the block. The default cache is the user's cache folder.
 
     Its scratch folder is in the cache and not in /tmp, which is often kept in memory.
 

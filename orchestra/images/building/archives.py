@@ -1,4 +1,7 @@
-"""Reads and writes images as files: OCI layouts, in folders or archives, and the output of `docker save`."""
+"""Reads and writes images as files: OCI layouts, in folders or archives, and the output of `docker save`.
+
+The command line imports and exports images with it, and `dockerfiles.py` reads a builder's result.
+"""
 
 import asyncio
 import gzip
@@ -32,8 +35,10 @@ from orchestra.images.workplace import Workplace
 
 _ENTRIES_MAX: Final = 20_000
 _HEADER_BYTES_MAX: Final = 1 << 13
+# The annotations with which an OCI layout names its images.
 _NAME: Final = "io.containerd.image.name"
 _REF: Final = "org.opencontainers.image.ref.name"
+# The media type of a compressed layer, by its first three bytes.
 _LAYER_TYPES: Final = {
     b"\x1f\x8b\x08": media_types.OCI_LAYER_GZIP,
     b"\x28\xb5\x2f": media_types.OCI_LAYER_ZSTD,
@@ -73,7 +78,7 @@ async def read_archive(path: Path, place: Workplace) -> list[Named]:
         else:
             raise FormatError("it has no index.json or manifest.json; use `docker save`, not `docker export`")
         if not found:
-            raise FormatError("it lists none")
+            raise FormatError("it lists no image")
     except FormatError as error:
         raise BuildError(f"cannot read images from {path}: {error}") from None
     return found
@@ -114,7 +119,10 @@ def _unpack(path: Path, place: Workplace) -> dict[str, Path]:
                 if each.issym() or each.islnk():
                     start = posixpath.dirname(name) if each.issym() else ""
                     links[name] = posixpath.normpath(posixpath.join(start, each.linkname))
-                elif each.isreg() and (contents := archive.extractfile(each)):
+                elif each.isreg():
+                    contents = archive.extractfile(each)
+                    if not contents:
+                        continue
                     place.check_room(each.size)
                     files[name] = place.new_path()
                     with files[name].open("wb") as copy:
@@ -154,14 +162,17 @@ async def _of_layout(files: dict[str, Path]) -> list[Named]:
     async def manifest(wanted: Descriptor) -> bytes | None:
         if _blob_name(wanted) not in files:
             return None
-        if digest_of(data := _document(files, _blob_name(wanted)), wanted.digest) != wanted.digest:
+        data = _document(files, _blob_name(wanted))
+        if digest_of(data, wanted.digest) != wanted.digest:
             raise FormatError(f"a manifest does not match its digest {wanted.digest}")
         return data
 
     index = parse_manifest(_document(files, "index.json"))
+    if not isinstance(index, Index):
+        return []
     found = []
-    for each in index.manifests if isinstance(index, Index) else ():
-        # Some tools put a whole name there, and others only a tag.
+    for each in index.manifests:
+        # Some tools put a whole reference into this annotation, and others only a tag.
         ref = each.annotations.get(_REF, "")
         name = each.annotations.get(_NAME) or (ref if ":" in ref or "/" in ref else "")
         if (image := await collect(each, manifest, lambda blob: files.get(_blob_name(blob)))) is None:
@@ -171,6 +182,8 @@ async def _of_layout(files: dict[str, Path]) -> list[Named]:
 
 
 def _of_docker(files: dict[str, Path]) -> list[Named]:
+    """Reads the images of an archive in the format of `docker save`, which has a manifest.json."""
+
     @cache
     def layer(path: Path) -> Blob:
         with path.open("rb") as file:
@@ -178,6 +191,7 @@ def _of_docker(files: dict[str, Path]) -> list[Named]:
         media_type = _LAYER_TYPES.get(header_of(path)[:3], media_types.OCI_LAYER)
         return Blob(Descriptor(media_type, digest, path.stat().st_size), path)
 
+    # The file is a JSON list. It is wrapped, because `load_object` accepts only objects.
     listed = load_object(
         b'{"images":%s}' % _document(files, "manifest.json"), "manifest.json", MANIFEST_BYTES_MAX
     )
@@ -220,7 +234,9 @@ async def write_archive(images: Sequence[Named], file: IO[bytes]) -> None:
         for name, data in documents.items():
             _add(archive, name, data)
         for blob in index.all_blobs():
-            _add(archive, _blob_name(blob.descriptor), contents := await blob.get())
+            contents = await blob.get()
+            _add(archive, _blob_name(blob.descriptor), contents)
+            # A file that was fetched only for this archive is deleted at once, to save disk space.
             if callable(blob.contents) and isinstance(contents, Path):
                 contents.unlink()
 

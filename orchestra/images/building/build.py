@@ -1,4 +1,13 @@
-"""Makes an image of a folder, a wheel or a program, for the kinds of nodes that a cluster has."""
+"""Builds an image from a folder, a wheel or a program, for the kinds of nodes that a cluster has.
+
+`orchestra push` calls this, and so does `orchestra up` for a watched folder. A folder with a Dockerfile goes
+to an external builder (`dockerfiles.py`). Any other source is packed into /app without a container engine,
+and its Python requirements are installed into /app/.packages.
+
+Without a base image, the result runs on top of the node's own files, and so depends on the node's Python and
+C library. A `NodeTarget` (a kind of node) is a platform with those two versions. One variant of the image is
+built for each kind. If the variants differ, they are joined in an index, from which each node picks its own.
+"""
 
 import asyncio
 import posixpath
@@ -38,11 +47,12 @@ _PACKAGES: Final = "app/.packages"
 # The platform of an image that runs anywhere. Its config has to name an architecture, but nodes choose by the
 # index only.
 _ANYWHERE: Final = Platform("linux", "unknown")
+# The annotation of an index whose platforms were chosen by the cluster's nodes, and not by the user.
 _FOR_NODES: Final = {labels.BUILT_FOR: labels.NODES}
 
 
 class Recipe(NamedTuple):
-    """The description of an image to build. What is left empty is detected."""
+    """The description of an image to build. Fields that are left empty are detected automatically."""
 
     source: Path
     command: Sequence[str] = ()
@@ -52,9 +62,11 @@ class Recipe(NamedTuple):
     # The version of Python on the nodes, such as "3.12".
     python: str = ""
     base: Image | None = None
+    # Whether `base` comes from the masters' built-in registry, whose labels are trusted.
     base_is_from_masters: bool = False
-    # The program that builds the folder's Dockerfile, or NO_BUILDER to leave that file alone.
+    # The program that builds the folder's Dockerfile: "" for any, or NO_BUILDER to ignore that file.
     builder: str = ""
+    # Fetches the cluster's nodes. It is called only if the image depends on them.
     find_cluster: FindCluster = no_cluster
 
 
@@ -70,23 +82,24 @@ class Report(NamedTuple):
 
     image: Image
     command: Sequence[str]
-    # The kinds of nodes that it is for; none if it runs on any.
+    # The kinds of nodes that the image was built for. Empty if it runs on any node.
     targets: Sequence[Target]
-    # What it has besides the program, in words; "" if that is the recipe's base, or the node's files.
+    # A phrase for what the image contains besides the program. "" if that is just the recipe's base image, or
+    # the node's files.
     made_with: str = ""
-    # These name the nodes that cannot run it.
+    # The warnings about nodes that cannot run the image.
     warnings: Sequence[str] = ()
 
 
 class _Contents(NamedTuple):
-    """What the images for all kinds of nodes share."""
+    """The parts of an image that are the same for all kinds of nodes."""
 
     layers: Sequence[Layer]
-    # It is empty if only the base or the installed wheel can tell.
+    # Empty if the command has to come from the base image or from the installed wheel.
     command: Sequence[str]
     # The file that pip is to install.
     requirements: Path | None
-    # What the command needs, if it is a binary.
+    # The platform and the C library that the command needs, if it is a native binary.
     binary: Target | None
 
 
@@ -96,9 +109,9 @@ class _Variant(NamedTuple):
     image: Image
     command: Sequence[str]
     built_for: Target
-    # The least that it needs of a node; None if it runs on any.
+    # The minimum that a node must have to run it; None if it runs on any node.
     needs: Target | None
-    # Whether its packages need that very version of the node's Python.
+    # Whether its packages need exactly the Python version that it was built for.
     binds_python: bool
 
 
@@ -119,12 +132,13 @@ async def build_and_check(recipe: Recipe, place: Workplace) -> Report:
     binary = contents.binary
     is_script = not (contents.binary or contents.requirements or recipe.base)
     cluster = Cluster() if is_script else await recipe.find_cluster()
-    # A command that names its Python does not run with the node's python3.
+    # A command such as `python3.12 app.py` sets the version, whichever the node's python3 is.
     named = re.fullmatch(r"(?:.*/)?python(3\.\d+)", "".join(contents.command[:1]))
     python = recipe.python or (named[1] if named else "")
     variants = await _variants(recipe._replace(python=python), contents, cluster, place)
     is_for_nodes = not (recipe.platforms or binary)
     image = _joined(variants, _FOR_NODES if is_for_nodes else {})
+    # The requirements that the index does not declare, but that deserve a warning.
     also = binary if recipe.base is None else None
     if recipe.python and not named and any(each.binds_python for each in variants):
         also = Target(_ANYWHERE, recipe.python)
@@ -132,15 +146,20 @@ async def build_and_check(recipe: Recipe, place: Workplace) -> Report:
     lacking = [each for each in cluster.nodes if each.target.python == NO_PYTHON]
     if lacking and contents.requirements and not (recipe.base or python or warnings):
         warnings.append(f"warning: there is no python3 on {names_of(lacking)}: install it, or use --base")
-    guessed = {"platform": is_for_nodes and image.images, "python": not python and variants[0].binds_python}
-    if not cluster.nodes and (flags := [f"--{name}" for name, is_guessed in guessed.items() if is_guessed]):
+    # The flags whose values were guessed from this machine, if no nodes are known.
+    flags = []
+    if is_for_nodes and image.images:
+        flags.append("--platform")
+    if not python and variants[0].binds_python:
+        flags.append("--python")
+    if flags and not cluster.nodes:
         place.say(f"{cluster.why_none}, so this machine stands in for them: see {' and '.join(flags)}")
     targets = list(dict.fromkeys(each.built_for for each in variants)) if image.images else []
     return Report(image, variants[0].command, targets, "", warnings)
 
 
 def _dockerfile(recipe: Recipe, place: Workplace) -> Path | None:
-    """Returns the Dockerfile to build, if there is one and the recipe describes no other image."""
+    """Returns the Dockerfile to build, or None if there is none or an option conflicts with it."""
     file = dockerfile_in(recipe.source) if recipe.builder != NO_BUILDER else None
     flags = {"--base": recipe.base, "--python": recipe.python, "--include": recipe.included}
     other = next((name for name, value in {**flags, "a command": recipe.command}.items() if value), "")
@@ -167,22 +186,23 @@ async def _of_dockerfile(file: Path, recipe: Recipe, place: Workplace) -> Report
 
 
 async def _shared(recipe: Recipe, place: Workplace) -> _Contents:
+    """Packs the source's files into layers, and inspects the program that the command starts."""
     began = time.time_ns()
     entries, command, requirements = await asyncio.to_thread(_contents, recipe, place)
-    # The program, and the script that it may run.
+    # The paths in the image of the program, and of the script that it may run.
     named = [posixpath.normpath(posixpath.join(f"/{_APP}", word))[1:] for word in command[:2]]
     program = next((Path(each.source) for each in entries if each.name in named[:1]), None)
     binary = None
-    if program and program.is_file() and (needed := programs.platform_of_program(program)):
+    needed = programs.platform_of_program(program) if program and program.is_file() else None
+    if program and needed:
         if others := [each for each in recipe.platforms if needed not in each.runs()]:
             raise BuildError(f"{program} is built for {needed}, and does not run on {others[0]}")
         binary = Target(needed, libc=programs.libc_of_program(program))
     for each in entries:
-        is_named = each.name in named and stat.S_ISREG(each.status.st_mode)
-        if is_named and (
-            flaw := programs.flaw_of_script(Path(each.source), is_started=each.name == named[0])
-        ):
-            place.say(f"warning: {each.source} {flaw}")
+        if each.name in named and stat.S_ISREG(each.status.st_mode):
+            flaw = programs.flaw_of_script(Path(each.source), is_started=each.name == named[0])
+            if flaw:
+                place.say(f"warning: {each.source} {flaw}")
     layers = await asyncio.gather(*(layer_of(each, place, began) for each in split(entries)))
     return _Contents(layers, command, requirements, binary)
 
@@ -190,7 +210,10 @@ async def _shared(recipe: Recipe, place: Workplace) -> _Contents:
 async def _variants(
     recipe: Recipe, contents: _Contents, cluster: Cluster, place: Workplace
 ) -> list[_Variant]:
-    """Builds for each kind of node. A kind that the user has not named may fail, unless all do."""
+    """Builds a variant for each kind of node.
+
+    A kind that cannot be built is only reported, unless the user has named the platforms, or all kinds fail.
+    """
     platforms = platforms_for(cluster.nodes, recipe.platforms)
     if contents.binary and not recipe.platforms:
         own = contents.binary.platform
@@ -211,8 +234,9 @@ async def _variants(
                 raise
             failures.append(str(error))
     if not variants:
-        whom = f"the image can be built for no node ({names_of(cluster.nodes)}):\n" * bool(cluster.nodes)
-        raise BuildError(whom + "\n".join(failures))
+        if cluster.nodes:
+            failures.insert(0, f"the image can be built for no node ({names_of(cluster.nodes)}):")
+        raise BuildError("\n".join(failures))
     for failure in failures:
         place.say(failure)
     bound = {each.built_for.platform for each in variants if each.binds_python}
@@ -228,7 +252,7 @@ async def _variants(
 
 
 def _target_on(base: Mapping[str, Any], kind: Target, recipe: Recipe, contents: _Contents) -> Target:
-    """Returns what the packages are installed for: the node's programs, or else those of its base."""
+    """Returns the target to install packages for: that of the base image, or of the node if there is none."""
     if not contents.requirements:
         return Target(kind.platform)
     settings = member(base, "config", dict)
@@ -246,6 +270,7 @@ async def _variant(
     layers: list[Layer],
     place: Workplace,
 ) -> _Variant:
+    """Builds the image for one target. `base` and `layers` are the config and the layers of its base."""
     settings = member(base, "config", dict)
     command = contents.command
     variables = _variables_of(settings)
@@ -262,8 +287,10 @@ async def _variant(
             built_for = known._replace(libc=compiled.libc)
             binds_python = compiled.binds_python
             if compiled.names:
-                # Who names a version may run the program with another Python than the node's python3.
-                needs = built_for._replace(python=known.python * (binds_python and not recipe.python))
+                # A user who names a version may run the program with another Python than the node's python3,
+                # so that version is not required of the node.
+                needed_python = known.python if binds_python and not recipe.python else ""
+                needs = built_for._replace(python=needed_python)
         elif compiled.binds_python and not target.python:
             place.say(
                 f"compiled for Python {known.python}: {', '.join(compiled.names)}; "
@@ -283,9 +310,10 @@ async def _variant(
 
 
 def _joined(variants: Sequence[_Variant], annotations: Mapping[str, str]) -> Image:
-    """Returns one image that runs anywhere, or an index in which each node finds its own.
+    """Returns one image that runs anywhere, or an index in which each node finds its variant.
 
-    An image that needs less than it was built for is listed again at the end, for the nodes that join later.
+    A variant that needs less than it was built for is listed again at the end with its minimum needs, for
+    other kinds of nodes that join later.
     """
     if len({each.image.data for each in variants}) == 1 and not variants[0].needs:
         return variants[0].image.listed_for(None)
@@ -323,7 +351,7 @@ def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[s
 
 
 class _NoBase(BuildError):
-    """The base has no image for one kind of node."""
+    """The base image has no variant for one kind of node."""
 
 
 async def _base(recipe: Recipe, kind: Target) -> tuple[dict[str, Any], list[Layer]]:
@@ -351,11 +379,16 @@ async def _base(recipe: Recipe, kind: Target) -> tuple[dict[str, Any], list[Laye
 
 
 def _stands_on_node(settings: Mapping[str, Any]) -> bool:
+    """Returns whether an image runs on top of the node's own files. `settings` is its config's `config`."""
     return string_map(settings, "Labels").get(labels.BASE) == labels.NODE
 
 
 def _variables_of(settings: Mapping[str, Any]) -> dict[str, str]:
-    return dict(each.partition("=")[::2] for each in members(settings, "Env", str))
+    variables = {}
+    for assignment in members(settings, "Env", str):
+        name, _, value = assignment.partition("=")
+        variables[name] = value
+    return variables
 
 
 def _command_of(settings: Mapping[str, Any]) -> list[str]:
@@ -375,7 +408,9 @@ def _config(
     layers: Sequence[Layer],
     needs: Target | None,
 ) -> bytes:
-    platform, noted = (needs.platform, needs.needs()) if needs else (_ANYWHERE, {})
+    """Returns the encoded config of an image. `inherited` has the run settings of its base."""
+    platform = needs.platform if needs else _ANYWHERE
+    noted = needs.needs() if needs else {}
     settings = {
         **inherited,
         # Otherwise Python's output reaches `orchestra logs` only when a buffer is full.
@@ -384,6 +419,6 @@ def _config(
     }
     if command:
         settings |= {"Entrypoint": None, "Cmd": list(command), "WorkingDir": f"/{_APP}"}
-    named = {key: part for key, part in platform._asdict().items() if part}
+    platform_fields = {key: part for key, part in platform._asdict().items() if part}
     rootfs = {"type": "layers", "diff_ids": [each.diff_id for each in layers]}
-    return encoded({**named, "config": settings, "rootfs": rootfs})
+    return encoded({**platform_fields, "config": settings, "rootfs": rootfs})

@@ -1,6 +1,7 @@
-"""Has docker, podman or buildah build a folder's Dockerfile, and reads the result.
+"""Builds a folder's Dockerfile with docker, podman or buildah, and reads the resulting image.
 
-Each platform is built by itself, because Docker's classic image store holds no image for several.
+`build.py` calls this for `orchestra push`. Each platform is built separately, because Docker's classic image
+store cannot hold a multi-platform image.
 """
 
 import asyncio
@@ -22,7 +23,7 @@ from orchestra.images.oci.platforms import Platform, platform_of
 from orchestra.images.oci.targets import Target
 from orchestra.images.workplace import Workplace
 
-# For each builder, in the order of choice: a command that succeeds only if it can work.
+# For each builder, in the order of preference: a subcommand that succeeds only if the builder works.
 _PROBES: Final = {"docker": "version", "podman": "info", "buildah": "info"}
 _PROBE_S: Final = 30
 _STOP_S: Final = 5
@@ -58,7 +59,7 @@ async def find_builder(dockerfile: Path, wanted: str = "") -> Builder:
                 elif name != "docker":
                     return Builder(name, path)
                 elif any("Podman Engine" in line for line in lines[:3]):
-                    # The package podman-docker gives podman that name.
+                    # The package podman-docker installs podman under the name docker.
                     return Builder("podman", path)
                 else:
                     return Builder(name, path, not await _run([path, "buildx", "version"], lines.append))
@@ -67,8 +68,9 @@ async def find_builder(dockerfile: Path, wanted: str = "") -> Builder:
         except OSError as error:
             troubles.append(f"{name} is installed, but does not start: {error.strerror}")
     names = wanted or "docker, podman or buildah"
+    action = "install or start" if troubles else "install"
     sentence = (
-        f"to build {dockerfile}, install {'or start ' * bool(troubles)}{names}, "
+        f"to build {dockerfile}, {action} {names}, "
         "or add --builder=none to send the folder without reading that file"
     )
     raise BuildError("\n".join([sentence, *troubles]))
@@ -84,7 +86,8 @@ class DockerfileBuild:
         self._folder = self._dockerfile.parent
         self._ignore = self._ignore_file()
         self._options = self._file_options()
-        # Without a Dockerfile these stay behind by themselves, and users may have come to rely on that.
+        # A build without a Dockerfile leaves out .env files automatically. Users may rely on that, so warn
+        # them that this build does not.
         seen = sorted(
             name
             for name in os.listdir(self._folder)
@@ -97,23 +100,29 @@ class DockerfileBuild:
             )
 
     def _ignore_file(self) -> DockerIgnore | None:
-        """Reads the file that the builder prefers, or else the one that another builder would read."""
-        kinds = [".dockerignore", ".containerignore"][:: 1 if self._builder.name == "docker" else -1]
+        """Reads the ignore file that the builder prefers, or else an ignore file of another builder."""
+        kinds = [".dockerignore", ".containerignore"]
+        if self._builder.name != "docker":
+            kinds.reverse()
         files = (self._folder / f"{start}{kind}" for start in (self._dockerfile.name, "") for kind in kinds)
         return next((DockerIgnore(each) for each in files if os.path.lexists(each)), None)
 
     def _file_options(self) -> list[str]:
-        """Returns the options that name the Dockerfile and the ignore file, or plain copies of them.
+        """Returns the options that name the Dockerfile and the ignore file, or copies of them in plain UTF-8.
 
-        Builders pass over the patterns of a file in UTF-16 in silence, and some over those after a mark.
+        Builders silently skip the patterns of a file in UTF-16, and some skip those after a byte order mark.
         """
         file = self._dockerfile
         ignore = self._ignore
         is_docker = self._builder.name == "docker"
         is_missed = False
         if is_docker and ignore:
-            read = [".dockerignore", *[f"{file.name}.dockerignore"] * self._builder.has_buildx]
+            read = [".dockerignore"]
+            if self._builder.has_buildx:
+                read.append(f"{file.name}.dockerignore")
             data = ignore.file.read_bytes()
+            # Docker misses a file of another name. It misreads one with NUL bytes (UTF-16), Ctrl-Z, a lone
+            # carriage return, or a byte order mark in the middle.
             is_missed = ignore.file.name not in read or bool(
                 re.search(rb"\0|\x1a|\r(?!\n)|\n\xef\xbb\xbf", data)
             )
@@ -122,7 +131,7 @@ class DockerfileBuild:
                     f"docker without buildx would pass over {ignore.file}: "
                     "save it as .dockerignore in UTF-8, or install buildx"
                 )
-        # Docker from a snap cannot read the cache, so it gets copies only where it needs them.
+        # Docker from a snap cannot read our cache folder, so copies are made only when they are needed.
         if is_missed or not is_plain(file):
             file = write_lines(self._place.new_path() / file.name, lines_of(file))
         if not ignore or (is_docker and file == self._dockerfile):
@@ -130,7 +139,9 @@ class DockerfileBuild:
         # BuildKit looks for this name beside the Dockerfile.
         beside = file.with_name(f"{file.name}.dockerignore") if is_docker else self._place.new_path()
         write_lines(beside, ignore.patterns)
-        return [f"--file={file}", *[f"--ignorefile={beside}"] * (not is_docker)]
+        if is_docker:
+            return [f"--file={file}"]
+        return [f"--file={file}", f"--ignorefile={beside}"]
 
     async def image_for(self, platform: Platform) -> Image:
         """Builds the image for one platform, and shows what the builder prints. Raises: OrchestraError."""
@@ -151,16 +162,20 @@ class DockerfileBuild:
         key = digest_of(os.fsencode(self._folder)).partition(":")[2][:12]
         tag = f"localhost/orchestra-push:{key}-{str(platform).replace('/', '-')}"
         build, save = commands_of(builder, tag, archive)
-        say(f"{builder.name} builds {self._dockerfile} for {platform}{', without its cache' * bool(more)}")
+        cache_note = ", without its cache" if more else ""
+        say(f"{builder.name} builds {self._dockerfile} for {platform}{cache_note}")
         if code := await _run(
             [*build, f"--platform={platform}", *more, *self._options, str(self._folder)], say
         ):
-            is_foreign = platform.architecture != platform_of(cpu_architecture()).architecture
-            raise BuildError(
+            message = (
                 f"{builder.name} cannot build {self._dockerfile} for {platform} (exit code {code}): see above"
-                + "\nRUN for another processor needs an emulator, such as the package qemu-user-static; "
-                "--platform chooses what to build for" * is_foreign
             )
+            if platform.architecture != platform_of(cpu_architecture()).architecture:
+                message += (
+                    "\nRUN for another processor needs an emulator, such as the package qemu-user-static; "
+                    "--platform chooses what to build for"
+                )
+            raise BuildError(message)
         lines: list[str] = []
         if await _run(save, lines.append, archive if builder.name == "docker" else None):
             raise BuildError("\n".join([f"{builder.name} cannot save the image {tag}:", *lines[-20:]]))
@@ -176,7 +191,7 @@ def commands_of(builder: Builder, tag: str, archive: Path) -> tuple[list[str], l
     """
     path = builder.path
     if builder.name == "docker":
-        # Without --load, a builder in a container keeps the result to itself.
+        # Without --load, a builder that runs in a container does not export the result to Docker.
         build = ["buildx", "build", "--load", "--progress=plain"] if builder.has_buildx else ["build"]
         return [path, *build, f"--tag={tag}"], [path, "save", tag]
     # The OCI format would drop SHELL, and so run later steps with another shell.
@@ -187,7 +202,7 @@ def commands_of(builder: Builder, tag: str, archive: Path) -> tuple[list[str], l
 
 
 async def _run(words: Sequence[str], say: Callable[[str], None], output: Path | None = None) -> int:
-    """Runs a program, passes on its lines, and returns its exit code. Cancelling ends the program.
+    """Runs a program, reports each line of its output, and returns its exit code. Cancelling stops it.
 
     With `output`, its standard output goes to that file.
     """
@@ -198,16 +213,20 @@ async def _run(words: Sequence[str], say: Callable[[str], None], output: Path | 
             stdin=asyncio.subprocess.DEVNULL,
             stdout=file if output else pipe,
             stderr=pipe if output else asyncio.subprocess.STDOUT,
-            # Attestations have the time of the build, and would make an index of a single image.
+            # Attestations contain the time of the build, and would turn a single image into an index.
             env={"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **os.environ},
         )
     stream = process.stdout or process.stderr
     rest = b""
     try:
-        while stream and (data := await stream.read(_LINE_BYTES_MAX)):
+        while stream:
+            data = await stream.read(_LINE_BYTES_MAX)
+            if not data:
+                break
             *lines, rest = (rest + data).split(b"\n")
             if len(rest) > _LINE_BYTES_MAX:
-                lines, rest = [*lines, rest], b""
+                lines.append(rest)
+                rest = b""
             for line in lines:
                 say(line.decode(errors="replace").rstrip())
         if rest:

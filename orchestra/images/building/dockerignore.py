@@ -1,4 +1,6 @@
-"""The patterns of a .dockerignore, which resemble git's but follow other rules.
+"""Parses and matches the patterns of a .dockerignore, which resemble git's but follow other rules.
+
+`folders.py` uses it to choose the files of an image, and `dockerfiles.py` to pass them to a builder.
 
 Source: Docker's manual, "Build context"; Go's filepath.Match; the behaviour of moby/patternmatcher.
 """
@@ -12,8 +14,10 @@ from typing import Final
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.text_files import lines_of
 
+# One character of a character class, and one character or range such as a-z.
 _MEMBER: Final = r"(\\.|[^\\\]-])"
 _RANGE: Final = re.compile(rf"{_MEMBER}(?:-{_MEMBER})?")
+# One element of a pattern: `**`, a character class, an escaped character, or any other character.
 _TOKEN: Final = re.compile(rf"\*\*/?|\[\^?(?:{_RANGE.pattern})+\]|\\.|.")
 
 
@@ -22,11 +26,13 @@ class DockerIgnore:
 
     def __init__(self, file: Path) -> None:
         self.file = file
-        # In their shortest form, which every builder reads alike. An exception begins with `!`.
+        # The normalized patterns, which every builder reads alike. An exception begins with `!`.
         self.patterns: list[str] = []
+        # The regular expression of each pattern, and whether a match means that the path is ignored.
         self._rules: list[tuple[re.Pattern[str], bool]] = []
-        for number, line in enumerate(lines_of(file), 1):
-            if line.startswith("#") or not (line := line.strip()):
+        for number, raw_line in enumerate(lines_of(file), 1):
+            line = raw_line.strip()
+            if raw_line.startswith("#") or not line:
                 continue
             is_exception = line.startswith("!")
             path = line.removeprefix("!").strip().replace(os.sep, "/")
@@ -37,8 +43,11 @@ class DockerIgnore:
                 self._rules.append((_compiled(path, is_exception=is_exception), not is_exception))
             except (ValueError, re.error) as error:
                 raise BuildError(f"{file}: line {number}: {line!r:.100} is no pattern: {error}") from None
-            self.patterns.append("!" * is_exception + "./" * path.startswith(("#", "!", " ")) + path)
-        # Unlike git, Docker makes exceptions inside of an ignored folder.
+            # "./" keeps a builder from reading the first character as syntax, or from stripping it.
+            if path.startswith(("#", "!", " ")):
+                path = f"./{path}"
+            self.patterns.append(f"!{path}" if is_exception else path)
+        # Whether an exception can match inside an ignored folder, which Docker allows and git does not.
         self.looks_inside = any(re.match(r"!.*(/|\*\*)", each) for each in self.patterns)
 
     def ignores(self, path: str) -> bool:
@@ -47,13 +56,14 @@ class DockerIgnore:
 
 
 def _compiled(pattern: str, *, is_exception: bool) -> re.Pattern[str]:
-    """Returns the expression for the paths that a pattern matches, and for all below them."""
+    """Returns the regular expression for the paths that a pattern matches, and for all paths below them."""
     parts = []
     for found in _TOKEN.finditer(pattern):
         token = found[0]
         rest = pattern[found.end() :]
         if token.startswith("**"):
-            # To Docker, `a/**.key` is `a/**/.key`. Whoever ignores that means more, and gets more.
+            # Docker reads `a/**.key` as `a/**/.key`. A user who ignores that pattern surely means `a/b.key`
+            # too, so here it matches more. An exception keeps Docker's narrow meaning.
             is_suffix = not found.start() and not re.search(r"[][*?\\]", rest)
             is_any = not rest or (token == "**" and (is_suffix or not is_exception))
             parts.append(".*" if is_any else "(?:.*/)?")

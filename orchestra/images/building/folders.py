@@ -1,4 +1,7 @@
-"""Chooses the files of a folder that go into an image, following .dockerignore or .gitignore."""
+"""Chooses the files of a folder that go into an image, for `orchestra push` without a Dockerfile.
+
+It follows .dockerignore and its variants. Unless there is a .dockerignore, it follows .gitignore files too.
+"""
 
 import os
 import posixpath
@@ -19,7 +22,7 @@ UNASKED: Final = re.compile(
     r"\.(git|hg|svn|env|envrc|DS_Store|(mypy|ruff|pytest)_cache)|\.env\..*|__pycache__|Thumbs\.db"
     r"|.*~|\..*\.sw[a-px]|\.#.*|#.*#|4913|.*___jb_(tmp|old)___"
 )
-# What Docker or Podman leaves out by one of these files stays behind too.
+# The files that one of these ignore files excludes for Docker or Podman are excluded here too.
 _DOCKER_IGNORES: Final = (".dockerignore", "Dockerfile.dockerignore", ".containerignore")
 # The patterns of one .gitignore. It returns whether a path is ignored, or None if no pattern matches.
 _Rules = Callable[[str], bool | None]
@@ -40,7 +43,8 @@ def entries_of(
 ) -> list[Entry]:
     """Returns the files, links and folders in `folder` that go into the image below `target`, sorted.
 
-    `included` lists paths in the folder that no ignore rule leaves out.
+    `included` lists paths in the folder that no ignore rule leaves out. With `ignores` false, no rule
+    applies.
 
     Raises: BuildError, OSError.
     """
@@ -52,18 +56,25 @@ def entries_of(
     dockers = [DockerIgnore(folder / name) for name in present]
     as_git = ignores and ".dockerignore" not in present
     found = []
-    # The last item, `forced`, says whether everything below the folder is ignored. If it is None, the rules
-    # decide.
+    # The folders to visit, each as (path prefix, .gitignore rules from the innermost outwards, forced).
+    # `forced` is True if everything below the folder is ignored, and False if the folder was explicitly
+    # included. If it is None, the rules decide.
     waiting: list[tuple[str, list[_Rules], bool | None]] = [("", [], None)]
     while waiting:
         prefix, rules, forced = waiting.pop()
-        if as_git and os.path.lexists(file := folder / prefix / ".gitignore"):
-            rules = [_rules(file, prefix), *rules]
+        gitignore = folder / prefix / ".gitignore"
+        if as_git and os.path.lexists(gitignore):
+            rules = [_rules(gitignore, prefix), *rules]
         for each in list(os.scandir(folder / prefix)):
             path = prefix + each.name
             is_folder = each.is_dir(follow_symlinks=False)
-            verdict = False if path in wanted else True if ignores and _is_unasked(each) else forced
-            if verdict is None and _is_ignored(rules, path + "/" * is_folder):
+            # True means ignored, False included, and None that Docker's ignore files decide.
+            verdict = forced
+            if path in wanted:
+                verdict = False
+            elif ignores and _is_unasked(each):
+                verdict = True
+            if verdict is None and _is_ignored(rules, f"{path}/" if is_folder else path):
                 verdict = True
             against = [docker for docker in dockers if verdict is None and docker.ignores(path)]
             ignored = verdict or bool(against)
@@ -72,6 +83,7 @@ def entries_of(
             if is_folder and not verdict and all(docker.looks_inside for docker in against):
                 waiting.append((f"{path}/", rules, verdict))
             elif is_folder and any(other.startswith(f"{path}/") for other in wanted):
+                # The folder is ignored, but an explicitly included path lies below it.
                 waiting.append((f"{path}/", rules, True))
         if len(found) > FILES_MAX:
             raise BuildError(f"{folder} has more than {FILES_MAX} files: leave some out in .dockerignore")
@@ -86,6 +98,7 @@ def executable(name: str, source: Path) -> Entry:
 
 
 def _is_unasked(entry: os.DirEntry[str]) -> bool:
+    """Returns whether a file or a folder is left out without any rule. Virtual environments are, too."""
     marks = ("pyvenv.cfg", "conda-meta") if entry.is_dir(follow_symlinks=False) else ()
     return bool(UNASKED.fullmatch(entry.name)) or any(
         os.path.exists(f"{entry.path}/{each}") for each in marks

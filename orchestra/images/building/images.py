@@ -1,4 +1,8 @@
-"""Represents an image while it is built or copied: its manifests, and where to get each of its blobs."""
+"""Represents an image while it is built or copied: its manifests, and where to get each of its blobs.
+
+An `ImageTree` is either one manifest or an index of further trees. Builds and archives produce it, and
+`transfers.py` uploads it to a registry.
+"""
 
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -22,12 +26,12 @@ from orchestra.images.oci.targets import Target
 
 _DEPTH_MAX: Final = 4
 # The bytes of a blob, its file, or a function that makes or fetches the file. The function is called only if
-# the receiver lacks the blob.
+# the blob is needed, for example because the target registry lacks it.
 Contents = bytes | Path | Callable[[], Awaitable[Path]]
 
 
 class BuildError(OrchestraError):
-    """No image can be made of what the user has named."""
+    """An image cannot be built from the user's input."""
 
 
 class Blob(NamedTuple):
@@ -42,11 +46,14 @@ class Blob(NamedTuple):
 
 
 class Image(NamedTuple):
-    """A manifest with its blobs, the config first, or an index with its images."""
+    """A manifest with its blobs, or an index with its images."""
 
     descriptor: Descriptor
+    # The exact bytes of the manifest or the index.
     data: bytes
+    # For a manifest: its config, followed by its layers.
     blobs: Sequence[Blob] = ()
+    # For an index: the images that it lists.
     images: Sequence["Image"] = ()
 
     def all_images(self) -> list["Image"]:
@@ -59,12 +66,16 @@ class Image(NamedTuple):
         return list(found.values())
 
     def listed_for(self, target: Target | None) -> "Image":
-        """Returns the image as an entry of an index, which says what it needs of a node."""
-        platform, needs = (target.platform, target.needs()) if target else (None, {})
+        """Returns the image with a descriptor that names the platform, Python and C library of `target`."""
+        platform = target.platform if target else None
+        needs = target.needs() if target else {}
         return self._replace(descriptor=self.descriptor._replace(platform=platform, annotations=needs))
 
     def chosen(self, node: Target) -> "Image":
-        """Returns the image of an index that a node takes, or else this one. Raises: FormatError."""
+        """Returns the image of this index that a node would run; a manifest returns itself.
+
+        Raises: FormatError.
+        """
         if not self.images:
             return self
         entry = Index("", tuple(each.descriptor for each in self.images)).choose(node.kernel, node)
@@ -115,7 +126,7 @@ async def collect(
     manifest: Callable[[Descriptor], Awaitable[bytes | None]],
     blob: Callable[[Descriptor], Contents | None],
 ) -> Image | None:
-    """Builds an Image by following a manifest or an index to everything that it points to.
+    """Builds an ImageTree by following a manifest or an index to everything that it points to.
 
     `manifest` and `blob` look a descriptor up, and return None if it is absent. Incomplete images are dropped
     from an index, because `docker save` lists the images of other platforms without their contents. The

@@ -1,4 +1,8 @@
-"""Packs files into layers that depend only on their names, their contents and whether they are executable."""
+"""Packs files into reproducible image layers, for `build.py`.
+
+A layer depends only on the names of its files, their contents, and whether they are executable. The digests
+of each layer are cached by the files' status, so an unchanged layer is neither packed nor uploaded again.
+"""
 
 import asyncio
 import os
@@ -19,11 +23,14 @@ from orchestra.images.oci.manifests import Descriptor
 from orchestra.images.oci.media_types import OCI_LAYER_GZIP
 from orchestra.images.workplace import Workplace
 
+# Files of this size or more go into other layers than smaller files.
 _LARGE_BYTES: Final = 1 << 18
+# The most layers for small files, and for large files.
 _GROUPS: Final = 16
 _NOTES_MAX: Final = 1000
 # Every file in a layer gets this time, 1980-01-02. Zip files, and so some programs, allow no earlier year.
 _TIME: Final = 315_619_200
+# A cache entry: the digest and the size of the compressed layer, and its diff id.
 _NOTE: Final = re.compile(rb"(sha256:[0-9a-f]{64}) (\d+) (sha256:[0-9a-f]{64})")
 
 
@@ -38,7 +45,8 @@ class Layer(NamedTuple):
 def split(entries: Sequence[Entry]) -> list[list[Entry]]:
     """Divides files among layers, so that a small change leaves most layers as they are.
 
-    Large files are kept apart from small ones. A file's name picks its layer, so a new file moves no other.
+    Large files are kept apart from small files. A hash of a file's name picks its layer, so adding a file
+    moves no other file.
     """
     parents = {each.name.rpartition("/")[0] for each in entries}
     sized = [
@@ -46,7 +54,7 @@ def split(entries: Sequence[Entry]) -> list[list[Entry]]:
         for each in entries
         if each.name not in parents
     ]
-    # Creating a file costs a node about as much as writing a few blocks.
+    # A few small files share one layer. Each counts 4 KiB extra, for the cost of creating it on the node.
     are_few = sum(size + 4096 for _, size in sized if size < _LARGE_BYTES) < 4 * _LARGE_BYTES
     groups = defaultdict(list)
     for each, size in sized:
@@ -59,13 +67,14 @@ def split(entries: Sequence[Entry]) -> list[list[Entry]]:
 async def layer_of(entries: Sequence[Entry], place: Workplace, listed_ns: int) -> Layer:
     """Packs files into a layer, or reuses the digests that an earlier build has cached for them.
 
-    The files are read only if their status has changed since then, or if the receiver lacks the layer.
-    `listed_ns` is a time just before their status was read.
+    The files are read only if their status has changed since then, or if the registry lacks the layer.
+    `listed_ns` is a Unix time just before their status was read.
 
     Raises: BuildError, OSError.
     """
     note = place.cached("layers", (zlib.ZLIB_RUNTIME_VERSION, fingerprint(entries)))
-    if note.exists() and (found := _NOTE.fullmatch(note.read_bytes())):
+    found = _NOTE.fullmatch(note.read_bytes()) if note.exists() else None
+    if found:
         known = Descriptor(OCI_LAYER_GZIP, found[1].decode(), int(found[2]))
 
         async def pack_again() -> Path:
@@ -93,12 +102,13 @@ def fingerprint(entries: Sequence[Entry]) -> object:
 
 
 def _is_settled(status: os.stat_result, now_ns: int) -> bool:
-    """Whether a file's last change is so long ago that another one would show in its times.
+    """Returns whether a file's last change is so long ago that a new change would alter its timestamps.
 
     Two changes within one tick of the file system's clock leave the same times.
     """
     # On Windows, st_ctime is when the file was created.
     changed_ns = status.st_mtime_ns if IS_WINDOWS else status.st_ctime_ns
+    # A round timestamp suggests a coarse file system, such as FAT with its ticks of 2 s.
     tick_ns = 20_000_000 if changed_ns % 10_000_000 else 2_000_000_000
     return now_ns - changed_ns > tick_ns
 
@@ -106,24 +116,29 @@ def _is_settled(status: os.stat_result, now_ns: int) -> bool:
 def _pack(entries: Sequence[Entry], path: Path) -> Layer:
     plain = Digester()
     packed = Digester()
+    # Adding 16 to `wbits` selects the gzip format.
     compressor = zlib.compressobj(1, wbits=16 + zlib.MAX_WBITS)
     with path.open("wb") as file:
         for piece in _archive(entries):
             plain.update(piece)
-            file.write(data := compressor.compress(piece))
+            data = compressor.compress(piece)
+            file.write(data)
             packed.update(data)
-        file.write(data := compressor.flush())
+        data = compressor.flush()
+        file.write(data)
         packed.update(data)
         return Layer(Blob(Descriptor(OCI_LAYER_GZIP, packed.digest(), file.tell()), path), plain.digest())
 
 
 def _archive(entries: Sequence[Entry]) -> Iterator[bytes]:
+    """Yields the bytes of an uncompressed tar archive, with an entry for each parent folder."""
     folders = set()
     for name, source, status in entries:
         if "/.wh." in name:
             raise BuildError(f"{source}: in an image, a name that starts with .wh. deletes a file; rename it")
         parts = name.split("/")
-        for count in range(1, len(parts) + stat.S_ISDIR(status.st_mode)):
+        folder_depth = len(parts) if stat.S_ISDIR(status.st_mode) else len(parts) - 1
+        for count in range(1, folder_depth + 1):
             if (folder := "/".join(parts[:count])) not in folders:
                 folders.add(folder)
                 yield _header(folder, tarfile.DIRTYPE, 0o755)
@@ -135,11 +150,15 @@ def _archive(entries: Sequence[Entry]) -> Iterator[bytes]:
                 name, tarfile.REGTYPE, 0o755 if is_executable(source, status.st_mode) else 0o644, left
             )
             with open(source, "rb") as file:
-                while left >= 0 and (data := file.read(_LARGE_BYTES)):
+                while left >= 0:
+                    data = file.read(_LARGE_BYTES)
+                    if not data:
+                        break
                     left -= len(data)
                     yield data
             if left:
                 raise BuildError(f"{source} has changed while it was read: try again, or leave it out")
+            # Pad to a whole block. Two empty blocks end the archive.
             yield bytes(-status.st_size % tarfile.BLOCKSIZE)
     yield bytes(2 * tarfile.BLOCKSIZE)
 

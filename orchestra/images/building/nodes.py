@@ -1,4 +1,8 @@
-"""Decides which kinds of nodes an image is built for, and says which nodes cannot run one."""
+"""Decides which kinds of nodes `orchestra push` builds an image for, and warns of nodes that cannot run it.
+
+A kind of node (`NodeTarget`) is a platform with the versions of Python and of the C library. These matter
+because an image without a base image runs on top of the node's own files.
+"""
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -17,11 +21,11 @@ _NAMES_MAX: Final = 5
 
 
 class Node(NamedTuple):
-    """A node of the cluster, as it describes itself."""
+    """A node of the cluster, with the properties that decide which images it can run."""
 
     name: str
     target: Target
-    # Without namespaces a node runs only images that have no base.
+    # Without Linux namespaces, a node runs only images that have no base image.
     has_namespaces: bool = True
 
 
@@ -29,16 +33,16 @@ class Cluster(NamedTuple):
     """The nodes to build for."""
 
     nodes: Sequence[Node] = ()
-    # Why there are none, as a clause.
+    # A clause for messages that explains why `nodes` is empty.
     why_none: str = "the cluster has no nodes yet"
 
 
-# Asks the masters. A build calls it only if its result depends on the nodes.
+# Fetches the nodes from the masters. A build calls it only if its result depends on the nodes.
 FindCluster = Callable[[], Awaitable[Cluster]]
 
 
 async def no_cluster() -> Cluster:
-    """Stands for a cluster without nodes."""
+    """A FindCluster that returns a cluster without nodes."""
     return Cluster()
 
 
@@ -46,11 +50,12 @@ def names_of(nodes: Iterable[Node]) -> str:
     """Returns the first few names of nodes, for a sentence."""
     names = sorted(each.name for each in nodes)
     more = len(names) - _NAMES_MAX
-    return ", ".join(names[:_NAMES_MAX]) + f" and {more} more" * (more > 0)
+    listed = ", ".join(names[:_NAMES_MAX])
+    return f"{listed} and {more} more" if more > 0 else listed
 
 
 def built_as(platform: Platform) -> Platform:
-    """Returns the platform to build for a node's. Hardly any base or wheel exists for arm/v8."""
+    """Returns the platform to build for, given a node's. Hardly any base image or wheel exists for arm/v8."""
     return platform._replace(variant="v7") if platform == ARM_ON_64_BITS else platform
 
 
@@ -66,11 +71,12 @@ def platforms_for(nodes: Sequence[Node], given: Sequence[Platform]) -> list[Plat
 def targets_for(nodes: Sequence[Node], platforms: Sequence[Platform], python: str = "") -> list[Target]:
     """Returns the kinds of nodes on these platforms, each with the oldest C library among its nodes.
 
-    `python` replaces the nodes' own versions. A kind that reports none comes first on its platform, because
-    the agents of 0.4.0 take the first image for it.
+    `python` overrides the nodes' own versions. A kind without a Python version comes first on its platform,
+    because agents of version 0.4.0, which report none, take the first image for their platform.
 
     Raises: BuildError.
     """
+    # The C library versions of the nodes, by (platform, Python version, name of the C library).
     libcs = defaultdict(list)
     for platform in platforms:
         found = [each.target for each in nodes if built_as(each.target.platform) == platform]
@@ -88,7 +94,8 @@ def targets_for(nodes: Sequence[Node], platforms: Sequence[Platform], python: st
 async def warnings_of(image: Image, nodes: Sequence[Node], also_needed: Target | None = None) -> list[str]:
     """Returns a warning for each kind of node that cannot run an image.
 
-    `also_needed` is what its index does not say, because a node may have more than it reports.
+    `also_needed` is a requirement that the image's index does not declare. It only causes a warning, because
+    a node may have more installed than it reports.
 
     Raises: OrchestraError, OSError.
     """
@@ -106,7 +113,7 @@ async def warnings_of(image: Image, nodes: Sequence[Node], also_needed: Target |
 
 
 async def _lack(image: Image, node: Node, also_needed: Target | None) -> str:
-    """Describes a node by what keeps it from running an image; "" if nothing does."""
+    """Returns a description of what keeps a node from running an image, or "" if it can run it."""
     own = node.target
     try:
         chosen = image.chosen(own)
@@ -122,10 +129,12 @@ async def _lack(image: Image, node: Node, also_needed: Target | None) -> str:
     try:
         config = await chosen.config()
     except FormatError:
-        # The registry also stores what is no container image, and that is not meant to run.
+        # The registry also stores artifacts that are not container images, and are not meant to run.
         return ""
     architecture = platform_of(member(config, "architecture", str)).architecture
     if architecture not in ("", "unknown", *(each.architecture for each in own.kernel.runs())):
         return str(own.platform)
     has_base = string_map(member(config, "config", dict), "Labels").get(labels.BASE) != labels.NODE
-    return "no namespaces, which an image with a base needs" * (has_base and not node.has_namespaces)
+    if has_base and not node.has_namespaces:
+        return "no namespaces, which an image with a base needs"
+    return ""

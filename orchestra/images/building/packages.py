@@ -1,4 +1,8 @@
-"""Installs Python packages with pip, into a folder of the cache."""
+"""Installs a program's Python dependencies with pip into a cached folder, which `build.py` packs as a layer.
+
+The packages are installed for a `NodeTarget`: the platform, Python version and C library of a kind of node,
+which may differ from this machine's.
+"""
 
 import os
 import re
@@ -19,9 +23,11 @@ from orchestra.images.oci.targets import Target, numbers
 from orchestra.images.workplace import Workplace
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
-# It is assumed where the C library is unknown: that of Debian 11 and Ubuntu 20.04.
+# The C library that is assumed if a node's is unknown: that of Debian 11 and Ubuntu 20.04.
 _USUAL_LIBC: Final = "glibc-2.31"
+# How many sets of locally built wheels the cache keeps.
 _WHEEL_SETS_MAX: Final = 2
+# The machine names in wheel tags, where they differ from Go's architecture names.
 _MACHINES: Final = {"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "loong64": "loongarch64"}
 _SCRIPT: Final = """#!/usr/bin/env python3
 import sys
@@ -29,7 +35,7 @@ from {} import {}
 if __name__ == "__main__":
     sys.exit({}())
 """
-# pip writes the second form if the path of Python is long, or has a space.
+# The shebang of an installed script. pip writes the /bin/sh form if Python's path is long, or has a space.
 _SHEBANG: Final = re.compile(rb"\A#!(?:[^\n]*python[^\n]*|/bin/sh\n'''exec' [^\n]*\n' ''')\n")
 
 
@@ -43,6 +49,7 @@ class Compiled(NamedTuple):
     names: list[str]
     # Whether one of them runs with only one version of Python.
     binds_python: bool
+    # The oldest C library with which all of them run, such as "glibc-2.28", or "".
     libc: str
 
 
@@ -68,7 +75,7 @@ async def installed(source: Path, target: Target, place: Workplace) -> Path:
     words = ["install", "--no-compile", f"--target={made}", *options, *what]
     failure = await run_pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
     if options and "No matching distribution" in failure:
-        # Some packages come only as source. A wheel that is made of them here often fits elsewhere too.
+        # Some packages are published only as source. A wheel that is built here often fits the target too.
         wheels = place.cached("wheels", (inputs, settings, OWN_PYTHON))
         built = place.new_path()
         if not wheels.exists() and not await run_pip(
@@ -96,9 +103,10 @@ def compiled_packages(folder: Path, target: Target) -> Compiled:
         tags = [line[4:].strip() for line in lines_of(file) if line.startswith("Tag:")]
         if not any(tag.endswith("-any") for tag in tags):
             names.append(file.parent.name.partition("-")[0])
-            binds_python |= not any("-abi3-" in tag or re.match(r"(py\d\.)?py3-none-", tag) for tag in tags)
-            # A wheel that is linked statically has tags for both libraries.
-            own = [each for tag in tags if (each := _libc_of(tag)).startswith(target.libc_name or "glibc")]
+            if not any("-abi3-" in tag or re.match(r"(py\d\.)?py3-none-", tag) for tag in tags):
+                binds_python = True
+            # A statically linked wheel has tags for both glibc and musl. Only the target's library counts.
+            own = [libc for libc in map(_libc_of, tags) if libc.startswith(target.libc_name or "glibc")]
             libcs.append(min(own, key=numbers, default=target.libc_name))
     return Compiled(names, binds_python, max(libcs, key=numbers, default=""))
 
@@ -141,7 +149,12 @@ def _options_for(target: Target) -> tuple[list[str], dict[str, str]]:
     machine = _MACHINES.get(platform.architecture, platform.architecture)
     if machine == "arm":
         machine = f"arm{min(platform.variant, 'v7')}l"
-    libc = target.libc if numbers(target.libc) else "musl-1.2" if target.libc == "musl" else _USUAL_LIBC
+    if numbers(target.libc):
+        libc = target.libc
+    elif target.libc == "musl":
+        libc = "musl-1.2"
+    else:
+        libc = _USUAL_LIBC
     systems = [
         f"--platform={each}" for each in wheel_platform_tags(machine, libc.partition("-")[0], numbers(libc))
     ]
@@ -154,7 +167,9 @@ def _replace_launchers(folder: Path) -> None:
     from importlib.metadata import distributions
 
     launchers = {each.stem: each for each in folder.glob("bin/*.exe")}
-    for package in distributions(path=[str(folder)]) if launchers else ():
+    if not launchers:
+        return
+    for package in distributions(path=[str(folder)]):
         for point in package.entry_points:
             if point.group in ("console_scripts", "gui_scripts") and point.name in launchers:
                 launchers.pop(point.name).unlink()

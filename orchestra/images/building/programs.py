@@ -1,4 +1,8 @@
-"""Finds the command that starts a user's program, and the platform that a binary is built for."""
+"""Inspects the program that `orchestra push` packs into an image.
+
+It finds the command that starts a folder's program, the platform and the C library of a binary, and scripts
+that were saved in a form that fails on Linux. `build.py` calls it.
+"""
 
 import codecs
 import re
@@ -11,6 +15,7 @@ from orchestra.images.building.images import BuildError
 from orchestra.images.building.text_files import lines_of
 from orchestra.images.oci.platforms import Platform
 
+# The conventional entry scripts, in the order of preference, each with its interpreter.
 _SCRIPTS: Final = {
     "main.py": "python3",
     "app.py": "python3",
@@ -33,11 +38,12 @@ _ARCHITECTURES: Final = {
 }
 _HEADER_BYTES: Final = 20
 _LINE_BYTES_MAX: Final = 4096
+# The magic numbers of Windows and macOS executables.
 _FOREIGN: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 
 
 def header_of(file: Path) -> bytes:
-    """Returns the first bytes of a file, which tell its format."""
+    """Returns the first bytes of a file, which identify its format."""
     with file.open("rb") as opened:
         return opened.read(_HEADER_BYTES)
 
@@ -62,17 +68,19 @@ def platform_of_program(file: Path) -> Platform | None:
 
 
 def libc_of_program(file: Path) -> str:
-    """Returns the C library whose loader a binary names: "glibc", "musl", or "" for a static one."""
+    """Returns the C library whose loader a binary names: "glibc", "musl", or "" for a static binary."""
     with file.open("rb") as opened:
         # Linkers put the loader's path right after the headers.
         found = re.search(rb"/lib\w*/ld(-musl|-linux|64)[\w-]*\.so\.\d\0", opened.read(_LINE_BYTES_MAX))
-    return "" if not found else "musl" if found[1] == b"-musl" else "glibc"
+    if not found:
+        return ""
+    return "musl" if found[1] == b"-musl" else "glibc"
 
 
 def flaw_of_script(file: Path, *, is_started: bool) -> str:
-    """Says why Linux misreads a script that Windows has saved, and what to do; "" if it does not.
+    """Returns a message if a script's encoding or line ends make it fail on Linux, and otherwise "".
 
-    `is_started` says that the file is the command itself, and not the argument of an interpreter.
+    `is_executed` means that the file is the command itself, and not the argument of an interpreter.
     """
     with file.open("rb") as opened:
         line = opened.readline(_LINE_BYTES_MAX)

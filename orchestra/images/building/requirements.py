@@ -1,4 +1,8 @@
-"""Reads pip's requirements files: what they depend on, and their text in a form that pip understands."""
+"""Reads pip's requirements files, for `packages.py`.
+
+It finds the local files that they refer to, which are part of the cache key of an installation. It also
+re-encodes files that pip would misread, such as those that PowerShell has saved in UTF-16.
+"""
 
 import os
 import re
@@ -13,6 +17,8 @@ from orchestra.images.building.layers import fingerprint
 from orchestra.images.building.text_files import is_plain, lines_of, write_lines
 from orchestra.images.workplace import Workplace
 
+# Matches the start of a line. Group 1 is the option, if any. Group 2 is the first word after it, without a
+# leading `name @` or `file://`; it may be a path.
 _LINE: Final = re.compile(r"\s*(--[\w-]+|-\w)?[\s=]*(?:\S+\s*@\s*)?(?:file:(?://)?)?([^\s;#\[]+)")
 _INCLUDES: Final = ("-r", "--requirement", "-c", "--constraint")
 _LINKS: Final = ("-f", "--find-links")
@@ -21,7 +27,7 @@ _LINKS: Final = ("-f", "--find-links")
 def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
     """Yields what a cached installation depends on: a requirements file and the local files that it names.
 
-    `start` is the folder in which pip runs.
+    `start` is the folder in which pip runs. `seen` collects the files that have been read, to stop cycles.
 
     Raises: BuildError, OSError.
     """
@@ -51,7 +57,9 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
 
 
 def for_pip(file: Path, place: Workplace, above: frozenset[Path] = frozenset()) -> Path:
-    """Returns a requirements file, or a copy in UTF-8 if it or one that it includes is saved otherwise.
+    """Returns a requirements file, or a UTF-8 copy if it or a file that it includes has another encoding.
+
+    `ancestors` are the files that include this file.
 
     Raises: BuildError, OSError.
     """
@@ -61,10 +69,14 @@ def for_pip(file: Path, place: Workplace, above: frozenset[Path] = frozenset()) 
     needs_copy = not is_plain(file)
     for line in lines_of(file):
         found = _LINE.match(line)
-        if found and os.path.exists(path := file.parent / found[2]):
+        if found and os.path.exists(file.parent / found[2]):
+            path = file.parent / found[2]
             if found[1] in _INCLUDES:
-                needs_copy |= (copy := for_pip(path, place, above | {file.resolve()})) != path
+                copy = for_pip(path, place, above | {file.resolve()})
+                if copy != path:
+                    needs_copy = True
                 path = copy
+            # A copy is in another folder, so its relative paths have to be rewritten.
             if found[1] in _INCLUDES + _LINKS:
                 line = f"{found[1]} {shlex.quote(path.as_posix())}{line[found.end() :]}"
         lines.append(line)

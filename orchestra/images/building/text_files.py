@@ -1,4 +1,7 @@
-"""Reads the text files that steer a build, in whatever encoding an editor or a shell has saved them."""
+"""Reads the text files that control an image build, in whatever encoding an editor or a shell has saved them.
+
+These are ignore files, Dockerfiles, Procfiles and requirements files. On Windows they are often in UTF-16.
+"""
 
 import codecs
 import os
@@ -43,12 +46,13 @@ def lines_of(file: Path) -> list[str]:
 
 
 def _as_utf_8(comment: re.Match[bytes]) -> bytes:
-    # A `#` after a space may be part of a pattern, which then still matches the same names.
+    """Replaces each byte of a comment that is not UTF-8 with `?`."""
+    # A `#` after a space may be part of an ignore pattern. There `?` is a wildcard, so it still matches.
     return re.sub("[\udc80-\udcff]", "?", comment[0].decode(errors="surrogateescape")).encode()
 
 
 def is_plain(file: Path) -> bool:
-    """Whether a file is UTF-8 with Linux's line ends and without a mark, so that any program reads it right.
+    """Returns whether a file is UTF-8 with LF line ends and no byte order mark, which any program can read.
 
     Raises: BuildError, OSError.
     """
@@ -56,7 +60,7 @@ def is_plain(file: Path) -> bool:
 
 
 def write_lines(file: Path, lines: list[str]) -> Path:
-    """Writes a plain file, with its folder, and returns its path. Raises: OSError."""
+    """Writes lines as plain UTF-8, creating the folder if needed. Returns the path. Raises: OSError."""
     file.parent.mkdir(exist_ok=True)
     file.write_bytes("".join(f"{line}\n" for line in lines).encode())
     return file

@@ -1,4 +1,4 @@
-"""Sends images to a registry, and finds them in one."""
+"""Uploads a whole image to a registry, and looks up an image in a registry, for the command line."""
 
 import asyncio
 from collections.abc import Sequence
@@ -44,7 +44,7 @@ async def send(image: Image, registry: Registry, name: Reference) -> Sent:
         except RegistryError as error:
             if error.status not in (401, 403):
                 raise
-            # The answer to HEAD has no body, so the upload is tried: its refusal says why.
+            # The response to HEAD has no body. So the upload is tried, whose error response gives the reason.
             return True
 
     async def upload() -> None:
@@ -76,8 +76,8 @@ async def find(
 ) -> Image:
     """Looks an image up in a registry, for the given platforms or, if there are none, for all.
 
-    With `may_lack`, it is enough that the image has one of the platforms.
-    Its blobs are fetched on demand, so the registry has to stay open while the image is used.
+    `version` is a tag or a digest. With `may_lack`, it is enough that the image has one of the platforms. The
+    blobs are fetched on demand, so the registry client has to stay open while the image is used.
 
     Raises: OrchestraError.
     """

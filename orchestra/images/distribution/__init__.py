@@ -1,1 +1,5 @@
-"""A client of the OCI distribution protocol: pulls from and pushes to registries, and to the masters."""
+"""A client of the OCI distribution protocol, for public registries and for the masters' built-in registry.
+
+Agents pull with it, the command line pushes, and masters copy blobs to each other. Start with `client`, which
+has the protocol's requests; `session` has the HTTP layer below it.
+"""

@@ -1,4 +1,8 @@
-"""A client for the requests of the OCI distribution specification, with failover between servers."""
+"""A client for the requests of the OCI distribution specification, with failover between servers.
+
+Agents pull images with it, and the command line pushes them. A registry may have several equivalent
+endpoints; the built-in registry has one on each master. `session.py` handles HTTP with one endpoint.
+"""
 
 import asyncio
 import re
@@ -30,9 +34,10 @@ T = TypeVar("T")
 _ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFESTS)}
 _OCTETS: Final = {"Content-Type": "application/octet-stream"}
 _INDEX_DEPTH_MAX: Final = 4
-# The pauses between attempts to download a blob while these bring no data.
+# The pauses between attempts to download a blob, for each round through all endpoints that brings no data.
 _PAUSES_S: Final = (0.0, 0.1, 0.5)
-# A download may break this often, and once more for each of these many bytes that it has brought.
+# A download may be interrupted _INTERRUPTIONS_MAX times, and once more for each _BYTES_PER_INTERRUPTION
+# bytes that it has received.
 _BREAKS_FREE: Final = 100
 _BYTES_PER_BREAK: Final = 1 << 16
 _OTHER_URLS_MAX: Final = 5
@@ -58,10 +63,11 @@ class Registry:
     """
 
     def __init__(self, endpoints: Sequence[Endpoint]) -> None:
-        # Whether these are several masters, of which none has been chosen yet.
+        # Whether the endpoints are several masters, and the fastest of them has yet to be found.
         self._is_to_choose = len(endpoints) > 1 and all(each.in_cluster for each in endpoints)
         self._choosing = asyncio.Lock()
         if self._is_to_choose:
+            # The header lets a master that is cut off from its peers refuse, so that the next one is tried.
             endpoints = [
                 replace(each, headers=(*each.headers, HAS_OTHER_MASTERS), has_fallback=True)
                 for each in endpoints
@@ -117,8 +123,10 @@ class Registry:
         raise FormatError("the image's indexes are nested too deeply")
 
     async def blob(self, repository: str, blob: Descriptor, offset: int = 0) -> AsyncGenerator[bytes, None]:
-        """Yields a blob's bytes from `offset` on, and resumes after breaks. The caller checks the digest."""
-        fruitless = breaks = 0
+        """Yields a blob's bytes from `offset` on, resuming after errors. The caller checks the digest."""
+        # The failures since the last data arrived, and all failures.
+        fruitless = 0
+        breaks = 0
         # A foreign layer is not in the registry, but at one of its own URLs.
         elsewhere = [each for each in blob.urls if each.startswith(("http://", "https://"))][:_OTHER_URLS_MAX]
         foreign = None
@@ -142,7 +150,7 @@ class Registry:
                     foreign = elsewhere.pop(0)
                     continue
                 rounds = fruitless // len(self._sessions)
-                # The last server has been asked several times already before its status comes here.
+                # For an endpoint without a fallback, the session has already retried an error status.
                 is_final = not error.is_transient or (error.status and not session.endpoint.has_fallback)
                 if (
                     is_final
@@ -197,15 +205,18 @@ class Registry:
                     async with session.request("PUT", url, scope, _OCTETS, contents, repeats=False):
                         return
                 except RegistryError as error:
-                    # A fault ends the upload at the server, so another attempt begins a new one.
-                    if error.status < 500 or not (pause_s := retries.pause_s(error.status)):
+                    # A server error ends the upload at the server, so the next attempt begins a new upload.
+                    if error.status < 500:
+                        raise
+                    pause_s = retries.pause_s(error.status)
+                    if not pause_s:
                         raise
                 await asyncio.sleep(pause_s)
 
         await self._any(upload)
 
     async def put_manifest(self, repository: str, version: str, data: bytes, media_type: str) -> str:
-        """Uploads a manifest or an index, and returns its digest. Its parts must be there already."""
+        """Uploads a manifest or an index, and returns its digest. All that it refers to must be uploaded."""
 
         async def put(session: Session) -> str:
             url = session.url(f"{repository}/manifests/{version}")
@@ -238,6 +249,8 @@ class Registry:
             return []
 
     async def _names(self, path: str, scope: str, key: str) -> list[str]:
+        """Fetches all pages of a list. `scope` is the token scope, and `key` the JSON key of the names."""
+
         async def read(session: Session) -> list[str]:
             names: list[str] = []
             for _page in range(_PAGES_MAX):
@@ -254,18 +267,19 @@ class Registry:
         return await self._any(read)
 
     async def _choose(self) -> None:
-        """Puts the master first that answers first: one that is frozen or off would cost a whole timeout."""
+        """Moves the master that answers first to the front, as an unresponsive one would cost a timeout."""
         async with self._choosing:
             if not self._is_to_choose:
                 return
             self._is_to_choose = False
             sessions = self._sessions
-            # If none answers, the request itself says why.
+            # If no master answers, the caller's request fails and reports why.
             with suppress(RegistryError):
                 at, _ = await first_to_succeed([partial(_greet, each) for each in sessions], (RegistryError,))
                 self._sessions = [*sessions[at:], *sessions[:at]]
 
     async def _any(self, attempt: Callable[[Session], Awaitable[T]]) -> T:
+        """Runs `attempt` with one endpoint after another, until it succeeds or fails permanently."""
         await self._choose()
         errors = []
         for session in self._sessions:
@@ -280,11 +294,12 @@ class Registry:
         raise RegistryError(said, max((each.status for each in errors), default=0))
 
     def _demote(self, session: Session) -> None:
+        """Moves an endpoint to the end of the order."""
         self._sessions = [*(each for each in self._sessions if each is not session), session]
 
 
 async def _greet(session: Session) -> None:
-    """Returns once a server has given an answer that another one would give too. Raises: RegistryError."""
+    """Returns once a server has answered with anything but a transient error. Raises: RegistryError."""
     try:
         async with session.request("GET", session.url(""), ""):
             pass

@@ -1,4 +1,8 @@
-"""Describes how to reach a server of a registry, and with which credentials."""
+"""Describes how to reach one server of an image registry, and with which credentials.
+
+`registries.py` creates endpoints for external registries and their mirrors, and `master_endpoint` for the
+masters' built-in registry. `session.py` connects to them.
+"""
 
 import base64
 from collections.abc import Iterable
@@ -38,6 +42,7 @@ class Endpoint:
     # Credentials that are sent when the server asks for them.
     login: Login | None = None
     tls: Tls | None = None
+    # Whether the server's TLS certificate is verified.
     verifies: bool = True
     # Headers that go with every request to this server, and to no other server.
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
@@ -49,7 +54,8 @@ class Endpoint:
     socket: str = ""
     # Whether the client follows redirects.
     redirects: bool = True
-    # Whether another server is asked if this one fails. A request is then not repeated after a fault.
+    # Whether another server is tried if this server fails. A request is then not retried after a server
+    # error.
     has_fallback: bool = False
 
 

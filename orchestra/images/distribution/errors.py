@@ -1,4 +1,4 @@
-"""The error for a failed request to a registry, and the parsing of the registry's explanation."""
+"""The error for a failed request to an image registry, and the parsing of the registry's error response."""
 
 from orchestra.base.errors import OrchestraError
 from orchestra.images.oci.documents import load_object, member, members

@@ -1,4 +1,4 @@
-"""Asks Docker's credential helpers: the programs that `credHelpers` and `credsStore` of a config.json name.
+"""Runs Docker's credential helpers: the programs that `credHelpers` and `credsStore` of a config.json name.
 
 Only the config.json of this process's user is read here. A pull secret has the same format, but comes from
 the cluster, and must never make a node run a program.
@@ -22,7 +22,9 @@ from orchestra.images.oci.references import DOCKER_HUB
 
 # `docker login` saves the credentials for Docker Hub under this name.
 _DOCKER_HUB_KEY: Final = "https://index.docker.io/v1/"
+# What a helper prints if it has no credentials for the registry.
 _NOT_FOUND: Final = b"credentials not found in native keychain"
+# With this user name, the secret is an identity token and not a password.
 _IDENTITY_USER: Final = "<token>"
 _OUTPUT_BYTES_MAX: Final = 1 << 20
 # A key ring may ask its user for a password.
@@ -32,13 +34,16 @@ _TIMEOUT_S: Final = 30
 async def saved_logins(host: str, repository: str, complain: Callable[[str], None]) -> list[Login]:
     """Returns this user's credentials for a repository: those of a helper, and then those in config.json.
 
-    `complain` is told of a damaged file or a failing helper. Neither keeps a public image from being pulled.
+    A damaged file or a failing helper is only reported to `warn`, so that a public image can still be pulled.
     """
     logins: list[Login] = []
     try:
         logins = own_logins(host, repository)
         if name := own_helper(host):
-            logins = [*filter(any, [await _ask(name, host)]), *logins]
+            login = await _ask(name, host)
+            # A Login is a tuple of strings, which are all empty if the helper has no credentials.
+            if any(login):
+                logins = [login, *logins]
     except FormatError as error:
         complain(str(error))
     return logins
@@ -48,6 +53,7 @@ class _Output(asyncio.SubprocessProtocol):
     """Collects what a helper prints, up to a limit."""
 
     def __init__(self) -> None:
+        # The output by file descriptor: 1 is stdout, and 2 is stderr.
         self.printed = {1: b"", 2: b""}
         self.answered = asyncio.Event()
         self.exited = asyncio.Event()
@@ -64,9 +70,13 @@ class _Output(asyncio.SubprocessProtocol):
 
 
 async def _ask(name: str, host: str) -> Login:
-    """Returns a helper's credentials for a registry, or empty ones. Raises: FormatError, without a secret."""
+    """Returns a helper's credentials for a registry, which may be empty.
+
+    Raises: FormatError, whose message never contains a secret.
+    """
     program = f"docker-credential-{name}"
-    if not re.fullmatch(r"[\w.+-]+", name) or not (path := shutil.which(program)):
+    path = shutil.which(program) if re.fullmatch(r"[\w.+-]+", name) else None
+    if not path:
         raise FormatError(f"config.json names the credential helper {program!r:.100}, which is not on PATH")
     try:
         code, output = await _run(path, _DOCKER_HUB_KEY if canonical_host(host) == DOCKER_HUB else host)
@@ -83,9 +93,10 @@ async def _ask(name: str, host: str) -> Login:
         raise FormatError(f"{program} has failed for {host}: {said or f'exit code {code}'}")
     try:
         given = load_object(answer, "its answer", _OUTPUT_BYTES_MAX)
-        # Go reads the names in any case.
+        # Go matches JSON keys regardless of case.
         given = {key.lower(): value for key, value in given.items()}
-        user, secret = member(given, "username", str), member(given, "secret", str)
+        user = member(given, "username", str)
+        secret = member(given, "secret", str)
     except FormatError:
         raise FormatError(f"{program} does not answer with Username and Secret in JSON") from None
     return Login(identity_token=secret) if user == _IDENTITY_USER else Login(user, secret)

@@ -47,6 +47,7 @@ def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
     entries = member(document, "auths", dict) or document
     keys = [key for key in entries if _matches(key, canonical_host(host), repository)]
     logins = (login_of(member(entries, key, dict)) for key in sorted(keys, key=_split, reverse=True))
+    # `any` drops the logins whose fields are all empty.
     return list(filter(any, logins))[:_LOGINS_MAX]
 
 
@@ -80,6 +81,7 @@ def _read_own(parse: Callable[[bytes], T]) -> T:
 def _split(key: str) -> tuple[str, str]:
     """Splits the key of an entry into its host and its path, which is empty or ends in a slash."""
     host, _, path = (key.split("://")[-1].rstrip("/") + "/").partition("/")
+    # An API version at the start of the path, as in https://index.docker.io/v1/, is not part of a repository.
     return canonical_host(host), path[3:] if path.startswith(("v1/", "v2/")) else path
 
 
@@ -89,6 +91,7 @@ def _matches(key: str, host: str, repository: str) -> bool:
     As in Kubernetes, `*` matches within one label of the host, and a path matches as a prefix.
     """
     pattern, path = _split(key)
+    # The port becomes a label of its own, so that a wildcard in the host does not match it.
     wanted, labels = (each.replace(":", ".:").split(".") for each in (pattern, host))
     is_host = pattern == host or (len(wanted) == len(labels) and all(map(fnmatchcase, labels, wanted)))
     return is_host and f"{repository}/".startswith(path)

@@ -1,4 +1,6 @@
-"""Chooses a proxy by HTTP_PROXY, HTTPS_PROXY and NO_PROXY, as Go does and so containerd and Docker.
+"""Chooses the proxy for a request to an image registry, from HTTP_PROXY, HTTPS_PROXY and NO_PROXY.
+
+It follows Go's rules, so that the variables work as they do for containerd and Docker.
 
 Source: the package golang.org/x/net/http/httpproxy.
 """
@@ -28,9 +30,10 @@ def proxy_for(scheme: str, host: str, port: int) -> str | None:
     """
     name, proxy = _variable(f"{scheme}_proxy")
     if not proxy and sys.platform != "linux" and not urllib.request.proxy_bypass(host_port(host, port)):
-        # macOS and Windows have settings for it.
+        # macOS and Windows have system-wide proxy settings.
         proxy = urllib.request.getproxies().get(scheme, "")
-    host, address = host.lower(), _address(host.partition("%")[0])
+    address = _address(host.partition("%")[0])
+    host = host.lower()
     if not proxy or host == "localhost" or (address and address.is_loopback):
         return None
     entries = _variable("no_proxy")[1].lower().split(",")
@@ -49,7 +52,7 @@ def proxy_for(scheme: str, host: str, port: int) -> str | None:
 
 
 def _variable(name: str) -> tuple[str, str]:
-    """Returns the name and the value of a variable. Its name in upper case comes first."""
+    """Returns the name and the value of an environment variable. The upper-case spelling has precedence."""
     name = name.upper() if os.environ.get(name.upper()) else name
     return name, os.environ.get(name, "")
 
@@ -63,7 +66,7 @@ def _address(text: str) -> Address | None:
 
 
 def _exempts(entry: str, host: str, address: Address | None, port: str) -> bool:
-    """Whether one entry of NO_PROXY names a server. `address` is its host, if that is an IP address."""
+    """Returns whether one entry of NO_PROXY matches a server. `address` is set if `host` is an IP address."""
     if entry == "*":
         return True
     if re.fullmatch(r"[^/]+/[0-9]+", entry):
@@ -77,7 +80,7 @@ def _exempts(entry: str, host: str, address: Address | None, port: str) -> bool:
         return address is not None and address == _address(entry)
     with contextlib.suppress(UnicodeError):
         entry = ".".join(label.encode("idna").decode() for label in entry.split("."))
-    # A domain with a dot in front stands only for the names below it.
+    # A domain with a leading dot matches only its subdomains.
     if entry.startswith((".", "*.")):
         return host.endswith(entry.removeprefix("*"))
     return host == entry or host.endswith(f".{entry}")

@@ -1,4 +1,7 @@
-"""A node's mirrors, credentials and authorities, in the format of k3s' registries.yaml."""
+"""Reads registries.yaml, which configures registry mirrors, credentials and TLS in the format of k3s.
+
+An agent's image puller and the command line use it to find the servers from which an image can be pulled.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -34,11 +37,13 @@ class Place(NamedTuple):
 
 class _Mirror(NamedTuple):
     urls: tuple[str, ...] = ()
+    # The patterns and replacements that rename a repository for the mirrors.
     rewrites: tuple[tuple[re.Pattern[str], str], ...] = ()
 
 
 class _Config(NamedTuple):
     login: Login | None = None
+    # The file names in the order of _TLS_FILES, "" for none.
     tls_files: tuple[str, ...] = ("", "", "")
     verifies: bool = True
 
@@ -61,7 +66,7 @@ class Registries:
                     self._configs[_host(host)] = _config(entry)
 
     def places(self, reference: Reference) -> Iterator[Place]:
-        """Yields the places to try for a reference with a host: the mirrors, and then the registry itself.
+        """Yields the sources to try for a reference with a host: the mirrors, and then the registry itself.
 
         Raises: FormatError.
         """
@@ -107,6 +112,7 @@ def load_registries(path: Path) -> Registries:
 
 @contextmanager
 def _within(where: str) -> Iterator[None]:
+    """Prefixes the message of any FormatError in the block with a position in the file."""
     try:
         yield
     except FormatError as error:
@@ -114,6 +120,7 @@ def _within(where: str) -> Iterator[None]:
 
 
 def _section(value: object, *known: str) -> Mapping[str, Any]:
+    """Returns a YAML map after checking that it has only `known` keys. Raises: FormatError."""
     if value is None:
         return {}
     if not isinstance(value, dict):
@@ -126,6 +133,7 @@ def _section(value: object, *known: str) -> Mapping[str, Any]:
 
 
 def _switch(section: Mapping[str, Any], key: str) -> bool:
+    """Returns a boolean setting. The YAML reader leaves scalars as strings, so this converts the value."""
     word = section.get(key)
     return member({key: plain_value(word) if isinstance(word, str) else word}, key, bool)
 

@@ -1,7 +1,7 @@
 """Decides whether a request to a registry is sent again, and after which pause.
 
 The statuses and the number of attempts are those of containerd's resolver. It repeats a request at once,
-whereas this client waits, and heeds Retry-After. Source: RFC 9110 §10.2.3.
+whereas this client waits, and honors Retry-After. Source: RFC 9110 §10.2.3.
 """
 
 import re
@@ -11,22 +11,23 @@ from typing import Final
 
 from orchestra.aio.backoff import Backoff
 
-# This stands for a status if the server has closed the connection without an answer.
+# A pseudo status for a server that has closed the connection without a response.
 HUNG_UP: Final = 0
 _BUSY: Final = (408, 429)
 _FAULTS: Final = (HUNG_UP, 500, 502, 503, 504)
 _ATTEMPTS_MAX: Final = 5
+# The limit for the sum of all pauses of one request.
 _PAUSES_MAX_S: Final = 60.0
 
 
 def asked_pause_s(headers: Mapping[str, str], now_s: float) -> float | None:
-    """Returns how long an answer asks the client to wait, or None if it does not say so in a valid way."""
+    """Returns the seconds of a response's Retry-After header, or None if it is missing or invalid."""
     text = headers.get("Retry-After", "").strip()
     if re.fullmatch(r"[0-9]{1,15}(\.[0-9]+)?", text):
         return float(text)
     if (then_s := _time_s(text)) is None:
         return None
-    # The server's own date counts, because a machine without a battery may have any time.
+    # Compare with the server's own date, because a machine without a clock battery may have any time.
     return max(0.0, then_s - (_time_s(headers.get("Date", "")) or now_s))
 
 
@@ -39,7 +40,10 @@ def _time_s(text: str) -> float | None:
 
 
 class Retries:
-    """The attempts of one request. `is_last` says that no other server could be asked in this one's place."""
+    """The retry state of one request.
+
+    `is_last` means that there is no other server to fail over to. Only then are server errors retried.
+    """
 
     def __init__(self, *, is_last: bool) -> None:
         self._statuses = _BUSY + _FAULTS if is_last else _BUSY
@@ -49,13 +53,14 @@ class Retries:
         self._faulty = Backoff(100, 800)
 
     def pause_s(self, status: int, asked_s: float | None = None) -> float | None:
-        """Returns the pause before the next attempt, or None if this answer is final."""
+        """Returns the pause before the next attempt, or None if this response is final."""
         if status not in self._statuses or self._attempts_left == 1:
             return None
         self._attempts_left -= 1
         pause_s = (self._busy if status in _BUSY else self._faulty).next_ms() / 1000
         if asked_s is not None and asked_s > self._seconds_left:
-            # Nobody waits that long. One more attempt gets the image wherever containerd's second one would.
+            # That wait is too long. Retry once more after a short pause, so that this client succeeds
+            # wherever containerd's immediate retry would.
             self._attempts_left = 1
         elif asked_s is not None:
             pause_s = max(asked_s, pause_s)

@@ -1,4 +1,8 @@
-"""HTTP with one server of a registry: TLS, proxies, retries, redirects and authentication."""
+"""The HTTP layer of the registry client: TLS, proxies, retries, redirects and authentication for one server.
+
+`client.py` builds the requests of the OCI distribution protocol on it. A scope is the access that a request
+needs, in the syntax of the registry token protocol, such as "repository:library/nginx:pull".
+"""
 
 import asyncio
 import contextlib
@@ -25,6 +29,7 @@ from orchestra.images.distribution.retries import HUNG_UP, Retries, asked_pause_
 from orchestra.images.oci.errors import FormatError
 
 Body = bytes | Path | None
+# The scheme, host and port of a URL.
 Origin = tuple[str, str | None, int | None]
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _REDIRECTS_MAX: Final = 10
@@ -36,7 +41,7 @@ class Session:
 
     Credentials go only to the endpoint, to servers below its domain that ask for them, and to the token
     servers that these name. Any other server that a redirect leads to gets at most an anonymous token.
-    `is_last` says that the caller has no other server to ask, so that a request is repeated after a fault.
+    `is_last` means that the caller has no other server to try, so a request is retried after a server error.
     """
 
     def __init__(self, endpoint: Endpoint, *, is_last: bool = False) -> None:
@@ -45,7 +50,7 @@ class Session:
         with failures(endpoint.url):
             self._root = URL(endpoint.url)
         self.name = endpoint.socket or self._root.host_port_subcomponent or endpoint.url
-        # Each SOCKS proxy has connections of its own. All others are under None.
+        # The connection pools: one for each SOCKS proxy, and one under None for all other requests.
         self._http: dict[URL | None, aiohttp.ClientSession] = {}
         # The value of the Authorization header for each server and scope.
         self._authorizations: dict[tuple[Origin, str], str] = {}
@@ -74,7 +79,7 @@ class Session:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Sends a request, logs in if the server asks for that, and yields the successful response.
 
-        Without `repeats` it is not sent again after a fault, since the server may have acted on it.
+        With `repeats` false, it is not retried after a server error, since the server may have acted on it.
         Raises: RegistryError, also when reading the response fails.
         """
         with failures(self.name):
@@ -96,7 +101,8 @@ class Session:
     ) -> aiohttp.ClientResponse:
         """Returns the final answer to a request, after any retries, logins and redirects.
 
-        `scope` is None for a request to a token server, whose secret stays with that server.
+        `scope` is None for a request to a token server. Its credentials are then dropped if it is redirected
+        to another domain.
         """
         retries = Retries(is_last=self._is_last and repeats)
         redirects = 0
@@ -108,7 +114,8 @@ class Session:
             try:
                 response = await self._send(method, url, {**headers, **secret}, body)
             except aiohttp.ClientConnectionError as error:
-                if not _has_hung_up(error) or (pause_s := retries.pause_s(HUNG_UP)) is None:
+                pause_s = retries.pause_s(HUNG_UP) if _has_hung_up(error) else None
+                if pause_s is None:
                     raise
                 await asyncio.sleep(pause_s)
                 continue
@@ -151,12 +158,13 @@ class Session:
             options = {"ssl": _context(tls, endpoint.verifies), "server_hostname": tls.server_name or None}
         proxy = None if endpoint.in_cluster else proxy_for(url.scheme, url.raw_host or "", url.port or 0)
         connect_s, silence_s = (3, 15) if endpoint.in_cluster else (15, 60)
-        # A server answers an upload once it has stored it.
+        # A server responds to an upload only after it has stored the data, which can take minutes.
         timeout = aiohttp.ClientTimeout(connect=connect_s, sock_read=300 if method == "PUT" else silence_s)
         own = endpoint.headers if _origin(url) == _origin(self._root) else ()
         with contextlib.ExitStack() as stack:
             data = stack.enter_context(body.open("rb")) if isinstance(body, Path) else body
-            if proxy and (through := URL(proxy)).scheme in SOCKS_SCHEMES:
+            through = URL(proxy) if proxy else None
+            if through is not None and through.scheme in SOCKS_SCHEMES:
                 from orchestra.images.distribution import socks
 
                 http = self._connections(through, partial(socks.connector, through))
@@ -191,10 +199,14 @@ class Session:
         return aiohttp.UnixConnector(self.endpoint.socket) if self.endpoint.socket else aiohttp.TCPConnector()
 
     async def _authorize(self, response: aiohttp.ClientResponse, scope: str, sent: str) -> None:
-        """Answers a 401 to a request that had the header `sent`. Raises: RegistryError if it cannot."""
+        """Obtains credentials after a 401. `sent` is the Authorization header that was rejected.
+
+        Raises: RegistryError if there are no credentials to try.
+        """
         refusal = await _refusal(response)
         key = (_origin(response.url), scope)
         async with self._logging_in:
+            # A concurrent request may have logged in already. The masters' registry has no login.
             if self._authorizations.get(key, "") == sent and not self.endpoint.in_cluster:
                 self._authorizations[key] = await self._log_in(response, scope)
         if not self._authorizations.get(key):
@@ -202,7 +214,9 @@ class Session:
 
     async def _log_in(self, response: aiohttp.ClientResponse, scope: str) -> str:
         """Answers a server's challenges with a value for Authorization, or "" if there is nothing to try."""
-        login = (_is_within(response.url, self._root) and self.endpoint.login) or Login()
+        login = Login()
+        if _is_within(response.url, self._root) and self.endpoint.login is not None:
+            login = self.endpoint.login
         if login.registry_token:
             return f"Bearer {login.registry_token}"
         if not (challenge := tokens.bearer_challenge(response.headers.getall("WWW-Authenticate", []))):
@@ -223,7 +237,7 @@ class Session:
             refusals.append(await _refusal(response))
             if response.status not in tokens.TRY_ANOTHER_FORM:
                 break
-        # A verdict on the credentials says more than that the server lacks one form of request.
+        # A rejection of the credentials is more useful to report than an unsupported form of request.
         raise next((each for each in refusals if each.status in (401, 403)), refusals[-1])
 
 
@@ -232,14 +246,17 @@ def _origin(url: URL) -> Origin:
 
 
 def _is_within(url: URL, root: URL) -> bool:
-    """Whether a URL is of the root's server, of one below its domain, or of the same host with TLS."""
+    """Returns whether a URL may get the credentials for `root`.
+
+    Its host must be the same or a subdomain. It must have the same scheme and port, or upgrade to HTTPS.
+    """
     is_alike = (url.scheme, url.port) == (root.scheme, root.port)
     is_upgrade = (root.scheme, url.scheme) == ("http", "https")
     return f".{url.host}".endswith(f".{root.host}") and (is_alike or is_upgrade)
 
 
 def _has_hung_up(error: aiohttp.ClientConnectionError) -> bool:
-    """Whether a server has taken a connection, and then closed it without an answer."""
+    """Returns whether a server has accepted a connection, and then closed it without a response."""
     if isinstance(error, aiohttp.ClientConnectorError):
         return isinstance(error.__cause__, ConnectionResetError)
     return not isinstance(error, TimeoutError)
@@ -300,7 +317,7 @@ def _context(tls: Tls, verifies: bool) -> ssl.SSLContext:
     context = client_context.__wrapped__(tls)
     context.set_alpn_protocols(["http/1.1"])
     if tls.authorities and not tls.server_name:
-        # A registry with an authority of its own may keep its blobs in a public object store.
+        # A registry with a private certificate authority may keep its blobs in a public object store.
         context.load_default_certs()
     if not verifies:
         context.check_hostname = False

@@ -1,4 +1,7 @@
-"""Connections through a SOCKS 5 proxy. As with Go, the proxy looks up names, under both schemes."""
+"""Connects to image registries through a SOCKS 5 proxy. `session.py` loads it only if such a proxy is set.
+
+As in Go, the proxy resolves host names, whether its scheme is socks5 or socks5h.
+"""
 
 import contextlib
 import ssl
@@ -29,7 +32,7 @@ def connector(proxy: URL) -> aiohttp.BaseConnector:
 
 @contextlib.contextmanager
 def failures(proxy: URL, server: URL) -> Iterator[None]:
-    """Turns the errors of that connector, which are not aiohttp's own, into RegistryError."""
+    """Turns the errors of the SOCKS connector, which are not aiohttp's own, into RegistryError."""
     name = f"the proxy {proxy.host}:{proxy.port or _PORT}"
     through = f"cannot connect to {server.host}:{server.port} through {name}"
     try:

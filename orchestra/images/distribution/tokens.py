@@ -1,4 +1,4 @@
-"""Reads a registry's challenge, and says how to ask its token server for a token.
+"""Parses a registry's authentication challenge, and builds the requests for a token. `session.py` sends them.
 
 Sources: https://distribution.github.io/distribution/spec/auth/token/ and …/spec/auth/oauth/.
 """
@@ -15,13 +15,13 @@ from orchestra.images.oci.documents import load_object, member
 from orchestra.images.oci.errors import FormatError
 
 ANSWER_BYTES_MAX: Final = 1 << 16
-# With one of these a token server may mean that it knows only the other form of request.
+# With one of these statuses, a token server may mean that it supports only the other request: GET or POST.
 TRY_ANOTHER_FORM: Final = (400, 401, 404, 405)
 _PARAMETER: Final = re.compile(r'\b(\w+)=(?:"((?:[^"\\]|\\.)*)"|([^\s,]*))')
 
 
 class TokenRequest(NamedTuple):
-    """One way to ask a token server."""
+    """One HTTP request for a token."""
 
     method: str
     url: URL
@@ -48,6 +48,7 @@ def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> li
     scopes = sorted({scope, *challenge.get("scope", "").split()})
     service = {"service": challenge["service"]} if "service" in challenge else {}
     url = realm.extend_query(service).extend_query(scope=scopes)
+    # All fields of an anonymous login are empty.
     if not any(login):
         return [TokenRequest("GET", url, {})]
     basic = Login(login.username, login.password or login.identity_token).basic()

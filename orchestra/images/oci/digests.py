@@ -10,7 +10,7 @@ _DIGEST: Final = lazy_pattern(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 
 
 def is_digest(text: str) -> bool:
-    """Whether it is a digest of a known algorithm. Both parts are then safe as file names."""
+    """Returns whether a text is a digest of a known algorithm. Such a digest is safe as a file name."""
     return _DIGEST.fullmatch(text) is not None
 
 
@@ -22,7 +22,7 @@ def check_digest(text: object) -> str:
 
 
 class Digester:
-    """Computes a digest piece by piece, with the algorithm of the digest `like`."""
+    """Computes a digest incrementally, with the same algorithm as the digest `like`."""
 
     def __init__(self, like: str = "sha256:") -> None:
         self._hash = hashlib.new(like.partition(":")[0])

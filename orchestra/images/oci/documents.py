@@ -1,4 +1,8 @@
-"""Reads the JSON documents of images. They are untrusted, so every size and type is checked."""
+"""Reads the JSON documents of images, such as manifests and configs, and of registries.
+
+The documents are untrusted, so every size and type is checked. A member is a key of a JSON object with its
+value, as in RFC 8259.
+"""
 
 import json
 from collections.abc import Mapping

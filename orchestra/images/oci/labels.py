@@ -1,18 +1,26 @@
-"""The labels by which `orchestra push` tells nodes how to run an image, and their values."""
+"""The labels and annotations by which `orchestra push` tells nodes how to run an image, and their values.
+
+By default a pushed image has no base image: its files are laid over the node's own file system, and it uses
+the node's Python and C library. So nodes publish the versions that they have, and images name what they need.
+"""
 
 from typing import Final
 
+# The image label BASE has the value NODE if the image runs on top of the node's own files.
 BASE: Final = "orchestra.dev/base"
 NODE: Final = "node"
+# The image label BUILT_BY has the value PUSH if `orchestra push` has assembled the image.
 BUILT_BY: Final = "orchestra.dev/built-by"
 PUSH: Final = "push"
-# Where a container looks for programs unless its image says otherwise, and pushed packages for python3.
+# The PATH of a container whose image sets none. Pushed Python packages find the node's python3 there.
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# On an index: it has an image for each kind of node that the cluster had, so another push may add one.
+# The index annotation BUILT_FOR has the value NODES if the index has an image for each kind of node that the
+# cluster had at the time. Pushing again then adds images for newer kinds.
 BUILT_FOR: Final = "orchestra.dev/built-for"
 NODES: Final = "nodes"
-# Nodes have these labels. On an image, and on its entry in an index, they say what its packages need.
+# On a node, these labels name the installed Python and C library. On an image, and on its entry in an index,
+# they name the versions that its packages need.
 PYTHON: Final = "orchestra.dev/python"
 LIBC: Final = "orchestra.dev/libc"
-# Only nodes with 32-bit Arm programs have this label.
+# A node label with the Arm version, such as v7. Only nodes with a 32-bit Arm userland have it.
 VARIANT: Final = "orchestra.dev/arch-variant"

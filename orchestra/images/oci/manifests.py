@@ -1,4 +1,8 @@
-"""Manifests and indexes, of the OCI image specification and of Docker's schema 2."""
+"""Parses image manifests and indexes, of the OCI image specification and of Docker's schema 2.
+
+It also chooses the image of an index that a node should run. Besides the platform, that choice can depend on
+the node's Python and C library, which a `NodeTarget` describes.
+"""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -31,9 +35,9 @@ class Descriptor(NamedTuple):
 
     def document(self) -> dict[str, Any]:
         """Returns the descriptor in its JSON form, ready for json.dumps."""
+        platform = self.platform._asdict() if self.platform else {}
         optional = {
-            "platform": self.platform
-            and {key: part for key, part in self.platform._asdict().items() if part},
+            "platform": {key: part for key, part in platform.items() if part},
             "annotations": dict(self.annotations),
             "artifactType": self.artifact_type,
             "urls": list(self.urls),
@@ -43,8 +47,10 @@ class Descriptor(NamedTuple):
 
     @property
     def target(self) -> Target | None:
-        """What the image needs of a node; None if it names no platform."""
-        return self.platform and Target.labelled(self.platform.normalized(), self.annotations)
+        """The platform, Python and C library that the image needs; None if it names no platform."""
+        if self.platform is None:
+            return None
+        return Target.labelled(self.platform.normalized(), self.annotations)
 
 
 class Manifest(NamedTuple):
@@ -68,9 +74,10 @@ class Index(NamedTuple):
     annotations: Mapping[str, str] = _NONE
 
     def choose(self, platform: Platform, node: Target | None = None) -> Descriptor:
-        """Returns the manifest that suits a platform best. One that names no platform is the last choice.
+        """Returns the manifest that suits a platform best. A manifest without a platform is the last choice.
 
-        `node` describes the programs that an image without a base would use.
+        `node` describes the node's Python and C library. An image without a base image uses them, so it is
+        chosen only if they are the versions that it needs.
 
         Raises: FormatError.
         """
@@ -78,17 +85,16 @@ class Index(NamedTuple):
             for each in self.manifests:
                 is_known = each.media_type in media_types.MANIFESTS + media_types.INDEXES
                 needed = each.target
-                is_for_platform = is_known and (needed and needed.platform) == wanted
+                is_for_platform = is_known and (needed.platform if needed else None) == wanted
                 if is_for_platform and (not node or not needed or node.serves(needed)):
                     return each
         offered = {each.target for each in self.manifests if each.target}
         names = sorted({str(each) for each in offered} - {"unknown/unknown"})
         own = node if node and any(each.python or each.libc for each in offered) else platform
-        is_for_nodes = self.annotations.get(labels.BUILT_FOR) == labels.NODES
-        advice = ". Run `orchestra push` again: it builds for the nodes that the cluster has now"
-        raise FormatError(
-            f"the image is not built for {own}; it has: {', '.join(names):.300}{advice * is_for_nodes}"
-        )
+        message = f"the image is not built for {own}; it has: {', '.join(names):.300}"
+        if self.annotations.get(labels.BUILT_FOR) == labels.NODES:
+            message += ". Run `orchestra push` again: it builds for the nodes that the cluster has now"
+        raise FormatError(message)
 
 
 def parse_manifest(data: bytes, content_type: str = "") -> Manifest | Index:
@@ -107,7 +113,7 @@ def _parse(document: dict[str, Any], content_type: str) -> Manifest | Index:
     if member(document, "schemaVersion", int) != 2:
         raise FormatError("its schemaVersion is not 2: push the image again with a current tool")
     is_index = "manifests" in document
-    # Otherwise one digest could mean two images.
+    # A document that is both could be read in two ways, so that one digest would mean two images.
     if is_index and (document.get("layers") or document.get("config")):
         raise FormatError("it is both an index and an image")
     fitting = media_types.INDEXES if is_index else media_types.MANIFESTS
@@ -121,6 +127,7 @@ def _parse(document: dict[str, Any], content_type: str) -> Manifest | Index:
         raise FormatError(f"it has more than {DESCRIPTORS_MAX} entries")
     parts = tuple(map(parse_descriptor, listed))
     subject = member(document, "subject", dict)
+    # The subject, the artifact type and the annotations, which manifests and indexes have in common.
     rest = (
         parse_descriptor(subject) if subject else None,
         member(document, "artifactType", str),

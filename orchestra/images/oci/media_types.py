@@ -20,5 +20,5 @@ LAYER_FAMILIES: Final = ("application/vnd.oci.image.layer.", "application/vnd.do
 
 
 def is_layer(media_type: str) -> bool:
-    """Whether it is a tar archive of files, compressed or not."""
+    """Returns whether a media type is that of a layer: a tar archive of files, compressed or not."""
     return media_type.startswith(LAYER_FAMILIES) and media_type.endswith(("tar", "gzip", "zstd"))

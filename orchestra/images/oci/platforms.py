@@ -1,8 +1,11 @@
-"""Platforms, and which of them a machine runs. Source: the OCI image specification, image-index.md."""
+"""The platforms (operating system and CPU) of images, and which platforms a machine can run.
+
+Source: the OCI image specification, image-index.md.
+"""
 
 from typing import Final, NamedTuple
 
-# Names of uname(2) and of Debian that differ from Go's.
+# Architecture names of uname(2) and of Debian that differ from Go's, with Go's name and the implied variant.
 _ALIASES: Final = {
     "x86_64": ("amd64", ""),
     "x86-64": ("amd64", ""),
@@ -35,13 +38,15 @@ class Platform(NamedTuple):
         """Returns the platform in its canonical spelling: arm64/v8 becomes arm64, and arm becomes arm/v7."""
         system, architecture, variant = map(str.lower, self)
         architecture, implied = _ALIASES.get(architecture, (architecture, ""))
-        variant = f"v{variant}" if variant.isdigit() else variant or implied
+        variant = f"v{variant}" if variant.isdigit() else (variant or implied)
         if (architecture, variant) in (("amd64", "v1"), ("arm64", "v8"), ("arm64", "v8.0")):
             variant = ""
-        return Platform(system or "linux", architecture, variant or ("v7" if architecture == "arm" else ""))
+        if architecture == "arm" and not variant:
+            variant = "v7"
+        return Platform(system or "linux", architecture, variant)
 
     def runs(self) -> list["Platform"]:
-        """Returns the platforms whose programs run on this one, normalized, the best first."""
+        """Returns the normalized platforms whose programs run on this platform, the best match first."""
         own = self.normalized()
         if own.architecture == "amd64":
             return [own, Platform(own.os, "amd64"), Platform(own.os, "386")]

@@ -19,8 +19,8 @@ _TAG: Final = lazy_pattern(r"\w[\w.-]{0,127}", re.ASCII)
 class Reference(NamedTuple):
     """A parsed image reference. It has a tag, a digest or both."""
 
-    # The registry, or "" if the reference names none. The image is then looked for on the masters first, and
-    # after that under the name that `qualified()` returns.
+    # The registry, or "" if the reference names none. Such an image is looked up first in the masters'
+    # built-in registry, and then on Docker Hub, under the name that `qualified()` returns.
     host: str
     repository: str
     tag: str = ""
@@ -44,7 +44,7 @@ class Reference(NamedTuple):
         return self._replace(host=DOCKER_HUB, repository=repository)
 
     def names_on_nodes(self) -> tuple[str, str]:
-        """Returns the two names that a node may list the image under: from the masters, from a registry."""
+        """Returns the names under which a node lists the image: if pulled from the masters, and otherwise."""
         plain = self._replace(tag="") if self.digest else self
         return str(plain), str(plain.qualified())
 
@@ -53,7 +53,7 @@ class Reference(NamedTuple):
 
 
 def is_repository(text: str) -> bool:
-    """Whether it is a repository's name, without a host."""
+    """Returns whether a text is a valid repository name, without a host."""
     return len(text) <= _NAME_LENGTH_MAX and _REPOSITORY.fullmatch(text) is not None
 
 
@@ -83,6 +83,7 @@ def _parse(text: str) -> Reference:
         if not is_tag(tag):
             raise FormatError("a tag is 1 to 128 letters, digits, '_', and after the first also '.' and '-'")
     host, slash, repository = name.partition("/")
+    # As in Docker, the first component is a host only if it looks like one.
     if not slash or not ("." in host or ":" in host or host == "localhost" or host != host.lower()):
         host = ""
         repository = name

@@ -1,4 +1,9 @@
-"""Kinds of nodes, as far as they decide which programs and Python packages run there."""
+"""Describes a kind of node by its platform, its Python and its C library.
+
+An image that `orchestra push` builds without a base image runs on top of the node's own files, so it depends
+on the node's Python and C library. The same type, `NodeTarget`, describes what a node has and what an image
+needs. Builds use it to decide which images to make, and nodes to choose from an index.
+"""
 
 import re
 from collections.abc import Mapping
@@ -8,8 +13,9 @@ from orchestra.images.oci import labels
 from orchestra.images.oci.platforms import Platform
 
 NO_PYTHON: Final = "none"
-# Raspberry Pi OS for 32 bits runs on a 64-bit kernel.
+# The platform of a 32-bit userland on a 64-bit Arm kernel, as in the 32-bit Raspberry Pi OS.
 ARM_ON_64_BITS: Final = Platform("linux", "arm", "v8")
+# The pattern of a valid value for each label, in the order of NodeTarget's fields.
 _FORMS: Final = {labels.PYTHON: r"3\.\d{1,2}|none", labels.LIBC: r"(glibc|musl)(-\d\.\d{1,3})?"}
 
 
@@ -19,30 +25,34 @@ def numbers(version: str) -> tuple[int, ...]:
 
 
 class Target(NamedTuple):
-    """What a node has, or what an image needs of one. An empty field is unknown, or does not matter."""
+    """What a node has, or what an image needs of a node. An empty field is unknown, or does not matter."""
 
-    # That of the installed programs, which may have fewer bits than the kernel.
+    # The platform of the installed programs, which may be 32-bit on a 64-bit kernel.
     platform: Platform
     # The version of `python3`, such as "3.11", or NO_PYTHON.
     python: str = ""
-    # The C library, such as "glibc-2.36" or "musl-1.2". An image also runs with a newer one.
+    # The C library, such as "glibc-2.36" or "musl-1.2". An image also runs with a newer version.
     libc: str = ""
 
     @classmethod
     def labelled(cls, platform: Platform, found: Mapping[str, str]) -> "Target":
-        """Reads the labels of a node, or the annotations in an index. A malformed one counts as absent."""
+        """Reads a node's labels, or the annotations of an index entry. A malformed value counts as absent."""
         values = (
             found[key] if re.fullmatch(form, found.get(key, "")) else "" for key, form in _FORMS.items()
         )
         return cls(platform, *values)
 
     def __str__(self) -> str:
-        python = "no Python" if self.python == NO_PYTHON else self.python and f"Python {self.python}"
+        python = ""
+        if self.python == NO_PYTHON:
+            python = "no Python"
+        elif self.python:
+            python = f"Python {self.python}"
         parts = " and ".join(filter(None, (python, self.libc.replace("-", " "))))
         return f"{self.platform} with {parts}" if parts else str(self.platform)
 
     def needs(self) -> dict[str, str]:
-        """Returns the labels or annotations that `labelled` reads."""
+        """Returns the labels or annotations that `from_labels` reads."""
         return {key: value for key, value in zip(_FORMS, (self.python, self.libc), strict=True) if value}
 
     @property
@@ -52,7 +62,7 @@ class Target(NamedTuple):
 
     @property
     def kernel(self) -> Platform:
-        """The platform by which a node chooses an image that brings its own libraries."""
+        """The platform of the kernel, by which a node chooses an image that brings its own libraries."""
         return Platform("linux", "arm64") if self.platform == ARM_ON_64_BITS else self.platform
 
     def serves(self, needed: "Target") -> bool:

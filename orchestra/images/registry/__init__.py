@@ -1,4 +1,7 @@
-"""The masters' image registry. A piece is a blob or a manifest: a file on disks, and a record in the store.
+"""The OCI image registry that is built into the masters, and served on their API port below /v2.
 
-Only `server`, `routes`, `bodies` and `peers` import aiohttp, and they are loaded on first use.
+A piece is a blob or a manifest. Its content is a file on each master's disk (`disk`, `pieces`), and its
+metadata is a record in the replicated store (`records`). Start with `service`, which holds the parts
+together, and `routes`, which has the handlers. `server`, `routes`, `bodies` and `peers` are loaded on first
+use, which keeps aiohttp out of a master's start-up.
 """

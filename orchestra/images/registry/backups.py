@@ -1,4 +1,8 @@
-"""Moves the pieces of images between a backup and the data directory of a master that does not run."""
+"""Copies the built-in registry's files between a backup and the data directory of a stopped master.
+
+The `orchestra snapshot` commands use this. A piece is a blob or a manifest. A backup consists of a snapshot
+of the store, which has a record for each piece, and an archive (the annex) with the pieces' contents.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,7 +22,10 @@ def records_in(store: KvStateMachine) -> list[ImageRecord]:
 
 
 def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, bytes, str]]:
-    """Yields the writes to a backup's annex for each piece that the store has a record of."""
+    """Yields the contents of all recorded pieces for a backup's annex, as (item name, chunk, error message).
+
+    A piece that cannot be read ends with a tuple whose error message is not empty.
+    """
     disk = Disk(data_dir / FOLDER)
     for digest in dict.fromkeys(record.digest for record in records_in(store)):
         try:
@@ -27,7 +34,7 @@ def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, by
         except (OSError, OrchestraError) as error:
             yield BACKUP_ITEM_PREFIX + digest, b"", str(error)
         else:
-            # An empty blob has no chunk.
+            # An empty blob yields no chunk, so this makes sure that it gets an item too.
             yield BACKUP_ITEM_PREFIX + digest, b"", ""
 
 

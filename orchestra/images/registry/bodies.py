@@ -1,6 +1,6 @@
-"""Streams HTTP bodies between connections and files.
+"""Streams HTTP bodies between connections and files, for the handlers of the masters' image registry.
 
-Bound: a transfer holds about one chunk in memory, and ends after a minute of silence.
+A transfer holds about one chunk in memory, and is aborted after a minute without progress.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ _RANGE: Final = re.compile(r"bytes=([0-9]{0,18})-([0-9]{0,18})")
 
 
 async def read(request: HttpRequest, size: int) -> bytes:
-    """Reads a request's body until it has `size` bytes or more, or the body ends. Raises: Refusal."""
+    """Reads a request's body until it has at least `size` bytes, or it ends. Raises: RegistryApiError."""
     parts = []
     try:
         while size > 0:
@@ -36,7 +36,7 @@ async def read(request: HttpRequest, size: int) -> bytes:
 
 
 async def receive(request: HttpRequest, disk: Disk, draft: Draft) -> None:
-    """Appends a request's body to a draft. Raises: Refusal, OSError."""
+    """Appends a request's body to a partial file. Raises: RegistryApiError, OSError."""
     while chunk := await read(request, CHUNK_BYTES):
         await disk.run(draft.append, chunk)
 
@@ -44,7 +44,10 @@ async def receive(request: HttpRequest, disk: Disk, draft: Draft) -> None:
 async def send(
     request: HttpRequest, disk: Disk, digest: str, size: int, headers: Headers
 ) -> HttpResponse | None:
-    """Answers with a piece, or with the range that the request names. Raises: OSError."""
+    """Responds with the file of a blob or manifest, or with the requested range of it.
+
+    Returns None if it has streamed the response itself. Raises: OSError.
+    """
     status = 200
     start = 0
     stop = size
@@ -72,11 +75,12 @@ async def send(
 
 
 def _range(header: str, size: int) -> tuple[int, int]:
-    """Returns the start and the end of what a header Range asks for. A malformed one asks for nothing."""
+    """Returns the start and the exclusive end of a Range header. A malformed header gives an empty range."""
     found = _RANGE.fullmatch(header)
     if found is None:
         return 0, 0
     first, last = found.groups()
     if not first:
+        # "bytes=-N" means the last N bytes.
         return max(size - int(last or 0), 0), size
     return int(first), min(int(last) + 1, size) if last else size

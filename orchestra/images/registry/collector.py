@@ -1,8 +1,13 @@
-"""The registry's garbage collector: it removes unused pieces from the store, and then from each disk.
+"""The garbage collector of the masters' image registry. `service.py` runs it periodically on every master.
 
-Three rules keep it from taking a piece that a push relies on. A record is marked a day before it is deleted,
-and any lookup clears the mark. The collector's write fails if anything was pushed since it read the records.
-A file without a record is kept for longer than a push takes to write the record.
+A piece is a blob or a manifest: a file on each master's disk, with a record in the store. The collector
+deletes the records of unused pieces, and in a later round the files that have no record.
+
+Three rules keep it from deleting a piece that a push relies on:
+
+- A record is marked as unused a day before it is deleted, and any lookup clears the mark.
+- The collector's write fails if anything was pushed since it read the records.
+- A file without a record is kept for longer than a push takes to write the record.
 """
 
 from collections import defaultdict
@@ -28,6 +33,7 @@ from orchestra.store.mvcc.model import DeleteRange, Op, Put
 UNUSED_SECONDS: Final = 24 * 3600
 _UNRECORDED_SECONDS: Final = 2 * SPREAD_SECONDS_MAX
 _DIGEST: Final = lazy_pattern(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
+# The resources whose objects can pin an image by its digest.
 _WORKLOADS: Final = (
     "pods podtemplates replicationcontrollers replicasets deployments statefulsets daemonsets "
     "controllerrevisions jobs cronjobs"
@@ -35,9 +41,10 @@ _WORKLOADS: Final = (
 
 
 def plan(records: Iterable[ImageRecord], used: Container[bytes], now: int) -> list[Op]:
-    """Returns the writes that mark unused records, unmark used ones, and delete the long unused.
+    """Returns the writes that mark unused records, unmark used records, and delete long-unused records.
 
-    Manifests come before blobs. `now` is Unix time.
+    `used` has the keys of the used records, and `now` is Unix time. The writes for manifests, which are the
+    records with a media type, come before those for blobs.
     """
     ops: list[Op] = []
     for record in sorted(records, key=lambda each: not each.media_type):
@@ -78,12 +85,14 @@ async def _used(
 ) -> set[bytes]:
     """Returns the keys of the records that a tag, a manifest or a workload refers to.
 
-    Even an unused manifest keeps its parts, so that an image is complete for as long as it exists.
+    `found` has the records of all manifests and blobs by key. Even an unused manifest keeps its layers and
+    config, so that an image is complete for as long as it exists.
     """
     used = {
         key_of(MANIFESTS, record_of(kv).repository, record_of(kv).digest)
         async for kv in records.scan(key_of(TAGS), revision)
     }
+    # The keys of the manifests' records by digest. One digest may be in several repositories.
     manifests = defaultdict(list)
     unreadable = set()
     for record in (each for each in found.values() if each.media_type):
@@ -94,9 +103,11 @@ async def _used(
             unreadable.add(record.repository)
             continue
         used.update(parts)
+        # A referrer, such as a signature, stays for as long as its subject exists.
         subject = key_of(MANIFESTS, record.repository, record.subject)
         if subject in found and subject not in parts:
             used.add(record.key)
+    # If a manifest cannot be read, its blobs are unknown, so its whole repository is kept.
     used.update(key for key, each in found.items() if each.repository in unreadable)
     if any(each.media_type and key not in used for key, each in found.items()):
         # A digest appears as plain text in an encoded object, in a pod template or in a status, so the

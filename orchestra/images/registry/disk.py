@@ -1,4 +1,10 @@
-"""The pieces on this master's disk. Every plain method but `path` blocks: call it through `Disk.run`."""
+"""The files of the built-in image registry on this master's disk.
+
+A piece is a blob or a manifest, stored in a file that is named by its digest. It is first written as a
+`PartialFile` (a draft), and renamed once its digest has been verified.
+
+Except for `path`, the synchronous methods block. A master calls them through `RegistryDisk.run`.
+"""
 
 import asyncio
 import contextlib
@@ -24,7 +30,7 @@ T = TypeVar("T")
 FOLDER: Final = "registry"
 CHUNK_BYTES: Final = 1 << 20
 BLOB_BYTES_MAX: Final = 32 << 30
-# The store's own fsync may have to wait for everything that is not yet written.
+# A draft is synced after this many bytes, because the store's own fsync may have to wait for all dirty pages.
 _UNSYNCED_BYTES_MAX: Final = 16 << 20
 
 
@@ -34,16 +40,16 @@ def reserve_of(total_bytes: int) -> int:
 
 
 class Draft:
-    """A piece that is being written."""
+    """The file of a blob or manifest that is still being written."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.size = 0
-        # It is None once another process has appended.
+        # The running SHA-256 of the content. None once another process has appended to the file.
         self._digester: Digester | None = Digester()
 
     def has_grown_to(self, size: int) -> None:
-        """Takes the size that the draft has after another process of the master has had it."""
+        """Updates the size after another process of this master may have appended to the file."""
         if size != self.size:
             self.size = size
             self._digester = None
@@ -51,7 +57,7 @@ class Draft:
     def append(self, data: bytes | bytearray) -> None:
         """Appends data, unless the blob would get too large or the disk too full.
 
-        Raises: Refusal, OSError.
+        Raises: RegistryApiError, OSError.
         """
         size = self.size + len(data)
         if size > BLOB_BYTES_MAX:
@@ -61,9 +67,10 @@ class Draft:
         import shutil
 
         usage = shutil.disk_usage(self.path.parent)
-        if usage.free - len(data) < (reserve := reserve_of(usage.total)):
+        reserve = reserve_of(usage.total)
+        if usage.free - len(data) < reserve:
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
-        # A master's machine is often a node too.
+        # A master's machine is often a node too, so the node's reserve of disk space applies as well.
         DiskBudget(self.path.parent).check(len(data))
         with self.path.open("r+b") as file:
             file.seek(self.size)
@@ -75,7 +82,7 @@ class Draft:
         self.size = size
 
     def check(self, digest: str) -> None:
-        """Raises Refusal unless the content has this digest, and OSError if it cannot be read."""
+        """Raises RegistryApiError unless the content has this digest, and OSError if it cannot be read."""
         found = self._digester.digest() if self._digester else ""
         algorithm = digest.partition(":")[0]
         if not found.startswith(algorithm):
@@ -85,7 +92,7 @@ class Draft:
             raise Refusal(400, "DIGEST_INVALID", f"the contents have the digest {found}, and not {digest}")
 
     def discard(self) -> None:
-        """Deletes the draft's file. It does nothing if the draft has been kept as a piece."""
+        """Deletes the file. It does nothing if the file has been committed as a piece."""
         self.path.unlink(missing_ok=True)
 
 
@@ -103,7 +110,8 @@ class Disk:
         # pool.
         self._threads = ThreadPoolExecutor(4, "registry")
         self._lock = threading.Lock()
-        # Only a master's first process removes old drafts, once, before any new one is made.
+        # Whether drafts of an earlier run remain to be removed, which happens before the first new draft. The
+        # child processes of a master clear this, and leave the removal to their parent.
         self.has_old_drafts = True
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
@@ -152,16 +160,17 @@ class Disk:
         return Draft(path)
 
     def keep(self, draft: Draft, digest: str) -> None:
-        """Verifies a draft, and stores it durably as a piece. It raises Refusal if the digest is wrong."""
+        """Verifies a draft, and stores it durably as a piece. Raises: RegistryApiError for a wrong digest."""
         draft.check(digest)
         _sync(draft.path)
+        # A fresh modification time protects the piece from `sweep` until its record is written.
         os.utime(draft.path)
         with self._lock, _locked(self._pieces):
             draft.path.replace(self.path(digest))
         _sync(self._pieces)
 
     def write(self, data: bytes, digest: str) -> None:
-        """Stores a small piece from memory. It raises Refusal if the digest is wrong."""
+        """Stores a small piece from memory. Raises: RegistryApiError for a wrong digest."""
         draft = self.draft()
         try:
             draft.append(data)
@@ -198,7 +207,7 @@ class Disk:
 @contextlib.contextmanager
 def _locked(folder: Path) -> Iterator[None]:
     """Locks a folder against the master's other processes."""
-    # Windows lacks the module, and its command line needs the names in this one.
+    # Imported here, because Windows has no fcntl, and the command line imports this module there too.
     import fcntl
 
     descriptor = os.open(folder, os.O_RDONLY)

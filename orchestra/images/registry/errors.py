@@ -1,10 +1,10 @@
-"""Errors in the terms of the OCI distribution specification, "Error Codes"."""
+"""The errors of the masters' image registry. Source: OCI distribution specification, "Error Codes"."""
 
 from orchestra.base.errors import BadRequest
 
 
 class Refusal(BadRequest):
-    """The registry refuses a request. `status` is the HTTP status, and `word` the specification's code."""
+    """The registry rejects a request with an HTTP `status` and an `oci_code`, such as BLOB_UNKNOWN."""
 
     def __init__(self, status: int, word: str, message: str) -> None:
         super().__init__(message)

@@ -1,4 +1,8 @@
-"""Copies pieces to and from the other masters, at /v2/_pieces/. No repository can have that name."""
+"""Copies the blobs and manifests ("pieces") of the built-in image registry between masters.
+
+`pieces.py` uses this client. It calls the other masters at the path /v2/_pieces/, which cannot collide with a
+repository's name. Its requests need no token scope, so they pass "" for it.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -36,6 +40,7 @@ class Peers:
         self._failures: list[str] = []
 
     async def _greet(self, session: Session) -> tuple[Session, str]:
+        """Asks a master for its name, and returns that with the session."""
         async with session.request("GET", session.url("_pieces/"), "") as response:
             return session, response.headers.get(MASTER, "")
 
@@ -53,7 +58,7 @@ class Peers:
                     self._seen.add(name)
                     yield session
         finally:
-            # A master that stops cancels its transfers, also those that are just ending.
+            # A stopping master cancels its transfers, even during this cleanup, which must still finish.
             await run_to_completion(self._close(greetings))
 
     async def _close(self, greetings: Sequence[asyncio.Task[tuple[Session, str]]]) -> None:

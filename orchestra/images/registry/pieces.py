@@ -1,4 +1,9 @@
-"""Keeps each piece on a majority of masters at first, and on all of them in the end."""
+"""Replicates the contents of the built-in image registry between the masters' disks.
+
+A piece is a blob or a manifest. A push is acknowledged once a majority of masters has the piece
+(`replicate`). The other masters fetch it in the background, or when a client asks for it (`ensure_local`).
+`peers.py` does the transfers.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -21,7 +26,7 @@ _FETCHES_MAX: Final = 8
 
 
 class Masters(Protocol):
-    """All masters of the cluster."""
+    """The addresses of the cluster's masters, and how many of them store images."""
 
     def addresses(self) -> tuple[str, ...]: ...
 
@@ -36,23 +41,26 @@ class Pieces:
         self.master = keys.name
         self._masters = masters
         self._keys = keys
+        # The running fetches by digest.
         self._fetches: dict[str, asyncio.Task[None]] = {}
         self._turns = asyncio.Semaphore(_FETCHES_MAX)
 
     async def _peers(self) -> "Peers":
-        made: type[Peers] = (await import_in_thread(f"{__package__}.peers")).Peers
-        return made(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
+        # Imported on first use, because it needs aiohttp.
+        peers_class: type[Peers] = (await import_in_thread(f"{__package__}.peers")).Peers
+        return peers_class(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
 
     async def spread(self, record: ImageRecord) -> None:
-        """Copies a piece from this disk until a majority has it."""
+        """Copies a piece from this disk to other masters, until a majority has it."""
         if copies := self._masters.image_replica_count() // 2:
             async with asyncio.timeout(SPREAD_SECONDS_MAX):
-                await (await self._peers()).send(record.digest, record.size, copies)
+                peers = await self._peers()
+                await peers.send(record.digest, record.size, copies)
 
     async def ensure(self, record: ImageRecord) -> None:
         """Fetches a piece unless this disk has it.
 
-        Callers share one fetch, which survives their cancelling.
+        Concurrent callers share one fetch, which continues if they are cancelled.
         """
         digest = record.digest
         if await self.disk.run(self.disk.size, digest) == record.size:
@@ -64,7 +72,8 @@ class Pieces:
 
     async def _fetch(self, record: ImageRecord) -> None:
         async with self._turns:
-            await (await self._peers()).fetch(record.digest, record.size)
+            peers = await self._peers()
+            await peers.fetch(record.digest, record.size)
 
     async def read(self, record: ImageRecord) -> bytes:
         """Returns the bytes of a manifest. A damaged file is replaced with another master's copy."""

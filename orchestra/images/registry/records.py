@@ -1,4 +1,9 @@
-"""Reads and writes the store's records of the blobs, manifests and tags in each repository."""
+"""Reads and writes the metadata of the masters' image registry in the replicated key-value store.
+
+Each blob, manifest and tag of a repository has one `ImageRecord`; the contents are files (see `disk.py`).
+Writes are optimistic transactions that are retried after a conflict. Every removal of a blob or manifest also
+writes REMOVALS_KEY, so that one comparison shows that the records which a writer has read still exist.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -74,7 +79,8 @@ class Records:
     async def find(self, key: bytes) -> ImageRecord | None:
         """Returns the record at a key, or None if there is none.
 
-        It clears the collector's mark, because a client that hears of a piece may build on it.
+        It clears the garbage collector's mark, because a client that sees the blob or manifest may now push
+        a manifest that refers to it.
         """
         for _ in range(_TRIES):
             if (kv := await self.store.get(key)) is None:
@@ -94,7 +100,7 @@ class Records:
     async def add(
         self, record: ImageRecord, parts: Sequence[tuple[bytes, Descriptor]] = (), tag: str = ""
     ) -> None:
-        """Writes a record and its tag, provided that all its parts exist at that moment."""
+        """Writes a record and an optional tag, provided that all `parts` that it refers to still exist."""
         for _ in range(_TRIES):
             compare = [unwritten_since(REMOVALS_KEY, await self.revision())] if parts else []
             total = record.size
@@ -111,7 +117,9 @@ class Records:
                     raise Refusal(
                         400, "MANIFEST_INVALID", f"{part.digest} has {found.size} bytes, not {part.size}"
                     )
-                total += found.total or found.size if found else 0
+                if found is not None:
+                    # A manifest counts with everything that it refers to. A blob has no total.
+                    total += found.total or found.size
             record = record._replace(total=total if record.kind == MANIFESTS else 0)
             ops = [record.put()]
             if tag:
@@ -138,6 +146,7 @@ class Records:
                     if record_of(kv).digest == digest
                 ]
             ops.append(DeleteRange(record.key))
+            # With more tags than fit into one transaction, the loop goes on with the rest.
             done = await self.store.commit(
                 [unwritten_since(prefix, revision)], [*ops[:BATCH], Put(REMOVALS_KEY, b"")]
             )

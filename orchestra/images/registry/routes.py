@@ -1,4 +1,9 @@
-"""Answers the requests of the OCI distribution specification 1.1, after the Gate has admitted them."""
+"""The handlers of the masters' image registry, which implement the OCI distribution specification 1.1.
+
+`server.py` creates a `RegistryRequest` for each HTTP request, has access control check its `rights`, and then
+calls `answer`. Beyond the specification, the path /v2/_pieces/ lets masters copy blobs and manifests
+("pieces") to each other. Contents are files on each master's disk, and metadata are records in the store.
+"""
 
 import re
 import time
@@ -30,19 +35,21 @@ _CHUNK: Final = re.compile(r"(?:bytes[ =])?([0-9]{1,18})-([0-9]{1,18})")
 
 
 class Exchange:
-    """One request to the registry. Its attribute `rights` lists the permissions that it needs.
+    """One request to the registry. Its attribute `rights` lists the permissions that the caller needs.
 
-    The constructor raises Refusal for a path or a method that the protocol does not have.
+    The constructor raises RegistryApiError for an unknown path or method.
     """
 
     def __init__(self, service: RegistryService, request: HttpRequest) -> None:
         self._request = request
         self._path, _, query = request.target.partition("?")
+        # Reversed, so that the first value of a repeated parameter counts.
         self._query = dict(reversed(parse_qsl(query, keep_blank_values=True)))
         self._disk = service.disk
         self._pieces = service.pieces
         self._records = service.records
         self._uploads = service.uploads
+        # `_item` is the last path segment: a tag, a digest or an upload id.
         self._name, part, self._item = _split(unquote(self._path))
         route = _ROUTES.get((part, "GET" if request.method == "HEAD" else request.method))
         if route is None:
@@ -68,7 +75,7 @@ class Exchange:
     async def _is_available(self, record: ImageRecord) -> bool:
         """Whether this master has a blob's file or can fetch it.
 
-        If not, the client is told that the blob is missing and uploads it, which restores a lost one.
+        If not, the client is told that the blob is missing and uploads it, which restores a lost blob.
         """
         try:
             await self._pieces.ensure(record)
@@ -91,6 +98,7 @@ class Exchange:
         return HttpResponse(202)
 
     async def _begin_upload(self) -> HttpResponse:
+        """Mounts a blob from another repository, takes a monolithic upload, or opens an upload session."""
         query = self._query
         source = query.get("from", "")
         digest = query.get("mount", "")
@@ -150,6 +158,7 @@ class Exchange:
         )
 
     def _created(self, part: str, digest: str, *more: tuple[str, str]) -> HttpResponse:
+        """Returns the response 201 for a blob or a manifest, and adds its digest to the audit record."""
         CALLER.get().add_audit_field("annotations", {"digest": digest})
         return HttpResponse(
             201, [("location", f"/v2/{self._name}/{part}/{digest}"), (_DIGEST, digest), *more]
@@ -213,15 +222,15 @@ class Exchange:
         return self._page("repositories", sorted(names))
 
     def _page(self, field: str, names: list[str], **more: str) -> HttpResponse:
+        """Returns the page of sorted `names` that the parameters `n` and `last` select, as JSON."""
         count = self._query.get("n", str(_PAGE_MAX))
         last = self._query.get("last", "")
         if not re.fullmatch("[0-9]{1,18}", count):
             raise Refusal(400, "UNSUPPORTED", "n has to be a number, 0 or more")
         rest = [each for each in names if each > last]
         page = rest[: min(int(count), _PAGE_MAX)]
-        return json_reply(
-            {**more, field: page}, *([self._link(page[-1])] if 0 < len(page) < len(rest) else [])
-        )
+        headers = [self._link(page[-1])] if 0 < len(page) < len(rest) else []
+        return json_reply({**more, field: page}, *headers)
 
     def _link(self, last: str) -> tuple[str, str]:
         """Returns the header that leads to the page after this item."""
@@ -254,6 +263,7 @@ class Exchange:
         return json_reply(index, *headers, media_type=OCI_INDEX)
 
     async def _get_piece(self) -> HttpResponse | None:
+        """Sends a file to another master. Without a digest, it responds with this master's name."""
         if not self._item:
             return HttpResponse(200, [(MASTER.lower(), self._pieces.master)])
         if (size := await self._disk.run(self._disk.size, self._item)) is None:
@@ -272,7 +282,7 @@ class Exchange:
         return HttpResponse(201)
 
 
-# Maps a part of the API and an HTTP method to the verb that a role must grant, and to the handler.
+# Maps a section of the API and an HTTP method to the RBAC verb that the caller needs, and to the handler.
 _ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[HttpResponse | None]]]]] = {
     ("", "GET"): ("", Exchange._version),
     ("_catalog", "GET"): ("list", Exchange._catalog),
@@ -294,7 +304,7 @@ _ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[H
 
 
 def _split(path: str) -> tuple[str, str, str]:
-    """Splits a URL path into the repository, the part of the API, and the tag, digest or upload id."""
+    """Splits a URL path into the repository, the section of the API, and the tag, digest or upload id."""
     if path in ("/v2", "/v2/", "/v2/_catalog"):
         return "", path[len("/v2/") :], ""
     if path.startswith("/v2/_pieces/"):

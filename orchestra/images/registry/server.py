@@ -1,4 +1,8 @@
-"""Takes each request of the registry through the Gate, and answers errors in the registry's words."""
+"""The HTTP front end of the masters' image registry. `service.py` loads it with the first request.
+
+It passes each request through the master's access control (the gate), runs its handler from `routes.py`, and
+turns errors into the JSON format of the OCI distribution specification.
+"""
 
 import errno
 import os
@@ -31,6 +35,7 @@ log = get_logger("registry")
 
 # Each running request holds a chunk in memory and an open file.
 _REQUESTS_MAX: Final = 512
+# The HTTP status and the OCI error code for each class of error. The first match counts.
 _STATUSES: Final = (
     (Unauthorized, 401, "UNAUTHORIZED"),
     (Forbidden, 403, "DENIED"),
@@ -43,7 +48,7 @@ _HEADERS: Final = {401: [("www-authenticate", 'Basic realm="orchestra"')], 429: 
 
 
 class Server:
-    """The registry's door. Bound: it serves _REQUESTS_MAX requests at a time."""
+    """Serves the registry's requests, at most _REQUESTS_MAX at a time."""
 
     def __init__(self, service: RegistryService) -> None:
         self._service = service
@@ -51,10 +56,11 @@ class Server:
         self._requests = 0
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
-        """Answers a request, also one that fails."""
+        """Returns the response to a request, also for an error. None means that it has been streamed."""
         try:
             self._refuse_browsers(request)
             problem = self._service.out_of_touch()
+            # A client that knows other masters is sent to them while this master is cut off from its peers.
             if problem and request.header(HAS_OTHER_MASTERS[0]):
                 raise Unavailable(problem)
             exchange = Exchange(self._service, request)
@@ -63,17 +69,21 @@ class Server:
             )
         except ApiError as error:
             reply = _reply_of(error)
-        except Exception as error:  # noqa: BLE001 - the outermost frame of a request answers everything
+        except Exception as error:  # noqa: BLE001 - the client must get a response whatever went wrong
             log.error("internal error in a request", error, request=f"{request.method} {request.target:.500}")
             reply = _reply_of(InternalError("an internal error: see the master's log"))
-        if reply is not None and request.has_begun:
+        if reply is None:
+            return None
+        if request.has_begun:
+            # The error came in the middle of a streamed response, so it cannot be reported.
             request.abort()
             return None
-        return reply and reply._replace(headers=(*reply.headers, API_VERSION))
+        return reply._replace(headers=(*reply.headers, API_VERSION))
 
     async def _answer(self, exchange: Exchange, context: Context) -> HttpResponse | None:
         if self._requests >= _REQUESTS_MAX:
             raise Unavailable("this master has too many requests for images: try again")
+        # The request counts against the caller's limit of open streams.
         release = CALLER.get().count_stream()
         self._requests += 1
         try:
@@ -95,9 +105,9 @@ class Server:
     def _refuse_browsers(self, request: HttpRequest) -> None:
         """Refuses requests from web browsers.
 
-        The owner's browser counts as a local caller, and any web page can make it send requests. A page whose
-        own name resolves to this machine (DNS rebinding) sends no Origin with a GET, but it sends that name
-        as Host.
+        Local programs of the master's user need no credentials, which includes that user's browser, and any
+        web page can make the browser send requests. A page whose own name resolves to this machine (DNS
+        rebinding) sends no Origin with a GET, but it sends that name as Host.
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")
@@ -106,6 +116,7 @@ class Server:
         try:
             address = urlsplit(f"//{request.header('host')}")
             host = address.hostname or ""
+            # Reading the port validates it.
             _ = address.port
         except ValueError:
             raise BadRequest("the header Host is not HOST:PORT") from None
@@ -118,6 +129,6 @@ def _reply_of(error: ApiError) -> HttpResponse:
         status = error.status
         word = error.word
     else:
-        status, word = next(each[1:] for each in _STATUSES if isinstance(error, each[0]))
+        status, word = next((status, code) for cls, status, code in _STATUSES if isinstance(error, cls))
     errors = {"errors": [{"code": word, "message": error.message}]}
     return json_reply(errors, *_HEADERS.get(status, ()), status=status)

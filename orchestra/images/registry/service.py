@@ -1,10 +1,14 @@
-"""The registry as a part of a master: its requests and its background work."""
+"""The built-in image registry as a component of a master. `master/run.py` creates and starts it.
+
+It answers the HTTP requests below /v2, and runs two background tasks. One fetches each blob and manifest
+("piece") that has a record in the store but is missing on this master's disk. The other collects garbage.
+"""
 
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.loading import import_in_thread
@@ -23,6 +27,9 @@ from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue
 
+if TYPE_CHECKING:
+    from orchestra.images.registry.server import Server
+
 log = get_logger("registry")
 
 _TIDY_SECONDS: Final = 600
@@ -32,8 +39,8 @@ _RETRY_MS: Final = (200, 60_000)
 class RegistryService:
     """Holds the parts of a master's registry together, and runs its replication and garbage collection.
 
-    `hosts` are the names by which local callers may address the master. `out_of_touch` returns why it cannot
-    serve now, or "".
+    `gate` is the master's access control. `hosts` are the names by which local callers may address the
+    master. `unavailable_reason` returns why the master cannot serve now, or "".
     """
 
     def __init__(
@@ -43,7 +50,7 @@ class RegistryService:
         folder: Path,
         masters: Masters,
         hosts: Sequence[str],
-        out_of_touch: Callable[[], str] = str,
+        out_of_touch: Callable[[], str] = lambda: "",
     ) -> None:
         self.out_of_touch = out_of_touch
         self.gate = gate
@@ -52,7 +59,7 @@ class RegistryService:
         self.records = Records(store)
         self.pieces = Pieces(self.disk, masters, gate.keys)
         self.uploads = Uploads(self.disk)
-        self._server: Any = None
+        self._server: Server | None = None
         self._is_closed = False
 
     def start(self, supervisor: Supervisor) -> None:
@@ -64,8 +71,9 @@ class RegistryService:
         """Answers a request for a path below /v2."""
         if self._server is None:
             module = await import_in_thread(f"{__package__}.server")
+            # A concurrent request may have created the server during the import.
             self._server = self._server or module.Server(self)
-        return cast("HttpResponse | None", await self._server.answer(request))
+        return await self._server.answer(request)
 
     async def close(self) -> None:
         """Ends the transfers between masters."""
@@ -73,7 +81,7 @@ class RegistryService:
         await self.pieces.close()
 
     async def _follow(self) -> None:
-        """Fetches every piece that has a record. After a failure it looks at all of them again."""
+        """Watches the records, and fetches every missing piece. After a failure it checks all again."""
         backoff = Backoff(*_RETRY_MS)
         store = self.records.store.unguarded
         while True:
@@ -86,7 +94,7 @@ class RegistryService:
                             if not await self._fetch(each.kv for each in batch.events if each.kv.value):
                                 break
             except asyncio.CancelledError:
-                # `close` has ended the fetch that this task waited for: that is no crash.
+                # `close` has cancelled the fetch that this task was waiting for, which is not a failure.
                 if self._is_closed:
                     return
                 raise
@@ -103,12 +111,14 @@ class RegistryService:
             try:
                 await self.pieces.ensure(record_of(kv))
             except (Unavailable, OSError) as error:
-                missing, why = missing + 1, str(error)
+                missing += 1
+                why = str(error)
         if missing:
             log.warning("this master lacks pieces of images", pieces=missing, why=why)
         return not missing
 
     async def _tidy(self) -> None:
+        """Periodically ends idle uploads, and runs the garbage collector."""
         await asyncio.to_thread(self.disk.drop_old_drafts)
         while True:
             await asyncio.sleep(_TIDY_SECONDS)

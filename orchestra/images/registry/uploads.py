@@ -1,4 +1,8 @@
-"""Tracks unfinished blob uploads. Each is known only to the master that began it, until that stops."""
+"""Tracks the unfinished blob uploads of the masters' image registry, for the handlers in `routes.py`.
+
+An upload is known only to the master that began it, and is lost when that master stops. Its data so far is
+in a partial file, the draft.
+"""
 
 import contextlib
 import time
@@ -18,7 +22,9 @@ IDLE_SECONDS_MAX: Final = 600
 class _Upload:
     repository: str
     draft: Draft
+    # The end of its last request, by time.monotonic().
     used_at: float
+    # Whether a request is using the upload right now.
     is_busy: bool = False
 
 
@@ -39,7 +45,10 @@ class Uploads:
 
     @contextlib.asynccontextmanager
     async def use(self, repository: str, id_: str) -> AsyncIterator[Draft]:
-        """Lends an upload's draft to one request at a time. A disk error ends the upload. Raises: Refusal."""
+        """Locks an upload for one request, and yields its draft. A disk error ends the upload.
+
+        Raises: RegistryApiError if the upload is unknown or in use.
+        """
         upload = self._open.get(id_)
         if upload is None or upload.repository != repository:
             raise Refusal(
@@ -54,7 +63,8 @@ class Uploads:
             await self.end(id_)
             raise
         finally:
-            upload.is_busy, upload.used_at = False, time.monotonic()
+            upload.is_busy = False
+            upload.used_at = time.monotonic()
 
     async def end(self, id_: str) -> None:
         """Closes an upload, and deletes its draft."""
