@@ -17,44 +17,44 @@ from orchestra.base.system.portability import cache_folder
 from orchestra.images.oci.digests import digest_of
 
 
-class Workplace:
+class BuildWorkspace:
     """The scratch folder and the cache of one build. `report` shows the user progress and warnings."""
 
-    def __init__(self, cache: Path, scratch: Path, say: Callable[[str], None]) -> None:
+    def __init__(self, cache: Path, scratch: Path, report: Callable[[str], None]) -> None:
         self._cache = cache
         self.scratch = scratch
-        self.say = say
+        self.report = report
         self._numbers = itertools.count()
 
     def new_path(self) -> Path:
         """Returns an unused path for a file or a folder that is removed when the build ends."""
         return self.scratch / str(next(self._numbers))
 
-    def cached(self, kind: str, key: object) -> Path:
+    def cache_path(self, kind: str, key: object) -> Path:
         """Returns the path of a key's entry in the cache, and marks the entry as used if it exists."""
         path = self._cache / kind / digest_of(ascii(key).encode()).partition(":")[2]
         with contextlib.suppress(FileNotFoundError):
             os.utime(path)
         return path
 
-    def keep(self, made: Path, cached: Path, count_max: int) -> None:
+    def add_to_cache(self, source: Path, cached: Path, count_max: int) -> None:
         """Moves a file or a folder to its `cache_path`, and keeps at most `count_max` of its kind."""
         cached.parent.mkdir(exist_ok=True)
         try:
-            made.rename(cached)
+            source.rename(cached)
         except OSError:
             # A concurrent build may have stored the same entry first.
             if not cached.exists():
                 raise
-        kept = list(cached.parent.iterdir())
-        if len(kept) > count_max:
+        entries = list(cached.parent.iterdir())
+        if len(entries) > count_max:
             # Entries are evicted by moving them to the scratch folder. A concurrent build may evict the same
             # entry, or have it open, which prevents the move on Windows.
             with contextlib.suppress(FileNotFoundError, PermissionError):
-                for old in sorted(kept, key=os.path.getmtime)[:-count_max]:
+                for old in sorted(entries, key=os.path.getmtime)[:-count_max]:
                     old.rename(self.new_path())
 
-    def check_room(self, size: int) -> None:
+    def check_free_space(self, size: int) -> None:
         """Raises OrchestraError unless the disk has room for `size` bytes."""
         if size > shutil.disk_usage(self.scratch).free:
             raise OrchestraError(
@@ -63,7 +63,7 @@ class Workplace:
 
 
 @contextlib.contextmanager
-def workplace(say: Callable[[str], None], cache: Path | None = None) -> Iterator[Workplace]:
+def open_workspace(report: Callable[[str], None], cache: Path | None = None) -> Iterator[BuildWorkspace]:
     """Opens a BuildWorkspace for the block. The default cache is the user's cache folder.
 
     Its scratch folder is in the cache and not in /tmp, which is often kept in memory.
@@ -78,4 +78,4 @@ def workplace(say: Callable[[str], None], cache: Path | None = None) -> Iterator
     except OSError as error:
         raise OrchestraError(f"cannot write to {cache}: {error.strerror}; set XDG_CACHE_HOME") from error
     with scratch as name:
-        yield Workplace(cache, Path(name), say)
+        yield BuildWorkspace(cache, Path(name), report)

@@ -4,7 +4,7 @@ import asyncio
 import json
 
 from orchestra.client.credentials import find_credentials
-from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.endpoints import master_endpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.digests import digest_of
@@ -19,9 +19,9 @@ _PUSHERS = 3
 Images = dict[str, tuple[str, Descriptor]]
 
 
-def _registry(trial: Trial, name: str) -> Registry:
+def _registry(trial: Trial, name: str) -> RegistryClient:
     address = trial.cluster.api([name])
-    return Registry([master_endpoint(address, find_credentials(address).tls(address))])
+    return RegistryClient([master_endpoint(address, find_credentials(address).tls(address))])
 
 
 async def _push_until_killed(trial: Trial, victim: str, images: Images, enough: int) -> None:

@@ -12,7 +12,7 @@ from orchestra.base.errors import Forbidden
 from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_nodes
-from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.endpoints import Login, master_endpoint
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of
@@ -53,7 +53,7 @@ async def push(site, name, *layers):
     """To the masters."""
     made, (repository, tag) = FaultyRegistry(), name.split(":")
     made.push(name, layers)
-    async with Registry([master_endpoint(site.address, None)]) as masters:
+    async with RegistryClient([master_endpoint(site.address, None)]) as masters:
         for digest, data in made.contents.items():
             if data != made.contents[name]:
                 await masters.put_blob(repository, digest, data)

@@ -6,7 +6,7 @@ import tempfile
 
 import pytest
 
-from orchestra.images.building.packages import OWN_PYTHON
+from orchestra.images.building.packages import LOCAL_PYTHON
 from orchestra.images.oci import labels
 from orchestra.objects.kinds import NODE, POD
 from tests.conformance.place import Place, pod
@@ -50,7 +50,7 @@ async def test_a_folder_runs_without_namespaces(tmp_path):
         app = folder(
             tmp_path / "app", {"main.py": MAIN, "note": "fresh", "requirements.txt": "-f wheels\nfast"}
         )
-        for each in {python, OWN_PYTHON, "3.8"}:
+        for each in {python, LOCAL_PYTHON, "3.8"}:
             tag = f"cp{each.replace('.', '')}"
             wheel(app / "wheels", "fast", f"A = '{each}'", tag=f"{tag}-{tag}-linux_{os.uname().machine}")
         assert f"with Python {python}" in await place.type(

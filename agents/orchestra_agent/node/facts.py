@@ -91,7 +91,7 @@ def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[
         "kubernetes.io/os": "linux",
         "kubernetes.io/arch": own.platform.architecture,
         # The node's versions of Python and of the C library, which `orchestra push` builds packages for.
-        **own.needs(),
+        **own.to_labels(),
         RUNTIME_LABEL: isolation,
         "orchestra.dev/cgroups": f"v{cgroup_version}" if cgroup_version else "none",
     }

@@ -12,7 +12,7 @@ import struct
 from orchestra.base.system.portability import local_libc
 from orchestra.images.oci.labels import DEFAULT_PATH
 from orchestra.images.oci.platforms import Platform, platform_of
-from orchestra.images.oci.targets import ARM_ON_64_BITS, NO_PYTHON, Target
+from orchestra.images.oci.targets import ARM_ON_64_BITS, NO_PYTHON, NodeTarget
 
 _VERSION_TIMEOUT_S = 10
 
@@ -58,6 +58,6 @@ def python_version(path: str = DEFAULT_PATH) -> str:
     return found[1] if found else ""
 
 
-def own_target() -> Target:
+def own_target() -> NodeTarget:
     """Returns this node's current platform, Python version and C library."""
-    return Target(own_platform(), python_version(), local_libc())
+    return NodeTarget(own_platform(), python_version(), local_libc())

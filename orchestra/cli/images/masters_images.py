@@ -11,7 +11,7 @@ from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import UsageError
 from orchestra.cli.session import Session
 from orchestra.client.credentials import Credentials
-from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.endpoints import master_endpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.manifests import Manifest
@@ -26,7 +26,7 @@ class Tag(NamedTuple):
     size_bytes: int
 
 
-def masters_registry(session: Session, up_server: str = "") -> Registry:
+def masters_registry(session: Session, up_server: str = "") -> RegistryClient:
     """Returns the masters' registry, reached with the command's server and credentials.
 
     `up_server` has the addresses of the masters that `orchestra up` has started. They are used instead, and
@@ -38,7 +38,7 @@ def masters_registry(session: Session, up_server: str = "") -> Registry:
         for each in (up_server or session.settings.server).split(",")
         if each.strip()
     ]
-    return Registry(
+    return RegistryClient(
         [master_endpoint(each, credentials.tls(each), credentials.metadata()) for each in addresses]
     )
 
@@ -56,7 +56,7 @@ async def list_tags(session: Session) -> list[Tag]:
     return sorted(filter(None, found))
 
 
-async def _fetch_tag(registry: Registry, repository: str, tag: str) -> Tag | None:
+async def _fetch_tag(registry: RegistryClient, repository: str, tag: str) -> Tag | None:
     """Fetches a tag's digest and size. Returns None if the tag has been removed meanwhile."""
     digest = ""
     sizes = {}

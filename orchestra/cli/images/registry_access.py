@@ -1,8 +1,9 @@
 """Pushes and finds container images, for `orchestra push`, `up --watch`, `image save` and `image load`.
 
 Images are pushed to the registry that is built into the masters (control plane servers). A reference to an
-image there has no host. A `Recipe` describes how to build an image, and a `Workplace` is the scratch space of
-one command, which also prints its progress. This module imports aiohttp, which is slow, so import it lazily.
+image there has no host. A `Recipe` describes how to build an image, and a `BuildWorkspace` is the scratch
+space of one command, which also prints its progress. This module imports aiohttp, which is slow, so import it
+lazily.
 """
 
 import os
@@ -22,15 +23,15 @@ from orchestra.cli.session import Session
 from orchestra.images.building import transfers
 from orchestra.images.building.build import NO_BUILDER, Recipe
 from orchestra.images.building.dockerfiles import dockerfile_in
-from orchestra.images.building.images import Image
-from orchestra.images.building.nodes import Cluster, Node, platforms_for
-from orchestra.images.distribution.client import Registry
+from orchestra.images.building.images import ImageTree
+from orchestra.images.building.nodes import TargetCluster, TargetNode, platforms_for
+from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import labels
 from orchestra.images.oci.platforms import Platform
 from orchestra.images.oci.references import DOCKER_HUB, Reference, parse_reference
-from orchestra.images.oci.targets import Target
-from orchestra.images.workplace import Workplace, workplace
+from orchestra.images.oci.targets import NodeTarget
+from orchestra.images.workplace import BuildWorkspace, open_workspace
 
 if TYPE_CHECKING:
     from orchestra.client import Client
@@ -63,7 +64,7 @@ def parse_platforms(words: Sequence[str]) -> list[Platform]:
     return sorted(found)
 
 
-def nodes_of(objects: Sequence["core.Node"]) -> list[Node]:
+def nodes_of(objects: Sequence["core.Node"]) -> list[TargetNode]:
     """Returns each node's properties that matter for a build. Nodes without an architecture are left out."""
     from orchestra.objects.pods.isolation import NAMESPACES, RUNTIME_LABEL
 
@@ -72,9 +73,11 @@ def nodes_of(objects: Sequence["core.Node"]) -> list[Node]:
         node_labels = each.metadata.labels
         name = f"{each.status.nodeInfo.architecture}/{node_labels.get(labels.VARIANT, '')}"
         if parts := re.fullmatch(r"([a-z0-9]+)/(v\d)?", name):
-            target = Target.labelled(Platform("linux", *parts.groups("")).normalized(), node_labels)
+            target = NodeTarget.from_labels(Platform("linux", *parts.groups("")).normalized(), node_labels)
             found.append(
-                Node(each.metadata.name, target, node_labels.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES)
+                TargetNode(
+                    each.metadata.name, target, node_labels.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES
+                )
             )
     return found
 
@@ -85,21 +88,21 @@ class RegistryAccess:
 
     session: Session
     # The masters' registry.
-    masters: Registry
-    workplace: Workplace
+    masters: RegistryClient
+    workspace: BuildWorkspace
     # Closes the other registries that `find` opens.
     _stack: AsyncExitStack
     # The API client for the cluster that `orchestra up` has started, in place of the session's.
     _client: "Client | None" = None
 
-    async def cluster(self) -> Cluster:
+    async def cluster(self) -> TargetCluster:
         """Lists the nodes that images are built for."""
         from orchestra.objects.kinds import NODE
 
         try:
-            return Cluster(nodes_of((await (self._client or self.session.client).list(NODE)).items))
+            return TargetCluster(nodes_of((await (self._client or self.session.client).list(NODE)).items))
         except Forbidden:
-            return Cluster(why_none="you may not list the cluster's nodes")
+            return TargetCluster(why_none="you may not list the cluster's nodes")
 
     def _builder(self, source: Path) -> str:
         """Returns the Dockerfile builder that the user has chosen, such as "podman", or "" for automatic.
@@ -135,7 +138,7 @@ class RegistryAccess:
         name, base = await self.find(parse_reference(options.base), wanted, may_lack=not platforms)
         return recipe._replace(base=base, base_is_from_masters=not name.host)
 
-    async def send(self, image: Image, name: Reference) -> str:
+    async def send(self, image: ImageTree, name: Reference) -> str:
         """Pushes an image to the masters. Returns a phrase that states how much data was sent."""
         try:
             sent = await transfers.send(image, self.masters, name)
@@ -149,7 +152,7 @@ class RegistryAccess:
 
     async def find(
         self, name: Reference, platforms: Sequence[Platform], *, may_lack: bool = False
-    ) -> tuple[Reference, Image]:
+    ) -> tuple[Reference, ImageTree]:
         """Finds an image as a node would: at the masters, and then at its own registry or a mirror.
 
         Returns its name, which has no host if the masters have the image, and the image. With `may_lack`, the
@@ -162,11 +165,13 @@ class RegistryAccess:
         if not name.host:
             try:
                 return name, await transfers.find(
-                    self.masters, name.repository, name.version, platforms, self.workplace, may_lack=may_lack
+                    self.masters, name.repository, name.version, platforms, self.workspace, may_lack=may_lack
                 )
             except RegistryError as error:
                 if not error.status and not self.session.settings.is_server_configured:
-                    self.workplace.say(f"no master answers on this machine: looking for {name.qualified()}")
+                    self.workspace.report(
+                        f"no master answers on this machine: looking for {name.qualified()}"
+                    )
                 elif error.status != 404:
                     raise
                 errors.append(str(error))
@@ -175,11 +180,11 @@ class RegistryAccess:
             logins = filter(None, (each.endpoints[0].login, *saved))
             # Try each login, and then anonymous access, for as long as the registry refuses them.
             for login in (*logins, None):
-                registry = Registry([replace(endpoint, login=login) for endpoint in each.endpoints])
+                registry = RegistryClient([replace(endpoint, login=login) for endpoint in each.endpoints])
                 await self._stack.enter_async_context(registry)
                 try:
                     image = await transfers.find(
-                        registry, each.repository, name.version, platforms, self.workplace, may_lack=may_lack
+                        registry, each.repository, name.version, platforms, self.workspace, may_lack=may_lack
                     )
                 except RegistryError as error:
                     errors.append(str(error))
@@ -202,6 +207,6 @@ async def open_registry_access(
     `print_progress` gets the progress messages. `up_server` and `up_client` reach the masters that `orchestra
     up` has started, in place of the session's server.
     """
-    with workplace(print_progress) as place:
+    with open_workspace(print_progress) as place:
         async with masters_registry(session, up_server) as masters, AsyncExitStack() as stack:
             yield RegistryAccess(session, masters, place, stack, up_client)

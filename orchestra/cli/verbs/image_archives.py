@@ -26,7 +26,7 @@ async def _save(session: Session) -> int:
     if not session.arguments or session.options.output in ("", "-"):
         raise UsageError("name images and a file, as in: orchestra image save nginx:1.29 -o images.tar")
     from orchestra.cli.images.registry_access import open_registry_access, parse_platforms
-    from orchestra.images.building.archives import Named, write_archive
+    from orchestra.images.building.archives import NamedImage, write_archive
 
     names = list(dict.fromkeys(map(parse_reference, session.arguments)))
     platforms = parse_platforms(session.options.platform)
@@ -44,7 +44,7 @@ async def _save(session: Session) -> int:
                 has_all_platforms = len(image.images) > 1 and not platforms
                 note = ", for all platforms (--platform picks some)" if has_all_platforms else ""
                 session.print_line(f"{name}: {size} from {source.host or 'the masters'}{note}")
-                images.append(Named(str(source), image))
+                images.append(NamedImage(str(source), image))
             await write_archive(images, file)
     session.print_line(f"saved; to store it with a cluster's masters: orchestra image load {path}")
     return 0
@@ -78,7 +78,7 @@ async def _load(session: Session) -> int:
 
     async with open_registry_access(session, session.warn) as registries:
         found = await read_archive(
-            Path(STANDARD_INPUT if file_name == "-" else file_name), registries.workplace
+            Path(STANDARD_INPUT if file_name == "-" else file_name), registries.workspace
         )
         named = [(parse_reference(name), image) for name, image in found if name]
         if not named:

@@ -21,7 +21,7 @@ from orchestra.images.oci.references import Reference, parse_reference
 
 if TYPE_CHECKING:
     from orchestra.cli.images.registry_access import RegistryAccess
-    from orchestra.images.building.images import Image
+    from orchestra.images.building.images import ImageTree
 
 _BUILD_FLAGS = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
 
@@ -49,7 +49,7 @@ async def _push(session: Session) -> int:
         if is_folder or (source.is_file() and (source.suffix == ".whl" or is_program(source))):
             recipe = await registries.recipe(source, parse_platforms(session.options.platform))
             image, command, targets, base_description, warnings = await build_and_check(
-                recipe, registries.workplace
+                recipe, registries.workspace
             )
             nodes = ", ".join(map(str, targets)) or "any node"
             base = base_description or session.options.base or "the node's own programs"
@@ -75,14 +75,16 @@ def workload_name(path: str) -> str:
     return words.lstrip("0123456789-")[:40].rstrip("-") or "app"
 
 
-async def _read_image_from_archive(registries: "RegistryAccess", source: Path, name: Reference) -> "Image":
+async def _read_image_from_archive(
+    registries: "RegistryAccess", source: Path, name: Reference
+) -> "ImageTree":
     """Returns the archive's image that is called `name`, or else its only image."""
     from orchestra.cli.images.registry_access import name_in_masters_registry
     from orchestra.images.building.archives import read_archive
     from orchestra.images.building.images import BuildError
 
     try:
-        found = await read_archive(source, registries.workplace)
+        found = await read_archive(source, registries.workspace)
     except BuildError as error:
         raise BuildError(
             f"{error}\npush takes a folder, a wheel, a program, or an archive of an image"

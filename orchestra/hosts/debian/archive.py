@@ -3,7 +3,8 @@
 Debian signs the file InRelease, which has the hash of each package index, which has the hash of each package.
 So a mirror need not be trusted. `haproxy.py` uses this module to get HAProxy for machines that lack it.
 
-The parameter `place` provides a download cache, a scratch folder, and a callback for messages to the user.
+The parameter `workspace` provides a download cache, a scratch folder, and a callback for messages to the
+user.
 """
 
 import asyncio
@@ -28,7 +29,7 @@ from orchestra.base.records import dataclass
 from orchestra.hosts.debian import packages
 from orchestra.hosts.debian.packages import Package
 from orchestra.hosts.debian.signatures import DEBIAN_KEYS, signed_text
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 # The environment variable that names a mirror to use instead of the default.
 _MIRROR_VARIABLE: Final = "ORCHESTRA_DEBIAN_MIRROR"
@@ -47,7 +48,7 @@ class DebianArchive:
     url: str = field(default_factory=lambda: (os.environ.get(_MIRROR_VARIABLE) or _DEFAULT_URL).rstrip("/"))
     keys: Sequence[RSAPublicKey] = DEBIAN_KEYS
 
-    async def find(self, names: Sequence[str], arch: str, place: Workplace) -> list[Package]:
+    async def find(self, names: Sequence[str], arch: str, workspace: BuildWorkspace) -> list[Package]:
         """Returns the newest versions of the named packages, and of the libraries that they depend on.
 
         `arch` is Debian's name of an architecture, such as "arm64".
@@ -55,12 +56,12 @@ class DebianArchive:
         Raises: OrchestraError, OSError.
         """
         indexes = {
-            self.url + suffix: await self._package_index(self.url + suffix, _SUITE + suffix, arch, place)
+            self.url + suffix: await self._package_index(self.url + suffix, _SUITE + suffix, arch, workspace)
             for suffix in ("", "-security")
         }
         return await asyncio.to_thread(packages.with_libraries, names, indexes)
 
-    async def _package_index(self, url: str, suite: str, arch: str, place: Workplace) -> bytes:
+    async def _package_index(self, url: str, suite: str, arch: str, workspace: BuildWorkspace) -> bytes:
         """Returns the verified and decompressed package index (the file Packages) of a suite."""
         release_url = f"{url}/dists/{suite}/InRelease"
         folder = f"main/binary-{arch}"
@@ -70,7 +71,9 @@ class DebianArchive:
         valid_until = packages.field(release, "Valid-Until")
         now = datetime.now(UTC)
         if valid_until and parsedate_to_datetime(valid_until) < now:
-            place.say(f"warning: {_redacted(release_url)} has expired, so HAProxy may lack security fixes")
+            workspace.report(
+                f"warning: {_redacted(release_url)} has expired, so HAProxy may lack security fixes"
+            )
         index_entry = re.search(rf"^ ([0-9a-f]{{64}}) +(\d+) {folder}/Packages\.xz$", release, re.MULTILINE)
         if index_entry is None:
             raise OrchestraError(f"{_redacted(release_url)} lists no packages for {arch}")
@@ -78,16 +81,16 @@ class DebianArchive:
         names = "Packages.xz", f"by-hash/SHA256/{index_entry[1]}"
         urls = [f"{url}/dists/{suite}/{folder}/{name}" for name in names]
         return await asyncio.to_thread(
-            lzma.decompress, await download(urls, int(index_entry[2]), index_entry[1], place)
+            lzma.decompress, await download(urls, int(index_entry[2]), index_entry[1], workspace)
         )
 
 
-async def download(urls: Sequence[str], size: int, sha256: str, place: Workplace) -> bytes:
+async def download(urls: Sequence[str], size: int, sha256: str, workspace: BuildWorkspace) -> bytes:
     """Returns the file with this hash, from the cache or from the first URL that has it.
 
     Raises: OrchestraError, OSError.
     """
-    cached = place.cached("debian", sha256)
+    cached = workspace.cache_path("debian", sha256)
     failures = []
     with contextlib.suppress(FileNotFoundError):
         content = cached.read_bytes()
@@ -100,9 +103,9 @@ async def download(urls: Sequence[str], size: int, sha256: str, place: Workplace
             failures.append(str(error))
             continue
         if hashlib.sha256(content).hexdigest() == sha256:
-            scratch_file = place.new_path()
+            scratch_file = workspace.new_path()
             scratch_file.write_bytes(content)
-            place.keep(scratch_file, cached, _CACHE_ENTRIES_MAX)
+            workspace.add_to_cache(scratch_file, cached, _CACHE_ENTRIES_MAX)
             return content
         failures.append(f"{_redacted(url)} has another checksum than Debian has signed")
     raise OrchestraError(failures[0])

@@ -3,7 +3,7 @@
 Nodes need HAProxy to serve Ingresses and Gateways. `orchestra fleet` sends the resulting .tar.gz file to
 nodes that lack it, and `orchestra up` unpacks the file into the user's cache.
 
-In this module, `arch` is Linux's name of an architecture, such as "aarch64". `place` provides a download
+In this module, `arch` is Linux's name of an architecture, such as "aarch64". `workspace` provides a download
 cache, a scratch folder, and a callback for messages to the user.
 """
 
@@ -21,7 +21,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import BUNDLE_PROGRAM
 from orchestra.hosts.debian.archive import DebianArchive, download
 from orchestra.hosts.debian.packages import files_of
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 # The name of every packed HAProxy begins with this.
 HAPROXY_NAME_PREFIX: Final = "haproxy-"
@@ -64,9 +64,9 @@ class PackedHAProxy(NamedTuple):
     archive: Path
 
 
-def cached_haproxy(arch: str, place: Workplace, archive: DebianArchive) -> PackedHAProxy | None:
+def cached_haproxy(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> PackedHAProxy | None:
     """Returns the most recently packed HAProxy for an architecture, however old it is. Raises: OSError."""
-    path = _cache_path(arch, place, archive)
+    path = _cache_path(arch, workspace, archive)
     try:
         with tarfile.open(path, "r|gz") as tar:
             first = tar.next()
@@ -76,20 +76,20 @@ def cached_haproxy(arch: str, place: Workplace, archive: DebianArchive) -> Packe
         return None
 
 
-async def newest_haproxy(arch: str, place: Workplace, archive: DebianArchive) -> PackedHAProxy:
+async def newest_haproxy(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> PackedHAProxy:
     """Returns Debian's newest HAProxy for an architecture. It checks for updates at most once a day.
 
     Raises: OrchestraError, OSError.
     """
     if arch not in ARCHITECTURES:
         raise OrchestraError(f"Orchestra brings none for {arch}")
-    cached = cached_haproxy(arch, place, archive)
-    path = _cache_path(arch, place, archive)
+    cached = cached_haproxy(arch, workspace, archive)
+    path = _cache_path(arch, workspace, archive)
     if cached and 0 <= time.time() - path.stat().st_mtime < _UPDATE_CHECK_SECONDS:
         return cached
     if not cached:
-        place.say(f"downloading HAProxy for {arch} from Debian's archive (20 MB)")
-    packages = await archive.find(_PACKAGES, ARCHITECTURES[arch], place)
+        workspace.report(f"downloading HAProxy for {arch} from Debian's archive (20 MB)")
+    packages = await archive.find(_PACKAGES, ARCHITECTURES[arch], workspace)
     lines = [f"{each.name} {each.version} {each.sha256}\n" for each in packages]
     package_list = "".join(
         ["These packages of Debian 13 have their sources at sources.debian.org.\n", *lines]
@@ -98,8 +98,8 @@ async def newest_haproxy(arch: str, place: Workplace, archive: DebianArchive) ->
     if cached and cached.name == name:
         path.touch()
         return cached
-    debs = {each.name: await download([each.url], each.size, each.sha256, place) for each in packages}
-    scratch_file = place.new_path()
+    debs = {each.name: await download([each.url], each.size, each.sha256, workspace) for each in packages}
+    scratch_file = workspace.new_path()
     await asyncio.to_thread(_pack, package_list.encode(), debs, scratch_file)
     path.parent.mkdir(parents=True, exist_ok=True)
     scratch_file.replace(path)
@@ -119,11 +119,14 @@ def unpack(packed: PackedHAProxy, folder: Path) -> None:
         each.chmod(0o755)
 
 
-def _cache_path(arch: str, place: Workplace, archive: DebianArchive) -> Path:
+def _cache_path(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> Path:
     """Returns the path of an architecture's packed HAProxy in the cache."""
     # The cache entry is a folder, because each lookup updates the entry's modification time. The file inside
     # keeps its own, which records the last check for updates.
-    return place.cached("haproxies", (arch, archive.url, _LAUNCHER_SCRIPT, _TARGET_PATHS)) / "haproxy.tar.gz"
+    return (
+        workspace.cache_path("haproxies", (arch, archive.url, _LAUNCHER_SCRIPT, _TARGET_PATHS))
+        / "haproxy.tar.gz"
+    )
 
 
 def _packed_name(package_list: bytes) -> str:

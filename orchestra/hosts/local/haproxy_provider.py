@@ -17,7 +17,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import BUNDLE_LINK, NoHAProxy, download_folder, find_haproxy
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.images.workplace import workplace
+from orchestra.images.workplace import open_workspace
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.objects.traffic.peers import PROXY_LABELS
 
@@ -113,20 +113,20 @@ class HAProxyProvider:
 
         folder = Path(download_folder())
         try:
-            with workplace(self._say) as place:
-                packed = await newest_haproxy(cpu_architecture(), place, self._archive or DebianArchive())
+            with open_workspace(self._say) as workspace:
+                packed = await newest_haproxy(cpu_architecture(), workspace, self._archive or DebianArchive())
                 if not (folder / packed.name).is_dir():
-                    scratch_folder = place.new_path()
+                    scratch_folder = workspace.new_path()
                     await in_thread(unpack, packed, scratch_folder)
-                    place.keep(scratch_folder, folder / packed.name, _CACHED_VERSIONS_MAX)
+                    workspace.add_to_cache(scratch_folder, folder / packed.name, _CACHED_VERSIONS_MAX)
                     folder.chmod(0o755)
-                link = place.new_path()
+                link = workspace.new_path()
                 link.symlink_to(packed.name)
                 link.replace(folder / BUNDLE_LINK)
                 for old in folder.glob(f"{HAPROXY_NAME_PREFIX}*"):
                     if old.name != packed.name and not _is_in_use(old.name):
                         # Everything in the scratch folder is deleted at the end of the block.
-                        old.rename(place.new_path())
+                        old.rename(workspace.new_path())
         except OSError as error:
             raise OrchestraError(f"cannot write to {folder}: {error.strerror or error}") from error
 

@@ -24,10 +24,10 @@ from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.localhost_ingresses import LocalhostIngresses
 from orchestra.images.building.build import Recipe, build_and_check
-from orchestra.images.building.folders import UNASKED
-from orchestra.images.building.images import Image
+from orchestra.images.building.folders import IGNORED_BY_DEFAULT
+from orchestra.images.building.images import ImageTree
 from orchestra.images.oci.references import Reference
-from orchestra.images.workplace import workplace
+from orchestra.images.workplace import open_workspace
 from orchestra.objects.kinds import POD
 from orchestra.objects.manifests import load_documents
 
@@ -57,7 +57,7 @@ class WatchCallbacks(NamedTuple):
     """The callbacks that show the user what happens."""
 
     # Receives a line about the program's state.
-    say: Callable[[str], None]
+    report: Callable[[str], None]
     # Receives what the program prints.
     write: Callable[[str], None]
     # Receives the error that keeps a version of the program from being built or deployed.
@@ -71,7 +71,7 @@ class Shipper(Protocol):
         """Returns the instructions for building the folder's image."""
         ...
 
-    async def send(self, image: Image, name: Reference) -> str:
+    async def send(self, image: ImageTree, name: Reference) -> str:
         """Pushes the image, and returns a phrase for the user that says how much was uploaded."""
         ...
 
@@ -156,7 +156,7 @@ class WatchedFolder:
             parts = Path(name).parts[len(self._folder.parts) :]
             # A build skips files such as .git and editors' temporary files, unless the user has included
             # them.
-            is_skipped = any(map(UNASKED.fullmatch, parts))
+            is_skipped = any(map(IGNORED_BY_DEFAULT.fullmatch, parts))
             return not is_skipped or any(map(Path(name).is_relative_to, included))
 
         try:
@@ -182,8 +182,8 @@ class WatchedFolder:
 
     async def _run_version(self, shipper: Shipper, recipe: Recipe) -> None:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
-        with workplace(self._say) as place:
-            image, command, _, _, warnings = await build_and_check(recipe, place)
+        with open_workspace(self._say) as workspace:
+            image, command, _, _, warnings = await build_and_check(recipe, workspace)
             pinned_image = f"{self._name}@{image.descriptor.digest}"
             if pinned_image == self._image:
                 return

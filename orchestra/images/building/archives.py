@@ -18,7 +18,15 @@ from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
 from orchestra.base.system.portability import open_to_read
-from orchestra.images.building.images import Blob, BuildError, Image, collect, encoded, image_of, index_of
+from orchestra.images.building.images import (
+    Blob,
+    BuildError,
+    ImageTree,
+    canonical_json,
+    image_of,
+    index_of,
+    load_tree,
+)
 from orchestra.images.building.programs import header_of
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of
@@ -31,7 +39,7 @@ from orchestra.images.oci.manifests import (
     Index,
     parse_manifest,
 )
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 _ENTRIES_MAX: Final = 20_000
 _HEADER_BYTES_MAX: Final = 1 << 13
@@ -45,12 +53,12 @@ _LAYER_TYPES: Final = {
 }
 
 
-class Named(NamedTuple):
+class NamedImage(NamedTuple):
     """An image with the name that it has in an archive."""
 
     # The image's reference, or "" if the archive gives none.
     name: str
-    image: Image
+    image: ImageTree
 
 
 def is_layout(path: Path) -> bool:
@@ -58,7 +66,7 @@ def is_layout(path: Path) -> bool:
     return (path / "oci-layout").is_file()
 
 
-async def read_archive(path: Path, place: Workplace) -> list[Named]:
+async def read_archive(path: Path, workspace: BuildWorkspace) -> list[NamedImage]:
     """Returns the images in an archive or an OCI layout, of which there is at least one.
 
     Checking the digests of the blobs is left to the registry that receives them.
@@ -70,11 +78,11 @@ async def read_archive(path: Path, place: Workplace) -> list[Named]:
             inside = (*path.glob("index.json"), *path.glob("blobs/*/*"))
             files = {each.relative_to(path).as_posix(): each for each in inside if each.is_file()}
         else:
-            files = await asyncio.to_thread(_unpack, path, place)
+            files = await asyncio.to_thread(_unpack, path, workspace)
         if "index.json" in files:
-            found = await _of_layout(files)
+            found = await _read_layout(files)
         elif "manifest.json" in files:
-            found = await asyncio.to_thread(_of_docker, files)
+            found = await asyncio.to_thread(_read_docker_archive, files)
         else:
             raise FormatError("it has no index.json or manifest.json; use `docker save`, not `docker export`")
         if not found:
@@ -100,7 +108,7 @@ def _unzipped(file: io.BufferedReader) -> io.BufferedReader | gzip.GzipFile:
     return gzip.GzipFile(fileobj=file) if file.peek(2).startswith(b"\x1f\x8b") else file
 
 
-def _unpack(path: Path, place: Workplace) -> dict[str, Path]:
+def _unpack(path: Path, workspace: BuildWorkspace) -> dict[str, Path]:
     """Copies an archive's files to scratch paths, and returns these by the names in the archive.
 
     The names are never used as paths on this machine.
@@ -123,8 +131,8 @@ def _unpack(path: Path, place: Workplace) -> dict[str, Path]:
                     contents = archive.extractfile(each)
                     if not contents:
                         continue
-                    place.check_room(each.size)
-                    files[name] = place.new_path()
+                    workspace.check_free_space(each.size)
+                    files[name] = workspace.new_path()
                     with files[name].open("wb") as copy:
                         shutil.copyfileobj(contents, copy)
     except (
@@ -158,7 +166,7 @@ def _blob_name(blob: Descriptor) -> str:
     return f"blobs/{blob.digest.replace(':', '/')}"
 
 
-async def _of_layout(files: dict[str, Path]) -> list[Named]:
+async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
     async def manifest(wanted: Descriptor) -> bytes | None:
         if _blob_name(wanted) not in files:
             return None
@@ -175,13 +183,13 @@ async def _of_layout(files: dict[str, Path]) -> list[Named]:
         # Some tools put a whole reference into this annotation, and others only a tag.
         ref = each.annotations.get(_REF, "")
         name = each.annotations.get(_NAME) or (ref if ":" in ref or "/" in ref else "")
-        if (image := await collect(each, manifest, lambda blob: files.get(_blob_name(blob)))) is None:
+        if (image := await load_tree(each, manifest, lambda blob: files.get(_blob_name(blob)))) is None:
             raise FormatError(f"it lacks parts of {name or each.digest!r:.300}")
-        found.append(Named(name, image))
+        found.append(NamedImage(name, image))
     return found
 
 
-def _of_docker(files: dict[str, Path]) -> list[Named]:
+def _read_docker_archive(files: dict[str, Path]) -> list[NamedImage]:
     """Reads the images of an archive in the format of `docker save`, which has a manifest.json."""
 
     @cache
@@ -207,11 +215,11 @@ def _of_docker(files: dict[str, Path]) -> list[Named]:
         if not plain.issubset(members(rootfs, "diff_ids", str)):
             raise FormatError("a layer does not match its digest")
         image = image_of(config, layers)
-        found += [Named(name, image) for name in members(each, "RepoTags", str) or [""]]
+        found += [NamedImage(name, image) for name in members(each, "RepoTags", str) or [""]]
     return found
 
 
-async def write_archive(images: Sequence[Named], file: IO[bytes]) -> None:
+async def write_archive(images: Sequence[NamedImage], file: IO[bytes]) -> None:
     """Writes images as a tar archive in the OCI layout, with the manifest.json that older Dockers need.
 
     Raises: OrchestraError, OSError.
@@ -225,9 +233,9 @@ async def write_archive(images: Sequence[Named], file: IO[bytes]) -> None:
         for_docker.append({"Config": config, "Layers": layers, "RepoTags": [] if "@" in name else [name]})
     index = index_of(listed)
     documents = {
-        "oci-layout": encoded({"imageLayoutVersion": "1.0.0"}),
+        "oci-layout": canonical_json({"imageLayoutVersion": "1.0.0"}),
         "index.json": index.data,
-        "manifest.json": encoded(for_docker),
+        "manifest.json": canonical_json(for_docker),
         **{_blob_name(each.descriptor): each.data for each in index.all_images()[:-1]},
     }
     with tarfile.open(fileobj=file, mode="w|") as archive:

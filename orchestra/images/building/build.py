@@ -21,13 +21,13 @@ from typing import Any, Final, NamedTuple
 from orchestra.base.system.portability import link_target
 from orchestra.images.building import packages, programs
 from orchestra.images.building.dockerfiles import DockerfileBuild, dockerfile_in, find_builder
-from orchestra.images.building.folders import Entry, entries_of, executable
-from orchestra.images.building.images import Blob, BuildError, Image, encoded, image_of, index_of
-from orchestra.images.building.layers import Layer, layer_of, split
+from orchestra.images.building.folders import FileEntry, entries_of, executable_entry
+from orchestra.images.building.images import Blob, BuildError, ImageTree, canonical_json, image_of, index_of
+from orchestra.images.building.layers import BuiltLayer, layer_of, split_into_layers
 from orchestra.images.building.nodes import (
-    Cluster,
     FindCluster,
-    built_as,
+    TargetCluster,
+    build_platform_for,
     names_of,
     no_cluster,
     platforms_for,
@@ -38,15 +38,15 @@ from orchestra.images.oci import labels, media_types
 from orchestra.images.oci.documents import member, members, string_map
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.platforms import Platform
-from orchestra.images.oci.targets import NO_PYTHON, Target, numbers
-from orchestra.images.workplace import Workplace
+from orchestra.images.oci.targets import NO_PYTHON, NodeTarget, version_numbers
+from orchestra.images.workplace import BuildWorkspace
 
 NO_BUILDER: Final = "none"
 _APP: Final = "app"
 _PACKAGES: Final = "app/.packages"
 # The platform of an image that runs anywhere. Its config has to name an architecture, but nodes choose by the
 # index only.
-_ANYWHERE: Final = Platform("linux", "unknown")
+_ANY_PLATFORM: Final = Platform("linux", "unknown")
 # The annotation of an index whose platforms were chosen by the cluster's nodes, and not by the user.
 _FOR_NODES: Final = {labels.BUILT_FOR: labels.NODES}
 
@@ -61,7 +61,7 @@ class Recipe(NamedTuple):
     platforms: Sequence[Platform] = ()
     # The version of Python on the nodes, such as "3.12".
     python: str = ""
-    base: Image | None = None
+    base: ImageTree | None = None
     # Whether `base` comes from the masters' built-in registry, whose labels are trusted.
     base_is_from_masters: bool = False
     # The program that builds the folder's Dockerfile: "" for any, or NO_BUILDER to ignore that file.
@@ -70,20 +70,20 @@ class Recipe(NamedTuple):
     find_cluster: FindCluster = no_cluster
 
 
-class Built(NamedTuple):
+class BuiltImage(NamedTuple):
     """A finished image, and the command that it runs."""
 
-    image: Image
+    image: ImageTree
     command: Sequence[str]
 
 
-class Report(NamedTuple):
+class BuildReport(NamedTuple):
     """A finished image, and what its user should know about it."""
 
-    image: Image
+    image: ImageTree
     command: Sequence[str]
     # The kinds of nodes that the image was built for. Empty if it runs on any node.
-    targets: Sequence[Target]
+    targets: Sequence[NodeTarget]
     # A phrase for what the image contains besides the program. "" if that is just the recipe's base image, or
     # the node's files.
     made_with: str = ""
@@ -94,55 +94,55 @@ class Report(NamedTuple):
 class _Contents(NamedTuple):
     """The parts of an image that are the same for all kinds of nodes."""
 
-    layers: Sequence[Layer]
+    layers: Sequence[BuiltLayer]
     # Empty if the command has to come from the base image or from the installed wheel.
     command: Sequence[str]
     # The file that pip is to install.
     requirements: Path | None
     # The platform and the C library that the command needs, if it is a native binary.
-    binary: Target | None
+    binary: NodeTarget | None
 
 
 class _Variant(NamedTuple):
     """The image for one kind of node."""
 
-    image: Image
+    image: ImageTree
     command: Sequence[str]
-    built_for: Target
+    built_for: NodeTarget
     # The minimum that a node must have to run it; None if it runs on any node.
-    needs: Target | None
+    needs: NodeTarget | None
     # Whether its packages need exactly the Python version that it was built for.
     binds_python: bool
 
 
-async def build(recipe: Recipe, place: Workplace) -> Built:
+async def build(recipe: Recipe, workspace: BuildWorkspace) -> BuiltImage:
     """Builds the image that a recipe describes. Raises: OrchestraError, OSError."""
-    report = await build_and_check(recipe, place)
-    return Built(report.image, report.command)
+    report = await build_and_check(recipe, workspace)
+    return BuiltImage(report.image, report.command)
 
 
-async def build_and_check(recipe: Recipe, place: Workplace) -> Report:
+async def build_and_check(recipe: Recipe, workspace: BuildWorkspace) -> BuildReport:
     """Builds the image that a recipe describes, and finds the nodes that cannot run it.
 
     Raises: OrchestraError, OSError.
     """
-    if dockerfile := _dockerfile(recipe, place):
-        return await _of_dockerfile(dockerfile, recipe, place)
-    contents = await _shared(recipe, place)
+    if dockerfile := _dockerfile(recipe, workspace):
+        return await _build_dockerfile(dockerfile, recipe, workspace)
+    contents = await _pack_source(recipe, workspace)
     binary = contents.binary
     is_script = not (contents.binary or contents.requirements or recipe.base)
-    cluster = Cluster() if is_script else await recipe.find_cluster()
+    cluster = TargetCluster() if is_script else await recipe.find_cluster()
     # A command such as `python3.12 app.py` sets the version, whichever the node's python3 is.
     named = re.fullmatch(r"(?:.*/)?python(3\.\d+)", "".join(contents.command[:1]))
     python = recipe.python or (named[1] if named else "")
-    variants = await _variants(recipe._replace(python=python), contents, cluster, place)
+    variants = await _build_variants(recipe._replace(python=python), contents, cluster, workspace)
     is_for_nodes = not (recipe.platforms or binary)
-    image = _joined(variants, _FOR_NODES if is_for_nodes else {})
+    image = _join_variants(variants, _FOR_NODES if is_for_nodes else {})
     # The requirements that the index does not declare, but that deserve a warning.
-    also = binary if recipe.base is None else None
+    also_needed = binary if recipe.base is None else None
     if recipe.python and not named and any(each.binds_python for each in variants):
-        also = Target(_ANYWHERE, recipe.python)
-    warnings = await warnings_of(image, cluster.nodes, also)
+        also_needed = NodeTarget(_ANY_PLATFORM, recipe.python)
+    warnings = await warnings_of(image, cluster.nodes, also_needed)
     lacking = [each for each in cluster.nodes if each.target.python == NO_PYTHON]
     if lacking and contents.requirements and not (recipe.base or python or warnings):
         warnings.append(f"warning: there is no python3 on {names_of(lacking)}: install it, or use --base")
@@ -153,12 +153,12 @@ async def build_and_check(recipe: Recipe, place: Workplace) -> Report:
     if not python and variants[0].binds_python:
         flags.append("--python")
     if flags and not cluster.nodes:
-        place.say(f"{cluster.why_none}, so this machine stands in for them: see {' and '.join(flags)}")
+        workspace.report(f"{cluster.why_none}, so this machine stands in for them: see {' and '.join(flags)}")
     targets = list(dict.fromkeys(each.built_for for each in variants)) if image.images else []
-    return Report(image, variants[0].command, targets, "", warnings)
+    return BuildReport(image, variants[0].command, targets, "", warnings)
 
 
-def _dockerfile(recipe: Recipe, place: Workplace) -> Path | None:
+def _dockerfile(recipe: Recipe, workspace: BuildWorkspace) -> Path | None:
     """Returns the Dockerfile to build, or None if there is none or an option conflicts with it."""
     file = dockerfile_in(recipe.source) if recipe.builder != NO_BUILDER else None
     flags = {"--base": recipe.base, "--python": recipe.python, "--include": recipe.included}
@@ -167,48 +167,50 @@ def _dockerfile(recipe: Recipe, place: Workplace) -> Path | None:
         why = f"{other} does not go with it" if file else f"{recipe.source} has none"
         raise BuildError(f"--builder={recipe.builder} builds a Dockerfile, and {why}")
     if file and other:
-        place.say(f"{file} is not read, because {other} is given: the folder is sent as it is")
+        workspace.report(f"{file} is not read, because {other} is given: the folder is sent as it is")
     return None if other else file
 
 
-async def _of_dockerfile(file: Path, recipe: Recipe, place: Workplace) -> Report:
+async def _build_dockerfile(file: Path, recipe: Recipe, workspace: BuildWorkspace) -> BuildReport:
     builder = await find_builder(file, recipe.builder)
     cluster = await recipe.find_cluster()
     if not cluster.nodes and not recipe.platforms:
-        place.say(f"{cluster.why_none}, so this machine stands in for them: see --platform")
+        workspace.report(f"{cluster.why_none}, so this machine stands in for them: see --platform")
     platforms = platforms_for(cluster.nodes, recipe.platforms)
-    job = DockerfileBuild(file, builder, place)
+    job = DockerfileBuild(file, builder, workspace)
     images = [await job.image_for(each) for each in platforms]
     image = index_of(images, {} if recipe.platforms else _FOR_NODES)
     command = _command_of(member(await images[0].config(), "config", dict))
     warnings = await warnings_of(image, cluster.nodes)
-    return Report(image, command, list(map(Target, platforms)), f"what its {file.name} says", warnings)
+    return BuildReport(
+        image, command, list(map(NodeTarget, platforms)), f"what its {file.name} says", warnings
+    )
 
 
-async def _shared(recipe: Recipe, place: Workplace) -> _Contents:
+async def _pack_source(recipe: Recipe, workspace: BuildWorkspace) -> _Contents:
     """Packs the source's files into layers, and inspects the program that the command starts."""
     began = time.time_ns()
-    entries, command, requirements = await asyncio.to_thread(_contents, recipe, place)
+    entries, command, requirements = await asyncio.to_thread(_list_source, recipe, workspace)
     # The paths in the image of the program, and of the script that it may run.
     named = [posixpath.normpath(posixpath.join(f"/{_APP}", word))[1:] for word in command[:2]]
     program = next((Path(each.source) for each in entries if each.name in named[:1]), None)
     binary = None
     needed = programs.platform_of_program(program) if program and program.is_file() else None
     if program and needed:
-        if others := [each for each in recipe.platforms if needed not in each.runs()]:
+        if others := [each for each in recipe.platforms if needed not in each.compatible_platforms()]:
             raise BuildError(f"{program} is built for {needed}, and does not run on {others[0]}")
-        binary = Target(needed, libc=programs.libc_of_program(program))
+        binary = NodeTarget(needed, libc=programs.libc_of_program(program))
     for each in entries:
         if each.name in named and stat.S_ISREG(each.status.st_mode):
-            flaw = programs.flaw_of_script(Path(each.source), is_started=each.name == named[0])
+            flaw = programs.script_problem(Path(each.source), is_executed=each.name == named[0])
             if flaw:
-                place.say(f"warning: {each.source} {flaw}")
-    layers = await asyncio.gather(*(layer_of(each, place, began) for each in split(entries)))
+                workspace.report(f"warning: {each.source} {flaw}")
+    layers = await asyncio.gather(*(layer_of(each, workspace, began) for each in split_into_layers(entries)))
     return _Contents(layers, command, requirements, binary)
 
 
-async def _variants(
-    recipe: Recipe, contents: _Contents, cluster: Cluster, place: Workplace
+async def _build_variants(
+    recipe: Recipe, contents: _Contents, cluster: TargetCluster, workspace: BuildWorkspace
 ) -> list[_Variant]:
     """Builds a variant for each kind of node.
 
@@ -225,11 +227,11 @@ async def _variants(
     for kind in targets_for(cluster.nodes, platforms, recipe.python):
         try:
             base, layers = await _base(recipe, kind)
-            target = _target_on(base, kind, recipe, contents)
+            target = _install_target(base, kind, recipe, contents)
             if target not in seen:
                 seen.add(target)
-                variants.append(await _variant(recipe, contents, target, base, layers, place))
-        except (packages.NoPackages, _NoBase) as error:
+                variants.append(await _build_variant(recipe, contents, target, base, layers, workspace))
+        except (packages.PipInstallError, _NoBase) as error:
             if recipe.platforms:
                 raise
             failures.append(str(error))
@@ -238,94 +240,103 @@ async def _variants(
             failures.insert(0, f"the image can be built for no node ({names_of(cluster.nodes)}):")
         raise BuildError("\n".join(failures))
     for failure in failures:
-        place.say(failure)
+        workspace.report(failure)
     bound = {each.built_for.platform for each in variants if each.binds_python}
     guessed = [
-        each for each in cluster.nodes if not each.target.python and built_as(each.target.platform) in bound
+        each
+        for each in cluster.nodes
+        if not each.target.python and build_platform_for(each.target.platform) in bound
     ]
     if guessed and not recipe.python:
-        place.say(
-            f"warning: the Python of {names_of(guessed)} is unknown, and {packages.OWN_PYTHON} is assumed: "
+        workspace.report(
+            f"warning: the Python of {names_of(guessed)} is unknown, and {packages.LOCAL_PYTHON} is assumed: "
             "upgrade Orchestra there, or name the version with --python"
         )
     return variants
 
 
-def _target_on(base: Mapping[str, Any], kind: Target, recipe: Recipe, contents: _Contents) -> Target:
+def _install_target(
+    base: Mapping[str, Any], kind: NodeTarget, recipe: Recipe, contents: _Contents
+) -> NodeTarget:
     """Returns the target to install packages for: that of the base image, or of the node if there is none."""
     if not contents.requirements:
-        return Target(kind.platform)
+        return NodeTarget(kind.platform)
     settings = member(base, "config", dict)
-    if not _stands_on_node(settings):
+    if not _uses_node_files(settings):
         own = ".".join(_variables_of(settings).get("PYTHON_VERSION", "").split(".")[:2])
-        return Target(kind.platform, recipe.python or own)
+        return NodeTarget(kind.platform, recipe.python or own)
     return kind._replace(python="") if kind.python == NO_PYTHON else kind
 
 
-async def _variant(
+async def _build_variant(
     recipe: Recipe,
     contents: _Contents,
-    target: Target,
+    target: NodeTarget,
     base: Mapping[str, Any],
-    layers: list[Layer],
-    place: Workplace,
+    layers: list[BuiltLayer],
+    workspace: BuildWorkspace,
 ) -> _Variant:
     """Builds the image for one target. `base` and `layers` are the config and the layers of its base."""
     settings = member(base, "config", dict)
     command = contents.command
     variables = _variables_of(settings)
-    bare = Target(target.platform)
-    is_bound = contents.binary or recipe.platforms or base["architecture"] != _ANYWHERE.architecture
-    built_for = bare
-    needs = bare if is_bound else None
+    platform_only = NodeTarget(target.platform)
+    needs_platform = contents.binary or recipe.platforms or base["architecture"] != _ANY_PLATFORM.architecture
+    built_for = platform_only
+    needs = platform_only if needs_platform else None
     binds_python = False
     if contents.requirements:
-        known = target._replace(python=target.python or packages.OWN_PYTHON)
-        folder = await packages.installed(contents.requirements, known, place)
-        compiled = packages.compiled_packages(folder, known)
-        if _stands_on_node(settings):
-            built_for = known._replace(libc=compiled.libc)
+        install_target = target._replace(python=target.python or packages.LOCAL_PYTHON)
+        folder = await packages.install(contents.requirements, install_target, workspace)
+        compiled = packages.compiled_packages(folder, install_target)
+        if _uses_node_files(settings):
+            built_for = install_target._replace(libc=compiled.libc)
             binds_python = compiled.binds_python
             if compiled.names:
                 # A user who names a version may run the program with another Python than the node's python3,
                 # so that version is not required of the node.
-                needed_python = known.python if binds_python and not recipe.python else ""
+                needed_python = install_target.python if binds_python and not recipe.python else ""
                 needs = built_for._replace(python=needed_python)
         elif compiled.binds_python and not target.python:
-            place.say(
-                f"compiled for Python {known.python}: {', '.join(compiled.names)}; "
+            workspace.report(
+                f"compiled for Python {install_target.python}: {', '.join(compiled.names)}; "
                 "if the base has another one, name it with --python"
             )
-        layers.append(await layer_of(entries_of(folder, _PACKAGES, ignores=False), place, time.time_ns()))
+        layers.append(await layer_of(entries_of(folder, _PACKAGES, ignores=False), workspace, time.time_ns()))
         variables["PATH"] = f"/{_PACKAGES}/bin:{variables.get('PATH', labels.DEFAULT_PATH)}"
         variables["PYTHONPATH"] = f"/{_PACKAGES}:{variables.get('PYTHONPATH', '')}".rstrip(":")
         if not command and contents.requirements == recipe.source:
             command = packages.command_of_wheel(contents.requirements, folder)
-    if not (runs := command or _command_of(settings)):
-        raise programs.no_command(recipe.source)
+    if not (effective_command := command or _command_of(settings)):
+        raise programs.no_command_error(recipe.source)
     layers += contents.layers
     image = image_of(_config(settings, variables, command, layers, needs), [each.blob for each in layers])
     entry = built_for._replace(python="") if recipe.python else built_for
-    return _Variant(image.listed_for(entry), runs, built_for, needs, binds_python)
+    return _Variant(image.with_target(entry), effective_command, built_for, needs, binds_python)
 
 
-def _joined(variants: Sequence[_Variant], annotations: Mapping[str, str]) -> Image:
+def _join_variants(variants: Sequence[_Variant], annotations: Mapping[str, str]) -> ImageTree:
     """Returns one image that runs anywhere, or an index in which each node finds its variant.
 
     A variant that needs less than it was built for is listed again at the end with its minimum needs, for
     other kinds of nodes that join later.
     """
     if len({each.image.data for each in variants}) == 1 and not variants[0].needs:
-        return variants[0].image.listed_for(None)
-    by_age = sorted(variants, key=lambda each: numbers(each.built_for.python))
-    entries = [*(each.image for each in variants), *(each.image.listed_for(each.needs) for each in by_age)]
-    distinct: dict[Target | None, Image] = {}
+        return variants[0].image.with_target(None)
+    by_python_version = sorted(variants, key=lambda each: version_numbers(each.built_for.python))
+    entries = [
+        *(each.image for each in variants),
+        *(each.image.with_target(each.needs) for each in by_python_version),
+    ]
+    distinct: dict[NodeTarget | None, ImageTree] = {}
     for each in entries:
         distinct.setdefault(each.descriptor.target, each)
     return index_of(list(distinct.values()), annotations)
 
 
-def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[str], Path | None]:
+def _list_source(
+    recipe: Recipe, workspace: BuildWorkspace
+) -> tuple[list[FileEntry], Sequence[str], Path | None]:
     """Returns the files to pack, the command if it is known yet, and the file that pip is to install."""
     source = recipe.source
     if not source.is_dir():
@@ -333,7 +344,7 @@ def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[s
             return [], recipe.command, source
         name = f"{_APP}/{source.name}"
         usual = ["python3", f"/{name}"] if source.suffix == ".py" else [f"/{name}"]
-        return [executable(name, source)], recipe.command or usual, None
+        return [executable_entry(name, source)], recipe.command or usual, None
     source = source.resolve()
     if not (entries := entries_of(source, _APP, recipe.included)):
         raise BuildError(f"{recipe.source} is empty, or all of its files are ignored")
@@ -342,11 +353,11 @@ def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[s
             target = link_target(each.source)
             reached = posixpath.normpath(posixpath.join("/", posixpath.dirname(each.name), target))
             if not f"{reached}/".startswith(f"/{_APP}/"):
-                place.say(f"warning: /{each.name} is a link to {target}, which is not sent")
+                workspace.report(f"warning: /{each.name} is a link to {target}, which is not sent")
     names = {each.name.partition("/")[2] for each in entries}
     command = recipe.command or programs.command_of(source, names)
     if not command and recipe.base is None:
-        raise programs.no_command(recipe.source)
+        raise programs.no_command_error(recipe.source)
     return entries, command, source / "requirements.txt" if "requirements.txt" in names else None
 
 
@@ -354,19 +365,22 @@ class _NoBase(BuildError):
     """The base image has no variant for one kind of node."""
 
 
-async def _base(recipe: Recipe, kind: Target) -> tuple[dict[str, Any], list[Layer]]:
+async def _base(recipe: Recipe, kind: NodeTarget) -> tuple[dict[str, Any], list[BuiltLayer]]:
     """Returns the config and the layers of the base image for a kind of node."""
     if recipe.base is None:
-        return {"architecture": _ANYWHERE.architecture, "config": {"Labels": {labels.BASE: labels.NODE}}}, []
+        return {
+            "architecture": _ANY_PLATFORM.architecture,
+            "config": {"Labels": {labels.BASE: labels.NODE}},
+        }, []
     try:
-        image = recipe.base.chosen(kind)
+        image = recipe.base.image_for_node(kind)
         config = await image.config()
     except FormatError as error:
         raise _NoBase(f"--base: {error}") from None
     platform = kind.platform
     blobs = image.blobs[1:]
     architecture = member(config, "architecture", str)
-    if architecture not in [each.architecture for each in (_ANYWHERE, *platform.runs())]:
+    if architecture not in [each.architecture for each in (_ANY_PLATFORM, *platform.compatible_platforms())]:
         raise _NoBase(f"the base is built for {architecture!r:.50}, and not for {platform}: see --platform")
     diff_ids = members(member(config, "rootfs", dict), "diff_ids", str)
     if len(diff_ids) != len(blobs):
@@ -375,10 +389,10 @@ async def _base(recipe: Recipe, kind: Target) -> tuple[dict[str, Any], list[Laye
         # Nodes let an image from the masters use the node's own files as its base. An image from elsewhere
         # must not gain that trust through its label.
         member(member(config, "config", dict), "Labels", dict).pop(labels.BASE, None)
-    return config, list(map(Layer, map(_as_oci, blobs), diff_ids))
+    return config, list(map(BuiltLayer, map(_as_oci, blobs), diff_ids))
 
 
-def _stands_on_node(settings: Mapping[str, Any]) -> bool:
+def _uses_node_files(settings: Mapping[str, Any]) -> bool:
     """Returns whether an image runs on top of the node's own files. `settings` is its config's `config`."""
     return string_map(settings, "Labels").get(labels.BASE) == labels.NODE
 
@@ -405,20 +419,20 @@ def _config(
     inherited: Mapping[str, Any],
     variables: Mapping[str, str],
     command: Sequence[str],
-    layers: Sequence[Layer],
-    needs: Target | None,
+    layers: Sequence[BuiltLayer],
+    needs: NodeTarget | None,
 ) -> bytes:
     """Returns the encoded config of an image. `inherited` has the run settings of its base."""
-    platform = needs.platform if needs else _ANYWHERE
-    noted = needs.needs() if needs else {}
+    platform = needs.platform if needs else _ANY_PLATFORM
+    needs_labels = needs.to_labels() if needs else {}
     settings = {
         **inherited,
         # Otherwise Python's output reaches `orchestra logs` only when a buffer is full.
         "Env": [f"{name}={value}" for name, value in {"PYTHONUNBUFFERED": "1", **variables}.items()],
-        "Labels": string_map(inherited, "Labels") | {labels.BUILT_BY: labels.PUSH} | noted,
+        "Labels": string_map(inherited, "Labels") | {labels.BUILT_BY: labels.PUSH} | needs_labels,
     }
     if command:
         settings |= {"Entrypoint": None, "Cmd": list(command), "WorkingDir": f"/{_APP}"}
     platform_fields = {key: part for key, part in platform._asdict().items() if part}
     rootfs = {"type": "layers", "diff_ids": [each.diff_id for each in layers]}
-    return encoded({**platform_fields, "config": settings, "rootfs": rootfs})
+    return canonical_json({**platform_fields, "config": settings, "rootfs": rootfs})

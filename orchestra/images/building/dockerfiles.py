@@ -15,13 +15,13 @@ from typing import Final, NamedTuple
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.images.building.archives import read_archive
 from orchestra.images.building.dockerignore import DockerIgnore
-from orchestra.images.building.images import BuildError, Image
+from orchestra.images.building.images import BuildError, ImageTree
 from orchestra.images.building.text_files import is_plain, lines_of, write_lines
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.documents import member
 from orchestra.images.oci.platforms import Platform, platform_of
-from orchestra.images.oci.targets import Target
-from orchestra.images.workplace import Workplace
+from orchestra.images.oci.targets import NodeTarget
+from orchestra.images.workplace import BuildWorkspace
 
 # For each builder, in the order of preference: a subcommand that succeeds only if the builder works.
 _PROBES: Final = {"docker": "version", "podman": "info", "buildah": "info"}
@@ -47,7 +47,7 @@ def dockerfile_in(folder: Path) -> Path | None:
 
 async def find_builder(dockerfile: Path, wanted: str = "") -> Builder:
     """Returns the builder of this name, or else the first one that works. Raises: BuildError."""
-    troubles = []
+    problems = []
     for name in [wanted] if wanted else _PROBES:
         if not (path := shutil.which(name)):
             continue
@@ -55,7 +55,7 @@ async def find_builder(dockerfile: Path, wanted: str = "") -> Builder:
         try:
             async with asyncio.timeout(_PROBE_S):
                 if await _run([path, _PROBES[name]], lines.append):
-                    troubles.append(f"{name} is installed, but says: {''.join(lines[-1:]):.300}")
+                    problems.append(f"{name} is installed, but says: {''.join(lines[-1:]):.300}")
                 elif name != "docker":
                     return Builder(name, path)
                 elif any("Podman Engine" in line for line in lines[:3]):
@@ -64,39 +64,40 @@ async def find_builder(dockerfile: Path, wanted: str = "") -> Builder:
                 else:
                     return Builder(name, path, not await _run([path, "buildx", "version"], lines.append))
         except TimeoutError:
-            troubles.append(f"{name} is installed, but does not answer in {_PROBE_S} s")
+            problems.append(f"{name} is installed, but does not answer in {_PROBE_S} s")
         except OSError as error:
-            troubles.append(f"{name} is installed, but does not start: {error.strerror}")
+            problems.append(f"{name} is installed, but does not start: {error.strerror}")
     names = wanted or "docker, podman or buildah"
-    action = "install or start" if troubles else "install"
+    action = "install or start" if problems else "install"
     sentence = (
         f"to build {dockerfile}, {action} {names}, "
         "or add --builder=none to send the folder without reading that file"
     )
-    raise BuildError("\n".join([sentence, *troubles]))
+    raise BuildError("\n".join([sentence, *problems]))
 
 
 class DockerfileBuild:
     """Builds one Dockerfile, with its folder as the context. Raises: BuildError, OSError."""
 
-    def __init__(self, dockerfile: Path, builder: Builder, place: Workplace) -> None:
+    def __init__(self, dockerfile: Path, builder: Builder, workspace: BuildWorkspace) -> None:
         self._dockerfile = dockerfile.absolute()
         self._builder = builder
-        self._place = place
+        self._workspace = workspace
         self._folder = self._dockerfile.parent
         self._ignore = self._ignore_file()
         self._options = self._file_options()
         # A build without a Dockerfile leaves out .env files automatically. Users may rely on that, so warn
         # them that this build does not.
-        seen = sorted(
+        env_files = sorted(
             name
             for name in os.listdir(self._folder)
             if re.fullmatch(r"\.env(rc|\.(?!example|sample|template).*)?", name)
             and not (self._ignore and self._ignore.ignores(name))
         )
-        if seen:
-            place.say(
-                f"warning: a `COPY . .` puts {', '.join(seen)} into the image: name secrets in .dockerignore"
+        if env_files:
+            workspace.report(
+                f"warning: a `COPY . .` puts {', '.join(env_files)} into the image: "
+                "name secrets in .dockerignore"
             )
 
     def _ignore_file(self) -> DockerIgnore | None:
@@ -117,13 +118,13 @@ class DockerfileBuild:
         is_docker = self._builder.name == "docker"
         is_missed = False
         if is_docker and ignore:
-            read = [".dockerignore"]
+            names_read = [".dockerignore"]
             if self._builder.has_buildx:
-                read.append(f"{file.name}.dockerignore")
+                names_read.append(f"{file.name}.dockerignore")
             data = ignore.file.read_bytes()
             # Docker misses a file of another name. It misreads one with NUL bytes (UTF-16), Ctrl-Z, a lone
             # carriage return, or a byte order mark in the middle.
-            is_missed = ignore.file.name not in read or bool(
+            is_missed = ignore.file.name not in names_read or bool(
                 re.search(rb"\0|\x1a|\r(?!\n)|\n\xef\xbb\xbf", data)
             )
             if is_missed and not self._builder.has_buildx:
@@ -133,39 +134,39 @@ class DockerfileBuild:
                 )
         # Docker from a snap cannot read our cache folder, so copies are made only when they are needed.
         if is_missed or not is_plain(file):
-            file = write_lines(self._place.new_path() / file.name, lines_of(file))
+            file = write_lines(self._workspace.new_path() / file.name, lines_of(file))
         if not ignore or (is_docker and file == self._dockerfile):
             return [f"--file={file}"]
         # BuildKit looks for this name beside the Dockerfile.
-        beside = file.with_name(f"{file.name}.dockerignore") if is_docker else self._place.new_path()
-        write_lines(beside, ignore.patterns)
+        ignore_copy = file.with_name(f"{file.name}.dockerignore") if is_docker else self._workspace.new_path()
+        write_lines(ignore_copy, ignore.patterns)
         if is_docker:
             return [f"--file={file}"]
-        return [f"--file={file}", f"--ignorefile={beside}"]
+        return [f"--file={file}", f"--ignorefile={ignore_copy}"]
 
-    async def image_for(self, platform: Platform) -> Image:
+    async def image_for(self, platform: Platform) -> ImageTree:
         """Builds the image for one platform, and shows what the builder prints. Raises: OrchestraError."""
         # After `FROM scratch`, podman 4 and its buildah take another platform's image from their cache.
-        for more in ((), ("--no-cache",)):
-            image = await self._built(platform, more)
-            if (made := member(await image.config(), "architecture", str)) == platform.architecture:
-                return image.listed_for(Target(platform))
+        for extra_options in ((), ("--no-cache",)):
+            image = await self._build(platform, extra_options)
+            if (architecture := member(await image.config(), "architecture", str)) == platform.architecture:
+                return image.with_target(NodeTarget(platform))
         raise BuildError(
-            f"{self._builder.name} has built {self._dockerfile} for {made!r:.50}, not {platform}"
+            f"{self._builder.name} has built {self._dockerfile} for {architecture!r:.50}, not {platform}"
         )
 
-    async def _built(self, platform: Platform, more: Sequence[str]) -> Image:
+    async def _build(self, platform: Platform, extra_options: Sequence[str]) -> ImageTree:
         builder = self._builder
-        say = self._place.say
-        archive = self._place.new_path()
+        report = self._workspace.report
+        archive = self._workspace.new_path()
         # The builder keeps one image for each folder and platform, whose layers serve the next build.
         key = digest_of(os.fsencode(self._folder)).partition(":")[2][:12]
         tag = f"localhost/orchestra-push:{key}-{str(platform).replace('/', '-')}"
         build, save = commands_of(builder, tag, archive)
-        cache_note = ", without its cache" if more else ""
-        say(f"{builder.name} builds {self._dockerfile} for {platform}{cache_note}")
+        cache_note = ", without its cache" if extra_options else ""
+        report(f"{builder.name} builds {self._dockerfile} for {platform}{cache_note}")
         if code := await _run(
-            [*build, f"--platform={platform}", *more, *self._options, str(self._folder)], say
+            [*build, f"--platform={platform}", *extra_options, *self._options, str(self._folder)], report
         ):
             message = (
                 f"{builder.name} cannot build {self._dockerfile} for {platform} (exit code {code}): see above"
@@ -179,7 +180,7 @@ class DockerfileBuild:
         lines: list[str] = []
         if await _run(save, lines.append, archive if builder.name == "docker" else None):
             raise BuildError("\n".join([f"{builder.name} cannot save the image {tag}:", *lines[-20:]]))
-        image = (await read_archive(archive, self._place))[0].image.chosen(Target(platform))
+        image = (await read_archive(archive, self._workspace))[0].image.image_for_node(NodeTarget(platform))
         archive.unlink()
         return image
 
@@ -201,7 +202,7 @@ def commands_of(builder: Builder, tag: str, archive: Path) -> tuple[list[str], l
     return build, [path, "push", tag, f"oci-archive:{archive}"]
 
 
-async def _run(words: Sequence[str], say: Callable[[str], None], output: Path | None = None) -> int:
+async def _run(command: Sequence[str], report: Callable[[str], None], output: Path | None = None) -> int:
     """Runs a program, reports each line of its output, and returns its exit code. Cancelling stops it.
 
     With `output`, its standard output goes to that file.
@@ -209,7 +210,7 @@ async def _run(words: Sequence[str], say: Callable[[str], None], output: Path | 
     pipe = asyncio.subprocess.PIPE
     with (output or Path(os.devnull)).open("wb") as file:
         process = await asyncio.create_subprocess_exec(
-            *words,
+            *command,
             stdin=asyncio.subprocess.DEVNULL,
             stdout=file if output else pipe,
             stderr=pipe if output else asyncio.subprocess.STDOUT,
@@ -228,9 +229,9 @@ async def _run(words: Sequence[str], say: Callable[[str], None], output: Path | 
                 lines.append(rest)
                 rest = b""
             for line in lines:
-                say(line.decode(errors="replace").rstrip())
+                report(line.decode(errors="replace").rstrip())
         if rest:
-            say(rest.decode(errors="replace"))
+            report(rest.decode(errors="replace"))
         return await process.wait()
     finally:
         if process.returncode is None:

@@ -18,7 +18,7 @@ from orchestra.images.building.text_files import lines_of
 FILES_MAX: Final = 200_000
 # These are left out without any rule: version control, secrets, and what Python and editors leave behind. Vim
 # creates a file named 4913 before it saves.
-UNASKED: Final = re.compile(
+IGNORED_BY_DEFAULT: Final = re.compile(
     r"\.(git|hg|svn|env|envrc|DS_Store|(mypy|ruff|pytest)_cache)|\.env\..*|__pycache__|Thumbs\.db"
     r"|.*~|\..*\.sw[a-px]|\.#.*|#.*#|4913|.*___jb_(tmp|old)___"
 )
@@ -28,7 +28,7 @@ _DOCKER_IGNORES: Final = (".dockerignore", "Dockerfile.dockerignore", ".containe
 _Rules = Callable[[str], bool | None]
 
 
-class Entry(NamedTuple):
+class FileEntry(NamedTuple):
     """A file, link or folder that goes into an image."""
 
     # Its path in the image, without the leading slash.
@@ -40,7 +40,7 @@ class Entry(NamedTuple):
 
 def entries_of(
     folder: Path, target: str, included: Sequence[str] = (), *, ignores: bool = True
-) -> list[Entry]:
+) -> list[FileEntry]:
     """Returns the files, links and folders in `folder` that go into the image below `target`, sorted.
 
     `included` lists paths in the folder that no ignore rule leaves out. With `ignores` false, no rule
@@ -53,8 +53,8 @@ def entries_of(
         if path.split("/")[0] in ("", ".", "..") or not os.path.lexists(folder / path):
             raise BuildError(f"--include: {folder} has no {path}; write the path from that folder on")
     present = [name for name in _DOCKER_IGNORES if ignores and os.path.lexists(folder / name)]
-    dockers = [DockerIgnore(folder / name) for name in present]
-    as_git = ignores and ".dockerignore" not in present
+    docker_ignores = [DockerIgnore(folder / name) for name in present]
+    uses_gitignore = ignores and ".dockerignore" not in present
     found = []
     # The folders to visit, each as (path prefix, .gitignore rules from the innermost outwards, forced).
     # `forced` is True if everything below the folder is ignored, and False if the folder was explicitly
@@ -63,7 +63,7 @@ def entries_of(
     while waiting:
         prefix, rules, forced = waiting.pop()
         gitignore = folder / prefix / ".gitignore"
-        if as_git and os.path.lexists(gitignore):
+        if uses_gitignore and os.path.lexists(gitignore):
             rules = [_rules(gitignore, prefix), *rules]
         for each in list(os.scandir(folder / prefix)):
             path = prefix + each.name
@@ -72,15 +72,15 @@ def entries_of(
             verdict = forced
             if path in wanted:
                 verdict = False
-            elif ignores and _is_unasked(each):
+            elif ignores and _is_ignored_by_default(each):
                 verdict = True
             if verdict is None and _is_ignored(rules, f"{path}/" if is_folder else path):
                 verdict = True
-            against = [docker for docker in dockers if verdict is None and docker.ignores(path)]
-            ignored = verdict or bool(against)
+            ignoring = [docker for docker in docker_ignores if verdict is None and docker.ignores(path)]
+            ignored = verdict or bool(ignoring)
             if not ignored and (is_folder or each.is_symlink() or each.is_file()):
-                found.append(Entry(f"{target}/{path}", each.path, each.stat(follow_symlinks=False)))
-            if is_folder and not verdict and all(docker.looks_inside for docker in against):
+                found.append(FileEntry(f"{target}/{path}", each.path, each.stat(follow_symlinks=False)))
+            if is_folder and not verdict and all(docker.looks_inside for docker in ignoring):
                 waiting.append((f"{path}/", rules, verdict))
             elif is_folder and any(other.startswith(f"{path}/") for other in wanted):
                 # The folder is ignored, but an explicitly included path lies below it.
@@ -90,17 +90,17 @@ def entries_of(
     return sorted(found)
 
 
-def executable(name: str, source: Path) -> Entry:
+def executable_entry(name: str, source: Path) -> FileEntry:
     """Returns an Entry for a file that is executable in the image, whatever its mode is here."""
     status = source.stat()
     times = {"st_mtime_ns": status.st_mtime_ns, "st_ctime_ns": status.st_ctime_ns}
-    return Entry(name, str(source), os.stat_result((status.st_mode | stat.S_IXUSR, *status[1:]), times))
+    return FileEntry(name, str(source), os.stat_result((status.st_mode | stat.S_IXUSR, *status[1:]), times))
 
 
-def _is_unasked(entry: os.DirEntry[str]) -> bool:
+def _is_ignored_by_default(entry: os.DirEntry[str]) -> bool:
     """Returns whether a file or a folder is left out without any rule. Virtual environments are, too."""
     marks = ("pyvenv.cfg", "conda-meta") if entry.is_dir(follow_symlinks=False) else ()
-    return bool(UNASKED.fullmatch(entry.name)) or any(
+    return bool(IGNORED_BY_DEFAULT.fullmatch(entry.name)) or any(
         os.path.exists(f"{entry.path}/{each}") for each in marks
     )
 

@@ -22,12 +22,12 @@ from orchestra.images.oci.manifests import (
     Manifest,
     parse_manifest,
 )
-from orchestra.images.oci.targets import Target
+from orchestra.images.oci.targets import NodeTarget
 
 _DEPTH_MAX: Final = 4
 # The bytes of a blob, its file, or a function that makes or fetches the file. The function is called only if
 # the blob is needed, for example because the target registry lacks it.
-Contents = bytes | Path | Callable[[], Awaitable[Path]]
+BlobContents = bytes | Path | Callable[[], Awaitable[Path]]
 
 
 class BuildError(OrchestraError):
@@ -38,14 +38,14 @@ class Blob(NamedTuple):
     """A layer or a config."""
 
     descriptor: Descriptor
-    contents: Contents
+    contents: BlobContents
 
     async def get(self) -> bytes | Path:
         """Returns the contents, after making or fetching them if needed. Raises: OrchestraError, OSError."""
         return await self.contents() if callable(self.contents) else self.contents
 
 
-class Image(NamedTuple):
+class ImageTree(NamedTuple):
     """A manifest with its blobs, or an index with its images."""
 
     descriptor: Descriptor
@@ -54,9 +54,9 @@ class Image(NamedTuple):
     # For a manifest: its config, followed by its layers.
     blobs: Sequence[Blob] = ()
     # For an index: the images that it lists.
-    images: Sequence["Image"] = ()
+    images: Sequence["ImageTree"] = ()
 
-    def all_images(self) -> list["Image"]:
+    def all_images(self) -> list["ImageTree"]:
         """Returns this image and all below it, each after the images that it points to."""
         return [*(each for image in self.images for each in image.all_images()), self]
 
@@ -65,13 +65,13 @@ class Image(NamedTuple):
         found = {blob.descriptor.digest: blob for image in self.all_images() for blob in image.blobs}
         return list(found.values())
 
-    def listed_for(self, target: Target | None) -> "Image":
+    def with_target(self, target: NodeTarget | None) -> "ImageTree":
         """Returns the image with a descriptor that names the platform, Python and C library of `target`."""
         platform = target.platform if target else None
-        needs = target.needs() if target else {}
+        needs = target.to_labels() if target else {}
         return self._replace(descriptor=self.descriptor._replace(platform=platform, annotations=needs))
 
-    def chosen(self, node: Target) -> "Image":
+    def image_for_node(self, node: NodeTarget) -> "ImageTree":
         """Returns the image of this index that a node would run; a manifest returns itself.
 
         Raises: FormatError.
@@ -79,7 +79,7 @@ class Image(NamedTuple):
         if not self.images:
             return self
         entry = Index("", tuple(each.descriptor for each in self.images)).choose(node.kernel, node)
-        return next(each for each in self.images if each.descriptor == entry).chosen(node)
+        return next(each for each in self.images if each.descriptor == entry).image_for_node(node)
 
     async def config(self) -> dict[str, Any]:
         """Returns the config of an image that is no index. Raises: OrchestraError, OSError."""
@@ -92,40 +92,40 @@ class Image(NamedTuple):
         )
 
 
-def encoded(document: object) -> bytes:
+def canonical_json(document: object) -> bytes:
     """Encodes a document as canonical JSON, so that equal documents have the same digest."""
     return json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
 
 
-def described(media_type: str, data: bytes) -> Descriptor:
+def descriptor_of(media_type: str, data: bytes) -> Descriptor:
     """Returns a descriptor that points to these bytes."""
     return Descriptor(media_type, digest_of(data), len(data))
 
 
-def image_of(config: bytes, layers: Sequence[Blob]) -> Image:
+def image_of(config: bytes, layers: Sequence[Blob]) -> ImageTree:
     """Returns the image made of a config and its layers, which are given lowest first."""
-    own = Blob(described(media_types.OCI_CONFIG, config), config)
+    own = Blob(descriptor_of(media_types.OCI_CONFIG, config), config)
     parts = {"config": own.descriptor.document(), "layers": [each.descriptor.document() for each in layers]}
     return _image(media_types.OCI_MANIFEST, parts)._replace(blobs=[own, *layers])
 
 
-def index_of(images: Sequence[Image], annotations: Mapping[str, str] | None = None) -> Image:
+def index_of(images: Sequence[ImageTree], annotations: Mapping[str, str] | None = None) -> ImageTree:
     """Returns an index of images, whose descriptors name their platforms."""
     parts = {"manifests": [each.descriptor.document() for each in images]}
     notes = {"annotations": dict(annotations)} if annotations else {}
     return _image(media_types.OCI_INDEX, parts | notes)._replace(images=images)
 
 
-def _image(media_type: str, parts: Mapping[str, object]) -> Image:
-    data = encoded({"schemaVersion": 2, "mediaType": media_type, **parts})
-    return Image(described(media_type, data), data)
+def _image(media_type: str, parts: Mapping[str, object]) -> ImageTree:
+    data = canonical_json({"schemaVersion": 2, "mediaType": media_type, **parts})
+    return ImageTree(descriptor_of(media_type, data), data)
 
 
-async def collect(
+async def load_tree(
     root: Descriptor,
     manifest: Callable[[Descriptor], Awaitable[bytes | None]],
-    blob: Callable[[Descriptor], Contents | None],
-) -> Image | None:
+    blob: Callable[[Descriptor], BlobContents | None],
+) -> ImageTree | None:
     """Builds an ImageTree by following a manifest or an index to everything that it points to.
 
     `manifest` and `blob` look a descriptor up, and return None if it is absent. Incomplete images are dropped
@@ -136,7 +136,7 @@ async def collect(
     """
     count = 0
 
-    async def follow(descriptor: Descriptor, depth: int) -> Image | None:
+    async def follow(descriptor: Descriptor, depth: int) -> ImageTree | None:
         nonlocal count
         count += 1
         if depth > _DEPTH_MAX or count > DESCRIPTORS_MAX:
@@ -147,12 +147,14 @@ async def collect(
         if isinstance(parsed, Manifest):
             parts = (parsed.config, *parsed.layers)
             blobs = [Blob(each, found) for each in parts if (found := blob(each)) is not None]
-            return Image(descriptor, data, blobs) if len(blobs) == len(parts) else None
+            return ImageTree(descriptor, data, blobs) if len(blobs) == len(parts) else None
         images = [image for each in parsed.manifests if (image := await follow(each, depth + 1))]
         if not images:
             return None
         return (
-            Image(descriptor, data, (), images) if len(images) == len(parsed.manifests) else index_of(images)
+            ImageTree(descriptor, data, (), images)
+            if len(images) == len(parsed.manifests)
+            else index_of(images)
         )
 
     return await follow(root, 0)

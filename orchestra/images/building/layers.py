@@ -16,25 +16,25 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.base.system.portability import IS_WINDOWS, is_executable, link_target
-from orchestra.images.building.folders import Entry
+from orchestra.images.building.folders import FileEntry
 from orchestra.images.building.images import Blob, BuildError
 from orchestra.images.oci.digests import Digester
 from orchestra.images.oci.manifests import Descriptor
 from orchestra.images.oci.media_types import OCI_LAYER_GZIP
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 # Files of this size or more go into other layers than smaller files.
 _LARGE_BYTES: Final = 1 << 18
 # The most layers for small files, and for large files.
 _GROUPS: Final = 16
-_NOTES_MAX: Final = 1000
+_CACHE_ENTRIES_MAX: Final = 1000
 # Every file in a layer gets this time, 1980-01-02. Zip files, and so some programs, allow no earlier year.
 _TIME: Final = 315_619_200
 # A cache entry: the digest and the size of the compressed layer, and its diff id.
-_NOTE: Final = re.compile(rb"(sha256:[0-9a-f]{64}) (\d+) (sha256:[0-9a-f]{64})")
+_CACHE_ENTRY: Final = re.compile(rb"(sha256:[0-9a-f]{64}) (\d+) (sha256:[0-9a-f]{64})")
 
 
-class Layer(NamedTuple):
+class BuiltLayer(NamedTuple):
     """A layer of an image."""
 
     blob: Blob
@@ -42,7 +42,7 @@ class Layer(NamedTuple):
     diff_id: str
 
 
-def split(entries: Sequence[Entry]) -> list[list[Entry]]:
+def split_into_layers(entries: Sequence[FileEntry]) -> list[list[FileEntry]]:
     """Divides files among layers, so that a small change leaves most layers as they are.
 
     Large files are kept apart from small files. A hash of a file's name picks its layer, so adding a file
@@ -64,7 +64,7 @@ def split(entries: Sequence[Entry]) -> list[list[Entry]]:
     return [groups[key] for key in sorted(groups)]
 
 
-async def layer_of(entries: Sequence[Entry], place: Workplace, listed_ns: int) -> Layer:
+async def layer_of(entries: Sequence[FileEntry], workspace: BuildWorkspace, listed_ns: int) -> BuiltLayer:
     """Packs files into a layer, or reuses the digests that an earlier build has cached for them.
 
     The files are read only if their status has changed since then, or if the registry lacks the layer.
@@ -72,28 +72,28 @@ async def layer_of(entries: Sequence[Entry], place: Workplace, listed_ns: int) -
 
     Raises: BuildError, OSError.
     """
-    note = place.cached("layers", (zlib.ZLIB_RUNTIME_VERSION, fingerprint(entries)))
-    found = _NOTE.fullmatch(note.read_bytes()) if note.exists() else None
+    cache_entry = workspace.cache_path("layers", (zlib.ZLIB_RUNTIME_VERSION, fingerprint(entries)))
+    found = _CACHE_ENTRY.fullmatch(cache_entry.read_bytes()) if cache_entry.exists() else None
     if found:
         known = Descriptor(OCI_LAYER_GZIP, found[1].decode(), int(found[2]))
 
         async def pack_again() -> Path:
-            path = place.new_path()
+            path = workspace.new_path()
             if (await asyncio.to_thread(_pack, entries, path)).blob.descriptor != known:
-                note.unlink(missing_ok=True)
+                cache_entry.unlink(missing_ok=True)
                 raise BuildError("a file has changed while it was read: try again")
             return path
 
-        return Layer(Blob(known, pack_again), found[3].decode())
-    layer = await asyncio.to_thread(_pack, entries, place.new_path())
-    if all(_is_settled(each.status, listed_ns) for each in entries):
-        made = place.new_path()
+        return BuiltLayer(Blob(known, pack_again), found[3].decode())
+    layer = await asyncio.to_thread(_pack, entries, workspace.new_path())
+    if all(_has_reliable_times(each.status, listed_ns) for each in entries):
+        made = workspace.new_path()
         made.write_text(f"{layer.blob.descriptor.digest} {layer.blob.descriptor.size} {layer.diff_id}")
-        place.keep(made, note, _NOTES_MAX)
+        workspace.add_to_cache(made, cache_entry, _CACHE_ENTRIES_MAX)
     return layer
 
 
-def fingerprint(entries: Sequence[Entry]) -> object:
+def fingerprint(entries: Sequence[FileEntry]) -> object:
     """Returns a value that changes whenever one of the files does."""
     return [
         (name, source, status.st_mode, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
@@ -101,7 +101,7 @@ def fingerprint(entries: Sequence[Entry]) -> object:
     ]
 
 
-def _is_settled(status: os.stat_result, now_ns: int) -> bool:
+def _has_reliable_times(status: os.stat_result, now_ns: int) -> bool:
     """Returns whether a file's last change is so long ago that a new change would alter its timestamps.
 
     Two changes within one tick of the file system's clock leave the same times.
@@ -113,7 +113,7 @@ def _is_settled(status: os.stat_result, now_ns: int) -> bool:
     return now_ns - changed_ns > tick_ns
 
 
-def _pack(entries: Sequence[Entry], path: Path) -> Layer:
+def _pack(entries: Sequence[FileEntry], path: Path) -> BuiltLayer:
     plain = Digester()
     packed = Digester()
     # Adding 16 to `wbits` selects the gzip format.
@@ -127,10 +127,12 @@ def _pack(entries: Sequence[Entry], path: Path) -> Layer:
         data = compressor.flush()
         file.write(data)
         packed.update(data)
-        return Layer(Blob(Descriptor(OCI_LAYER_GZIP, packed.digest(), file.tell()), path), plain.digest())
+        return BuiltLayer(
+            Blob(Descriptor(OCI_LAYER_GZIP, packed.digest(), file.tell()), path), plain.digest()
+        )
 
 
-def _archive(entries: Sequence[Entry]) -> Iterator[bytes]:
+def _archive(entries: Sequence[FileEntry]) -> Iterator[bytes]:
     """Yields the bytes of an uncompressed tar archive, with an entry for each parent folder."""
     folders = set()
     for name, source, status in entries:

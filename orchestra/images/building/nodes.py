@@ -9,44 +9,44 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.system.portability import cpu_architecture
-from orchestra.images.building.images import BuildError, Image
+from orchestra.images.building.images import BuildError, ImageTree
 from orchestra.images.oci import labels
 from orchestra.images.oci.documents import member, string_map
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.platforms import Platform, platform_of
-from orchestra.images.oci.targets import ARM_ON_64_BITS, Target, numbers
+from orchestra.images.oci.targets import ARM_ON_64_BITS, NodeTarget, version_numbers
 
 TARGETS_MAX: Final = 16
 _NAMES_MAX: Final = 5
 
 
-class Node(NamedTuple):
+class TargetNode(NamedTuple):
     """A node of the cluster, with the properties that decide which images it can run."""
 
     name: str
-    target: Target
+    target: NodeTarget
     # Without Linux namespaces, a node runs only images that have no base image.
     has_namespaces: bool = True
 
 
-class Cluster(NamedTuple):
+class TargetCluster(NamedTuple):
     """The nodes to build for."""
 
-    nodes: Sequence[Node] = ()
+    nodes: Sequence[TargetNode] = ()
     # A clause for messages that explains why `nodes` is empty.
     why_none: str = "the cluster has no nodes yet"
 
 
 # Fetches the nodes from the masters. A build calls it only if its result depends on the nodes.
-FindCluster = Callable[[], Awaitable[Cluster]]
+FindCluster = Callable[[], Awaitable[TargetCluster]]
 
 
-async def no_cluster() -> Cluster:
+async def no_cluster() -> TargetCluster:
     """A FindCluster that returns a cluster without nodes."""
-    return Cluster()
+    return TargetCluster()
 
 
-def names_of(nodes: Iterable[Node]) -> str:
+def names_of(nodes: Iterable[TargetNode]) -> str:
     """Returns the first few names of nodes, for a sentence."""
     names = sorted(each.name for each in nodes)
     more = len(names) - _NAMES_MAX
@@ -54,21 +54,23 @@ def names_of(nodes: Iterable[Node]) -> str:
     return f"{listed} and {more} more" if more > 0 else listed
 
 
-def built_as(platform: Platform) -> Platform:
+def build_platform_for(platform: Platform) -> Platform:
     """Returns the platform to build for, given a node's. Hardly any base image or wheel exists for arm/v8."""
     return platform._replace(variant="v7") if platform == ARM_ON_64_BITS else platform
 
 
-def platforms_for(nodes: Sequence[Node], given: Sequence[Platform]) -> list[Platform]:
+def platforms_for(nodes: Sequence[TargetNode], given: Sequence[Platform]) -> list[Platform]:
     """Returns the platforms that the user has named, or else the nodes', or else this machine's."""
     return (
         list(given)
-        or sorted({built_as(each.target.platform) for each in nodes})
+        or sorted({build_platform_for(each.target.platform) for each in nodes})
         or [platform_of(cpu_architecture())]
     )
 
 
-def targets_for(nodes: Sequence[Node], platforms: Sequence[Platform], python: str = "") -> list[Target]:
+def targets_for(
+    nodes: Sequence[TargetNode], platforms: Sequence[Platform], python: str = ""
+) -> list[NodeTarget]:
     """Returns the kinds of nodes on these platforms, each with the oldest C library among its nodes.
 
     `python` overrides the nodes' own versions. A kind without a Python version comes first on its platform,
@@ -79,19 +81,24 @@ def targets_for(nodes: Sequence[Node], platforms: Sequence[Platform], python: st
     # The C library versions of the nodes, by (platform, Python version, name of the C library).
     libcs = defaultdict(list)
     for platform in platforms:
-        found = [each.target for each in nodes if built_as(each.target.platform) == platform]
-        for each in found or [Target(platform)]:
+        found = [each.target for each in nodes if build_platform_for(each.target.platform) == platform]
+        for each in found or [NodeTarget(platform)]:
             libcs[platform, python or each.python, each.libc_name].append(each.libc)
     if len(libcs) > TARGETS_MAX:
         raise BuildError(
             f"the cluster has {len(libcs)} kinds of nodes, and the limit is {TARGETS_MAX}: "
             "choose some with --platform or --python"
         )
-    targets = [Target(platform, own, min(each, key=numbers)) for (platform, own, _), each in libcs.items()]
-    return sorted(targets, key=lambda each: (each.platform, numbers(each.python), each.libc))
+    targets = [
+        NodeTarget(platform, own, min(each, key=version_numbers))
+        for (platform, own, _), each in libcs.items()
+    ]
+    return sorted(targets, key=lambda each: (each.platform, version_numbers(each.python), each.libc))
 
 
-async def warnings_of(image: Image, nodes: Sequence[Node], also_needed: Target | None = None) -> list[str]:
+async def warnings_of(
+    image: ImageTree, nodes: Sequence[TargetNode], also_needed: NodeTarget | None = None
+) -> list[str]:
     """Returns a warning for each kind of node that cannot run an image.
 
     `also_needed` is a requirement that the image's index does not declare. It only causes a warning, because
@@ -100,29 +107,32 @@ async def warnings_of(image: Image, nodes: Sequence[Node], also_needed: Target |
     Raises: OrchestraError, OSError.
     """
     kinds = defaultdict(list)
-    unfit: dict[str, list[Node]] = defaultdict(list)
+    nodes_by_reason: dict[str, list[TargetNode]] = defaultdict(list)
     for node in nodes:
         kinds[node.target, node.has_namespaces].append(node)
     for alike in kinds.values():
-        if lack := await _lack(image, alike[0], also_needed):
-            unfit[lack] += alike
-    said = [f"{names_of(some)} ({lack})" for lack, some in unfit.items()]
-    if said and sum(map(len, unfit.values())) == len(nodes):
-        return [f"warning: no node of the cluster can run this image: {'; '.join(said)}"]
-    return [f"warning: {each} cannot run this image: keep its pods away with a nodeSelector" for each in said]
+        if reason := await _incompatibility(image, alike[0], also_needed):
+            nodes_by_reason[reason] += alike
+    descriptions = [f"{names_of(some)} ({reason})" for reason, some in nodes_by_reason.items()]
+    if descriptions and sum(map(len, nodes_by_reason.values())) == len(nodes):
+        return [f"warning: no node of the cluster can run this image: {'; '.join(descriptions)}"]
+    return [
+        f"warning: {each} cannot run this image: keep its pods away with a nodeSelector"
+        for each in descriptions
+    ]
 
 
-async def _lack(image: Image, node: Node, also_needed: Target | None) -> str:
+async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: NodeTarget | None) -> str:
     """Returns a description of what keeps a node from running an image, or "" if it can run it."""
     own = node.target
     try:
-        chosen = image.chosen(own)
+        chosen = image.image_for_node(own)
     except FormatError:
         is_about_programs = any(
             {labels.LIBC, labels.PYTHON} & set(each.descriptor.annotations) for each in image.images
         )
         return str(own if is_about_programs else own.platform)
-    if also_needed and not own.serves(
+    if also_needed and not own.satisfies(
         also_needed._replace(platform=chosen.descriptor.platform or own.platform)
     ):
         return str(own)
@@ -132,7 +142,11 @@ async def _lack(image: Image, node: Node, also_needed: Target | None) -> str:
         # The registry also stores artifacts that are not container images, and are not meant to run.
         return ""
     architecture = platform_of(member(config, "architecture", str)).architecture
-    if architecture not in ("", "unknown", *(each.architecture for each in own.kernel.runs())):
+    if architecture not in (
+        "",
+        "unknown",
+        *(each.architecture for each in own.kernel.compatible_platforms()),
+    ):
         return str(own.platform)
     has_base = string_map(member(config, "config", dict), "Labels").get(labels.BASE) != labels.NODE
     if has_base and not node.has_namespaces:

@@ -12,17 +12,17 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.python_programs import LEGACY_MANYLINUX_TAGS, linux_markers, run_pip, wheel_platform_tags
 from orchestra.base.system.portability import cpu_architecture, local_libc
-from orchestra.images.building.folders import executable
+from orchestra.images.building.folders import executable_entry
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.layers import fingerprint
 from orchestra.images.building.nodes import TARGETS_MAX
 from orchestra.images.building.requirements import for_pip, inputs_of
 from orchestra.images.building.text_files import lines_of
 from orchestra.images.oci.platforms import platform_of
-from orchestra.images.oci.targets import Target, numbers
-from orchestra.images.workplace import Workplace
+from orchestra.images.oci.targets import NodeTarget, version_numbers
+from orchestra.images.workplace import BuildWorkspace
 
-OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
+LOCAL_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 # The C library that is assumed if a node's is unknown: that of Debian 11 and Ubuntu 20.04.
 _USUAL_LIBC: Final = "glibc-2.31"
 # How many sets of locally built wheels the cache keeps.
@@ -39,11 +39,11 @@ if __name__ == "__main__":
 _SHEBANG: Final = re.compile(rb"\A#!(?:[^\n]*python[^\n]*|/bin/sh\n'''exec' [^\n]*\n' ''')\n")
 
 
-class NoPackages(BuildError):
+class PipInstallError(BuildError):
     """pip cannot install the requirements for one kind of node."""
 
 
-class Compiled(NamedTuple):
+class CompiledPackages(NamedTuple):
     """The installed packages that run on only one platform, and what they need there."""
 
     names: list[str]
@@ -53,7 +53,7 @@ class Compiled(NamedTuple):
     libc: str
 
 
-async def installed(source: Path, target: Target, place: Workplace) -> Path:
+async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -> Path:
     """Installs a wheel or a requirements file into a cached folder, and returns that folder.
 
     Raises: BuildError, OSError.
@@ -61,40 +61,42 @@ async def installed(source: Path, target: Target, place: Workplace) -> Path:
     source = source.absolute()
     is_wheel = source.suffix == ".whl"
     inputs = (
-        fingerprint([executable("", source)]) if is_wheel else list(inputs_of(source, source.parent, set()))
+        fingerprint([executable_entry("", source)])
+        if is_wheel
+        else list(inputs_of(source, source.parent, set()))
     )
     settings = sorted(each for each in os.environ.items() if each[0].startswith("PIP_"))
     options, markers = _options_for(target)
-    cached = place.cached("packages", (inputs, settings, target, options))
+    cached = workspace.cache_path("packages", (inputs, settings, target, options))
     if cached.exists():
         return cached
-    place.say(f"pip installs {source.name} for {target}")
-    made = place.new_path()
-    made.mkdir()
-    what = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, place))]
-    words = ["install", "--no-compile", f"--target={made}", *options, *what]
-    failure = await run_pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
+    workspace.report(f"pip installs {source.name} for {target}")
+    target_folder = workspace.new_path()
+    target_folder.mkdir()
+    requirements = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, workspace))]
+    arguments = ["install", "--no-compile", f"--target={target_folder}", *options, *requirements]
+    failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
     if options and "No matching distribution" in failure:
         # Some packages are published only as source. A wheel that is built here often fits the target too.
-        wheels = place.cached("wheels", (inputs, settings, OWN_PYTHON))
-        built = place.new_path()
+        wheels = workspace.cache_path("wheels", (inputs, settings, LOCAL_PYTHON))
+        built = workspace.new_path()
         if not wheels.exists() and not await run_pip(
-            "wheel", f"--wheel-dir={built}", *what, needed_by=str(source), cwd=source.parent
+            "wheel", f"--wheel-dir={built}", *requirements, needed_by=str(source), cwd=source.parent
         ):
-            place.keep(built, wheels, _WHEEL_SETS_MAX)
+            workspace.add_to_cache(built, wheels, _WHEEL_SETS_MAX)
         has_own_libc = (target.libc_name or "glibc") == local_libc().partition("-")[0]
         if usable := sorted(wheels.glob("*.whl" if has_own_libc else "*-any.whl")):
-            words += [f"--find-links={each}" for each in usable]
-            failure = await run_pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
+            arguments += [f"--find-links={each}" for each in usable]
+            failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
     if failure:
-        raise NoPackages(f"pip cannot install {source} for {target}:\n{failure}")
-    _replace_launchers(made)
-    _forget_this_machine(made)
-    place.keep(made, cached, TARGETS_MAX)
+        raise PipInstallError(f"pip cannot install {source} for {target}:\n{failure}")
+    _replace_launchers(target_folder)
+    _remove_local_paths(target_folder)
+    workspace.add_to_cache(target_folder, cached, TARGETS_MAX)
     return cached
 
 
-def compiled_packages(folder: Path, target: Target) -> Compiled:
+def compiled_packages(folder: Path, target: NodeTarget) -> CompiledPackages:
     """Finds the compiled packages in a folder that was installed for `target`, by their wheels' tags."""
     names = []
     binds_python = False
@@ -107,8 +109,8 @@ def compiled_packages(folder: Path, target: Target) -> Compiled:
                 binds_python = True
             # A statically linked wheel has tags for both glibc and musl. Only the target's library counts.
             own = [libc for libc in map(_libc_of, tags) if libc.startswith(target.libc_name or "glibc")]
-            libcs.append(min(own, key=numbers, default=target.libc_name))
-    return Compiled(names, binds_python, max(libcs, key=numbers, default=""))
+            libcs.append(min(own, key=version_numbers, default=target.libc_name))
+    return CompiledPackages(names, binds_python, max(libcs, key=version_numbers, default=""))
 
 
 def _libc_of(tag: str) -> str:
@@ -137,26 +139,27 @@ def command_of_wheel(wheel: Path, folder: Path) -> list[str]:
     return fitting[:1] or (["python3", "-m", name] if (folder / name / "__main__.py").exists() else [])
 
 
-def _options_for(target: Target) -> tuple[list[str], dict[str, str]]:
+def _options_for(target: NodeTarget) -> tuple[list[str], dict[str, str]]:
     """Returns pip's options and environment markers for installing for a kind of node.
 
     pip can compile only for the machine that it runs on, so any other target is limited to wheels.
     """
     platform = target.platform
-    own = Target(platform_of(cpu_architecture()), OWN_PYTHON, local_libc())
-    if sys.platform == "linux" and platform == own.platform and target.serves(own):
+    own = NodeTarget(platform_of(cpu_architecture()), LOCAL_PYTHON, local_libc())
+    if sys.platform == "linux" and platform == own.platform and target.satisfies(own):
         return [], {}
     machine = _MACHINES.get(platform.architecture, platform.architecture)
     if machine == "arm":
         machine = f"arm{min(platform.variant, 'v7')}l"
-    if numbers(target.libc):
+    if version_numbers(target.libc):
         libc = target.libc
     elif target.libc == "musl":
         libc = "musl-1.2"
     else:
         libc = _USUAL_LIBC
     systems = [
-        f"--platform={each}" for each in wheel_platform_tags(machine, libc.partition("-")[0], numbers(libc))
+        f"--platform={each}"
+        for each in wheel_platform_tags(machine, libc.partition("-")[0], version_numbers(libc))
     ]
     options = ["--only-binary=:all:", f"--python-version={target.python}", *systems]
     return options, linux_markers(machine, target.python)
@@ -177,7 +180,7 @@ def _replace_launchers(folder: Path) -> None:
                 (folder / "bin" / point.name).write_bytes(script.encode())
 
 
-def _forget_this_machine(folder: Path) -> None:
+def _remove_local_paths(folder: Path) -> None:
     """Removes the paths of this Python and of local wheels, which pip records in the installed files."""
     for script in filter(Path.is_file, folder.glob("bin/*")):
         script.write_bytes(_SHEBANG.sub(b"#!/usr/bin/env python3\n", script.read_bytes()))

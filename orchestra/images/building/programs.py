@@ -77,7 +77,7 @@ def libc_of_program(file: Path) -> str:
     return "musl" if found[1] == b"-musl" else "glibc"
 
 
-def flaw_of_script(file: Path, *, is_started: bool) -> str:
+def script_problem(file: Path, *, is_executed: bool) -> str:
     """Returns a message if a script's encoding or line ends make it fail on Linux, and otherwise "".
 
     `is_executed` means that the file is the command itself, and not the argument of an interpreter.
@@ -85,8 +85,8 @@ def flaw_of_script(file: Path, *, is_started: bool) -> str:
     with file.open("rb") as opened:
         line = opened.readline(_LINE_BYTES_MAX)
     is_wide = line.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    is_script = file.suffix == ".sh" or (is_started and line.removeprefix(codecs.BOM_UTF8).startswith(b"#!"))
-    if is_wide and (is_started or file.suffix in (".sh", ".py", ".js")):
+    is_script = file.suffix == ".sh" or (is_executed and line.removeprefix(codecs.BOM_UTF8).startswith(b"#!"))
+    if is_wide and (is_executed or file.suffix in (".sh", ".py", ".js")):
         return "is in UTF-16, with which it fails on Linux: save it as UTF-8"
     if is_script and line.startswith(codecs.BOM_UTF8):
         return "begins with a byte order mark, with which it fails on Linux: save it as UTF-8 without one"
@@ -108,7 +108,7 @@ def command_of(folder: Path, names: Collection[str]) -> list[str]:
     return next(([runner, name] for name, runner in _SCRIPTS.items() if name in names), [])
 
 
-def no_command(source: Path) -> BuildError:
+def no_command_error(source: Path) -> BuildError:
     """Returns the error for a source with no known command, which tells the user how to give one."""
     usual = f", or add one of Procfile, {', '.join(_SCRIPTS)}" if source.is_dir() else ""
     return BuildError(f"cannot tell what starts {source}: end the line with `-- COMMAND`{usual}")

@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from orchestra.images.building.folders import entries_of, executable
+from orchestra.images.building.folders import entries_of, executable_entry
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.layers import fingerprint
 from orchestra.images.building.text_files import is_plain, lines_of, write_lines
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 # Matches the start of a line. Group 1 is the option, if any. Group 2 is the first word after it, without a
 # leading `name @` or `file://`; it may be a path.
@@ -53,17 +53,17 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
             found_there = entries_of(path, "", ignores=False)
             yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
         elif os.path.isfile(path):
-            yield fingerprint([executable("", path)])
+            yield fingerprint([executable_entry("", path)])
 
 
-def for_pip(file: Path, place: Workplace, above: frozenset[Path] = frozenset()) -> Path:
+def for_pip(file: Path, workspace: BuildWorkspace, ancestors: frozenset[Path] = frozenset()) -> Path:
     """Returns a requirements file, or a UTF-8 copy if it or a file that it includes has another encoding.
 
     `ancestors` are the files that include this file.
 
     Raises: BuildError, OSError.
     """
-    if file.resolve() in above:
+    if file.resolve() in ancestors:
         raise BuildError(f"{file} includes itself")
     lines = []
     needs_copy = not is_plain(file)
@@ -72,7 +72,7 @@ def for_pip(file: Path, place: Workplace, above: frozenset[Path] = frozenset()) 
         if found and os.path.exists(file.parent / found[2]):
             path = file.parent / found[2]
             if found[1] in _INCLUDES:
-                copy = for_pip(path, place, above | {file.resolve()})
+                copy = for_pip(path, workspace, ancestors | {file.resolve()})
                 if copy != path:
                     needs_copy = True
                 path = copy
@@ -80,4 +80,4 @@ def for_pip(file: Path, place: Workplace, above: frozenset[Path] = frozenset()) 
             if found[1] in _INCLUDES + _LINKS:
                 line = f"{found[1]} {shlex.quote(path.as_posix())}{line[found.end() :]}"
         lines.append(line)
-    return write_lines(place.new_path() / file.name, lines) if needs_copy else file
+    return write_lines(workspace.new_path() / file.name, lines) if needs_copy else file

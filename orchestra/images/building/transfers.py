@@ -7,20 +7,20 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from orchestra.images.building.images import BuildError, Image, collect
-from orchestra.images.distribution.client import Registry
+from orchestra.images.building.images import BuildError, ImageTree, load_tree
+from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.digests import Digester
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Descriptor, Index
 from orchestra.images.oci.platforms import Platform
 from orchestra.images.oci.references import Reference
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 _UPLOADS_MAX: Final = 4
 
 
-class Sent(NamedTuple):
+class UploadSizes(NamedTuple):
     """How much of an image had to be uploaded."""
 
     # The bytes of the blobs that were uploaded.
@@ -29,7 +29,7 @@ class Sent(NamedTuple):
     total: int
 
 
-async def send(image: Image, registry: Registry, name: Reference) -> Sent:
+async def send(image: ImageTree, registry: RegistryClient, name: Reference) -> UploadSizes:
     """Uploads the parts of an image that the repository lacks, and sets the tag last.
 
     Raises: OrchestraError, OSError.
@@ -62,18 +62,18 @@ async def send(image: Image, registry: Registry, name: Reference) -> Sent:
     for each in image.all_images():
         version = name.tag if each is image and name.tag else each.descriptor.digest
         await registry.put_manifest(name.repository, version, each.data, each.descriptor.media_type)
-    return Sent(sum(sizes), sum(each.descriptor.size for each in blobs))
+    return UploadSizes(sum(sizes), sum(each.descriptor.size for each in blobs))
 
 
 async def find(
-    registry: Registry,
+    registry: RegistryClient,
     repository: str,
     version: str,
     platforms: Sequence[Platform],
-    place: Workplace,
+    workspace: BuildWorkspace,
     *,
     may_lack: bool = False,
-) -> Image:
+) -> ImageTree:
     """Looks an image up in a registry, for the given platforms or, if there are none, for all.
 
     `version` is a tag or a digest. With `may_lack`, it is enough that the image has one of the platforms. The
@@ -105,8 +105,8 @@ async def find(
         )
 
     async def download(blob: Descriptor) -> Path:
-        place.check_room(blob.size)
-        path = place.new_path()
+        workspace.check_free_space(blob.size)
+        path = workspace.new_path()
         digester = Digester(blob.digest)
         with path.open("wb") as file:
             async with aclosing(registry.blob(repository, blob)) as chunks:
@@ -118,6 +118,6 @@ async def find(
         return path
 
     top = Descriptor(root.parsed.media_type, root.digest, len(root.data))
-    if (image := await collect(top, manifest, lambda blob: partial(download, blob))) is None:
+    if (image := await load_tree(top, manifest, lambda blob: partial(download, blob))) is None:
         raise BuildError(f"the index of {repository} lists no image")
     return image

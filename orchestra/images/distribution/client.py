@@ -18,17 +18,17 @@ from yarl import URL
 from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS
 from orchestra.aio.waiting import run_to_completion
-from orchestra.images.distribution.endpoints import Endpoint
+from orchestra.images.distribution.endpoints import RegistryEndpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.retries import Retries
-from orchestra.images.distribution.session import Session, failures, location_of, read_up_to
+from orchestra.images.distribution.session import RegistrySession, as_registry_errors, location_of, read_up_to
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of, is_digest
 from orchestra.images.oci.documents import load_object, members
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import MANIFEST_BYTES_MAX, Descriptor, Index, Manifest, parse_manifest
 from orchestra.images.oci.platforms import Platform
-from orchestra.images.oci.targets import Target
+from orchestra.images.oci.targets import NodeTarget
 
 T = TypeVar("T")
 _ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFESTS)}
@@ -38,14 +38,14 @@ _INDEX_DEPTH_MAX: Final = 4
 _PAUSES_S: Final = (0.0, 0.1, 0.5)
 # A download may be interrupted _INTERRUPTIONS_MAX times, and once more for each _BYTES_PER_INTERRUPTION
 # bytes that it has received.
-_BREAKS_FREE: Final = 100
-_BYTES_PER_BREAK: Final = 1 << 16
+_INTERRUPTIONS_MAX: Final = 100
+_BYTES_PER_INTERRUPTION: Final = 1 << 16
 _OTHER_URLS_MAX: Final = 5
-_PAGE_NAMES: Final = 1000
+_NAMES_PER_PAGE: Final = 1000
 _PAGES_MAX: Final = 1000
 
 
-class Fetched(NamedTuple):
+class FetchedManifest(NamedTuple):
     """A manifest or an index, and its exact bytes."""
 
     digest: str
@@ -53,7 +53,7 @@ class Fetched(NamedTuple):
     parsed: Manifest | Index
 
 
-class Registry:
+class RegistryClient:
     """A client of one registry with equivalent endpoints. It uses one endpoint until that fails.
 
         async with Registry([master_endpoint(each, tls, metadata) for each in addresses]) as masters:
@@ -62,17 +62,17 @@ class Registry:
     A version is a tag or a digest. Methods raise RegistryError, and FormatError for damaged contents.
     """
 
-    def __init__(self, endpoints: Sequence[Endpoint]) -> None:
+    def __init__(self, endpoints: Sequence[RegistryEndpoint]) -> None:
         # Whether the endpoints are several masters, and the fastest of them has yet to be found.
-        self._is_to_choose = len(endpoints) > 1 and all(each.in_cluster for each in endpoints)
-        self._choosing = asyncio.Lock()
-        if self._is_to_choose:
+        self._needs_probe = len(endpoints) > 1 and all(each.in_cluster for each in endpoints)
+        self._probe_lock = asyncio.Lock()
+        if self._needs_probe:
             # The header lets a master that is cut off from its peers refuse, so that the next one is tried.
             endpoints = [
                 replace(each, headers=(*each.headers, HAS_OTHER_MASTERS), has_fallback=True)
                 for each in endpoints
             ]
-        self._sessions = [Session(each, is_last=not each.has_fallback) for each in endpoints]
+        self._sessions = [RegistrySession(each, is_last=not each.has_fallback) for each in endpoints]
 
     async def __aenter__(self) -> Self:
         return self
@@ -84,19 +84,19 @@ class Registry:
         """Closes the connections to all endpoints."""
         await run_to_completion(asyncio.gather(*(session.close() for session in self._sessions)))
 
-    async def manifest(self, repository: str, version: str) -> Fetched:
+    async def manifest(self, repository: str, version: str) -> FetchedManifest:
         """Fetches a manifest or an index, and verifies it if `version` is a digest."""
 
-        async def get(session: Session) -> tuple[bytes, str]:
+        async def get(session: RegistrySession) -> tuple[bytes, str]:
             url = session.url(f"{repository}/manifests/{version}")
-            async with session.request("GET", url, _pull(repository), _ACCEPT) as response:
+            async with session.request("GET", url, _pull_scope(repository), _ACCEPT) as response:
                 return await read_up_to(response, MANIFEST_BYTES_MAX + 1), response.content_type
 
-        data, content_type = await self._any(get)
+        data, content_type = await self._with_failover(get)
         parsed = parse_manifest(data, content_type)
         if is_digest(version) and digest_of(data, version) != version:
             raise FormatError(f"the manifest does not match its digest {version}")
-        return Fetched(version if is_digest(version) else digest_of(data), data, parsed)
+        return FetchedManifest(version if is_digest(version) else digest_of(data), data, parsed)
 
     async def manifest_digest(self, repository: str, version: str) -> str:
         """Returns the digest that the registry reports for a version, or "" if it reports none.
@@ -104,15 +104,15 @@ class Registry:
         This is a HEAD request, which Docker Hub does not count as a pull.
         """
 
-        async def head(session: Session) -> str:
+        async def head(session: RegistrySession) -> str:
             url = session.url(f"{repository}/manifests/{version}")
-            async with session.request("HEAD", url, _pull(repository), _ACCEPT) as response:
+            async with session.request("HEAD", url, _pull_scope(repository), _ACCEPT) as response:
                 return response.headers.get("Docker-Content-Digest", "")
 
-        return await self._any(head)
+        return await self._with_failover(head)
 
     async def resolve(
-        self, repository: str, version: str, platform: Platform, node: Target | None = None
+        self, repository: str, version: str, platform: Platform, node: NodeTarget | None = None
     ) -> tuple[str, Manifest]:
         """Returns the digest of a version, which may be that of an index, and the manifest for a platform."""
         digest, _, found = await self.manifest(repository, version)
@@ -125,42 +125,44 @@ class Registry:
     async def blob(self, repository: str, blob: Descriptor, offset: int = 0) -> AsyncGenerator[bytes, None]:
         """Yields a blob's bytes from `offset` on, resuming after errors. The caller checks the digest."""
         # The failures since the last data arrived, and all failures.
-        fruitless = 0
-        breaks = 0
+        failures_without_data = 0
+        interruptions = 0
         # A foreign layer is not in the registry, but at one of its own URLs.
-        elsewhere = [each for each in blob.urls if each.startswith(("http://", "https://"))][:_OTHER_URLS_MAX]
-        foreign = None
-        await self._choose()
+        foreign_urls = [each for each in blob.urls if each.startswith(("http://", "https://"))][
+            :_OTHER_URLS_MAX
+        ]
+        foreign_url = None
+        await self._prefer_fastest()
         while offset < blob.size:
             session = self._sessions[0]
-            with failures(session.name):
+            with as_registry_errors(session.name):
                 url = (
-                    URL(foreign, encoded=True)
-                    if foreign
+                    URL(foreign_url, encoded=True)
+                    if foreign_url
                     else session.url(f"{repository}/blobs/{blob.digest}")
                 )
             try:
-                async with aclosing(download(session, url, _pull(repository), blob, offset)) as chunks:
+                async with aclosing(download(session, url, _pull_scope(repository), blob, offset)) as chunks:
                     async for chunk in chunks:
                         offset += len(chunk)
-                        fruitless = 0
+                        failures_without_data = 0
                         yield chunk
             except RegistryError as error:
-                if error.status == 404 and elsewhere and not session.endpoint.in_cluster:
-                    foreign = elsewhere.pop(0)
+                if error.status == 404 and foreign_urls and not session.endpoint.in_cluster:
+                    foreign_url = foreign_urls.pop(0)
                     continue
-                rounds = fruitless // len(self._sessions)
+                rounds = failures_without_data // len(self._sessions)
                 # For an endpoint without a fallback, the session has already retried an error status.
                 is_final = not error.is_transient or (error.status and not session.endpoint.has_fallback)
                 if (
                     is_final
                     or rounds == len(_PAUSES_S)
-                    or breaks >= _BREAKS_FREE + offset // _BYTES_PER_BREAK
+                    or interruptions >= _INTERRUPTIONS_MAX + offset // _BYTES_PER_INTERRUPTION
                 ):
                     raise
                 self._demote(session)
-                fruitless += 1
-                breaks += 1
+                failures_without_data += 1
+                interruptions += 1
                 await asyncio.sleep(_PAUSES_S[rounds])
 
     async def read_blob(
@@ -177,14 +179,14 @@ class Registry:
     async def has_blob(self, repository: str, digest: str) -> bool:
         """Whether the repository has a blob already, so that it need not be uploaded."""
 
-        async def head(session: Session) -> bool:
+        async def head(session: RegistrySession) -> bool:
             async with session.request(
-                "HEAD", session.url(f"{repository}/blobs/{digest}"), _pull(repository)
+                "HEAD", session.url(f"{repository}/blobs/{digest}"), _pull_scope(repository)
             ):
                 return True
 
         try:
-            return await self._any(head)
+            return await self._with_failover(head)
         except RegistryError as error:
             if error.status != 404:
                 raise
@@ -193,14 +195,14 @@ class Registry:
     async def put_blob(self, repository: str, digest: str, contents: bytes | Path) -> None:
         """Uploads a blob. It also raises OSError if the file cannot be read."""
 
-        async def upload(session: Session) -> None:
-            scope = _push(repository)
+        async def upload(session: RegistrySession) -> None:
+            scope = _push_scope(repository)
             start = session.url(f"{repository}/blobs/uploads/")
             retries = Retries(is_last=not session.endpoint.has_fallback)
             while True:
                 async with session.request("POST", start, scope) as response:
-                    place = location_of(response)
-                url = URL(f"{place}{'&' if place.query_string else '?'}digest={digest}", encoded=True)
+                    location = location_of(response)
+                url = URL(f"{location}{'&' if location.query_string else '?'}digest={digest}", encoded=True)
                 try:
                     async with session.request("PUT", url, scope, _OCTETS, contents, repeats=False):
                         return
@@ -213,27 +215,29 @@ class Registry:
                         raise
                 await asyncio.sleep(pause_s)
 
-        await self._any(upload)
+        await self._with_failover(upload)
 
     async def put_manifest(self, repository: str, version: str, data: bytes, media_type: str) -> str:
         """Uploads a manifest or an index, and returns its digest. All that it refers to must be uploaded."""
 
-        async def put(session: Session) -> str:
+        async def put(session: RegistrySession) -> str:
             url = session.url(f"{repository}/manifests/{version}")
-            async with session.request("PUT", url, _push(repository), {"Content-Type": media_type}, data):
+            async with session.request(
+                "PUT", url, _push_scope(repository), {"Content-Type": media_type}, data
+            ):
                 return version if is_digest(version) else digest_of(data)
 
-        return await self._any(put)
+        return await self._with_failover(put)
 
     async def delete_manifest(self, repository: str, version: str) -> None:
         """Deletes a tag or, if `version` is a digest, the manifest itself."""
 
-        async def delete(session: Session) -> None:
+        async def delete(session: RegistrySession) -> None:
             url = session.url(f"{repository}/manifests/{version}")
             async with session.request("DELETE", url, f"repository:{repository}:delete"):
                 pass
 
-        await self._any(delete)
+        await self._with_failover(delete)
 
     async def repositories(self) -> list[str]:
         """Returns the names of the registry's repositories."""
@@ -242,7 +246,7 @@ class Registry:
     async def tags(self, repository: str) -> list[str]:
         """Returns the tags of a repository, or an empty list if the repository is unknown."""
         try:
-            return await self._names(f"{repository}/tags/list", _pull(repository), "tags")
+            return await self._names(f"{repository}/tags/list", _pull_scope(repository), "tags")
         except RegistryError as error:
             if error.status != 404:
                 raise
@@ -251,11 +255,11 @@ class Registry:
     async def _names(self, path: str, scope: str, key: str) -> list[str]:
         """Fetches all pages of a list. `scope` is the token scope, and `key` the JSON key of the names."""
 
-        async def read(session: Session) -> list[str]:
+        async def read(session: RegistrySession) -> list[str]:
             names: list[str] = []
             for _page in range(_PAGES_MAX):
                 url = session.url(path).with_query(
-                    {"n": _PAGE_NAMES, **({"last": names[-1]} if names else {})}
+                    {"n": _NAMES_PER_PAGE, **({"last": names[-1]} if names else {})}
                 )
                 async with session.request("GET", url, scope) as response:
                     body = await read_up_to(response, MANIFEST_BYTES_MAX + 1)
@@ -264,23 +268,23 @@ class Registry:
                         return names
             raise FormatError(f"the list of {key} has more than {_PAGES_MAX} pages")
 
-        return await self._any(read)
+        return await self._with_failover(read)
 
-    async def _choose(self) -> None:
+    async def _prefer_fastest(self) -> None:
         """Moves the master that answers first to the front, as an unresponsive one would cost a timeout."""
-        async with self._choosing:
-            if not self._is_to_choose:
+        async with self._probe_lock:
+            if not self._needs_probe:
                 return
-            self._is_to_choose = False
+            self._needs_probe = False
             sessions = self._sessions
             # If no master answers, the caller's request fails and reports why.
             with suppress(RegistryError):
-                at, _ = await first_to_succeed([partial(_greet, each) for each in sessions], (RegistryError,))
+                at, _ = await first_to_succeed([partial(_ping, each) for each in sessions], (RegistryError,))
                 self._sessions = [*sessions[at:], *sessions[:at]]
 
-    async def _any(self, attempt: Callable[[Session], Awaitable[T]]) -> T:
+    async def _with_failover(self, attempt: Callable[[RegistrySession], Awaitable[T]]) -> T:
         """Runs `attempt` with one endpoint after another, until it succeeds or fails permanently."""
-        await self._choose()
+        await self._prefer_fastest()
         errors = []
         for session in self._sessions:
             try:
@@ -290,15 +294,15 @@ class Registry:
                     raise
                 errors.append(error)
                 self._demote(session)
-        said = "; ".join(dict.fromkeys(map(str, errors)))
-        raise RegistryError(said, max((each.status for each in errors), default=0))
+        message = "; ".join(dict.fromkeys(map(str, errors)))
+        raise RegistryError(message, max((each.status for each in errors), default=0))
 
-    def _demote(self, session: Session) -> None:
+    def _demote(self, session: RegistrySession) -> None:
         """Moves an endpoint to the end of the order."""
         self._sessions = [*(each for each in self._sessions if each is not session), session]
 
 
-async def _greet(session: Session) -> None:
+async def _ping(session: RegistrySession) -> None:
     """Returns once a server has answered with anything but a transient error. Raises: RegistryError."""
     try:
         async with session.request("GET", session.url(""), ""):
@@ -309,7 +313,7 @@ async def _greet(session: Session) -> None:
 
 
 async def download(
-    session: Session, url: URL, scope: str, blob: Descriptor, offset: int
+    session: RegistrySession, url: URL, scope: str, blob: Descriptor, offset: int
 ) -> AsyncGenerator[bytes, None]:
     """Makes one attempt to download a blob from `offset` on. Raises: RegistryError, FormatError."""
     async with session.request(
@@ -335,9 +339,9 @@ async def download(
         raise RegistryError(f"{session.name} sends only {at} of the {blob.size} bytes of {blob.digest}")
 
 
-def _pull(repository: str) -> str:
+def _pull_scope(repository: str) -> str:
     return f"repository:{repository}:pull"
 
 
-def _push(repository: str) -> str:
+def _push_scope(repository: str) -> str:
     return f"repository:{repository}:pull,push"

@@ -34,7 +34,7 @@ class Login(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
+class RegistryEndpoint:
     """One server of a registry, and how to talk to it."""
 
     # The root of the API, such as https://ghcr.io/v2.
@@ -59,11 +59,13 @@ class Endpoint:
     has_fallback: bool = False
 
 
-def master_endpoint(address: str, tls: Tls | None, metadata: Iterable[tuple[str, str]] = ()) -> Endpoint:
+def master_endpoint(
+    address: str, tls: Tls | None, metadata: Iterable[tuple[str, str]] = ()
+) -> RegistryEndpoint:
     """Returns the endpoint of the registry on a master, whose `address` is HOST:PORT or unix:PATH.
 
     `tls` and `metadata` are the same as for gRPC calls: see client.credentials.
     """
     socket = address.removeprefix("unix:") if address.startswith("unix:") else ""
     url = f"{'https' if tls else 'http'}://{'localhost' if socket else address}/v2"
-    return Endpoint(url, tls=tls, headers=tuple(metadata), in_cluster=True, socket=socket)
+    return RegistryEndpoint(url, tls=tls, headers=tuple(metadata), in_cluster=True, socket=socket)

@@ -22,7 +22,7 @@ class RegistryError(OrchestraError):
         return self.status in (0, 408) or self.status >= 500
 
 
-def words_of(body: bytes) -> str:
+def error_text_of(body: bytes) -> str:
     """Returns the messages in the body of an error response, as one short line that is safe to print."""
     try:
         document = load_object(body, "the answer", len(body))

@@ -14,7 +14,7 @@ from typing import Final
 
 from orchestra.aio.waiting import run_to_completion
 from orchestra.images.distribution.endpoints import Login
-from orchestra.images.distribution.errors import words_of
+from orchestra.images.distribution.errors import error_text_of
 from orchestra.images.distribution.logins import canonical_host, own_helper, own_logins
 from orchestra.images.oci.documents import load_object, member
 from orchestra.images.oci.errors import FormatError
@@ -31,7 +31,7 @@ _OUTPUT_BYTES_MAX: Final = 1 << 20
 _TIMEOUT_S: Final = 30
 
 
-async def saved_logins(host: str, repository: str, complain: Callable[[str], None]) -> list[Login]:
+async def saved_logins(host: str, repository: str, warn: Callable[[str], None]) -> list[Login]:
     """Returns this user's credentials for a repository: those of a helper, and then those in config.json.
 
     A damaged file or a failing helper is only reported to `warn`, so that a public image can still be pulled.
@@ -40,12 +40,12 @@ async def saved_logins(host: str, repository: str, complain: Callable[[str], Non
     try:
         logins = own_logins(host, repository)
         if name := own_helper(host):
-            login = await _ask(name, host)
+            login = await _query_helper(name, host)
             # A Login is a tuple of strings, which are all empty if the helper has no credentials.
             if any(login):
                 logins = [login, *logins]
     except FormatError as error:
-        complain(str(error))
+        warn(str(error))
     return logins
 
 
@@ -55,7 +55,7 @@ class _Output(asyncio.SubprocessProtocol):
     def __init__(self) -> None:
         # The output by file descriptor: 1 is stdout, and 2 is stderr.
         self.printed = {1: b"", 2: b""}
-        self.answered = asyncio.Event()
+        self.stdout_closed = asyncio.Event()
         self.exited = asyncio.Event()
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
@@ -63,13 +63,13 @@ class _Output(asyncio.SubprocessProtocol):
 
     def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
         if fd == 1:
-            self.answered.set()
+            self.stdout_closed.set()
 
     def process_exited(self) -> None:
         self.exited.set()
 
 
-async def _ask(name: str, host: str) -> Login:
+async def _query_helper(name: str, host: str) -> Login:
     """Returns a helper's credentials for a registry, which may be empty.
 
     Raises: FormatError, whose message never contains a secret.
@@ -89,14 +89,14 @@ async def _ask(name: str, host: str) -> Login:
         return Login()
     if code:
         # A helper prints its errors to standard output, but JSON there may have the secret.
-        said = words_of(output.printed[2] if not answer or answer.startswith(b"{") else answer)
-        raise FormatError(f"{program} has failed for {host}: {said or f'exit code {code}'}")
+        message = error_text_of(output.printed[2] if not answer or answer.startswith(b"{") else answer)
+        raise FormatError(f"{program} has failed for {host}: {message or f'exit code {code}'}")
     try:
-        given = load_object(answer, "its answer", _OUTPUT_BYTES_MAX)
+        fields = load_object(answer, "its answer", _OUTPUT_BYTES_MAX)
         # Go matches JSON keys regardless of case.
-        given = {key.lower(): value for key, value in given.items()}
-        user = member(given, "username", str)
-        secret = member(given, "secret", str)
+        fields = {key.lower(): value for key, value in fields.items()}
+        user = member(fields, "username", str)
+        secret = member(fields, "secret", str)
     except FormatError:
         raise FormatError(f"{program} does not answer with Username and Secret in JSON") from None
     return Login(identity_token=secret) if user == _IDENTITY_USER else Login(user, secret)
@@ -111,7 +111,7 @@ async def _run(path: str, server: str) -> tuple[int | None, _Output]:
         stdin.write(server.encode())
         stdin.close()
         async with asyncio.timeout(_TIMEOUT_S):
-            await output.answered.wait()
+            await output.stdout_closed.wait()
             await output.exited.wait()
         return process.get_returncode(), output
     finally:

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from orchestra.aio.rpc.contract import Tls
 from orchestra.base.addresses import is_loopback
-from orchestra.images.distribution.endpoints import Endpoint, Login
+from orchestra.images.distribution.endpoints import Login, RegistryEndpoint
 from orchestra.images.distribution.logins import DOCKER_HUB_SERVER, canonical_host, login_of
 from orchestra.images.oci.documents import member, members, string_map
 from orchestra.images.oci.errors import FormatError
@@ -27,12 +27,12 @@ _ONLY_MIRRORS: Final = "disable-default-registry-endpoint"
 _TLS_FILES: Final = ("ca_file", "cert_file", "key_file")
 
 
-class Place(NamedTuple):
+class ImageSource(NamedTuple):
     """A mirror or a registry to pull from, and the name that a repository has there."""
 
     host: str
     repository: str
-    endpoints: list[Endpoint]
+    endpoints: list[RegistryEndpoint]
 
 
 class _Mirror(NamedTuple):
@@ -57,7 +57,7 @@ class Registries:
         self._configs: dict[str, _Config] = {}
         with _within(str(path)):
             top = _section(document, "mirrors", "configs", _ONLY_MIRRORS)
-            self._only_mirrors = _switch(top, _ONLY_MIRRORS)
+            self._only_mirrors = _boolean(top, _ONLY_MIRRORS)
             for host, entry in member(top, "mirrors", dict).items():
                 with _within(f"mirrors: {host}"):
                     self._mirrors[_host(host)] = _mirror(entry)
@@ -65,7 +65,7 @@ class Registries:
                 with _within(f"configs: {host}"):
                     self._configs[_host(host)] = _config(entry)
 
-    def places(self, reference: Reference) -> Iterator[Place]:
+    def places(self, reference: Reference) -> Iterator[ImageSource]:
         """Yields the sources to try for a reference with a host: the mirrors, and then the registry itself.
 
         Raises: FormatError.
@@ -75,17 +75,17 @@ class Registries:
         hosts = [canonical_host(urlsplit(url).netloc) for url in mirror.urls]
         asks_registry = host not in hosts and not (hosts and self._only_mirrors)
         with _within(str(self._path)):
-            for number, (url, other) in enumerate(zip(mirror.urls, hosts, strict=True), 1):
-                endpoint = self._endpoint(url, other, "" if other == host else host)
+            for number, (url, mirror_host) in enumerate(zip(mirror.urls, hosts, strict=True), 1):
+                endpoint = self._endpoint(url, mirror_host, "" if mirror_host == host else host)
                 endpoint = replace(endpoint, has_fallback=asks_registry or number < len(hosts))
-                yield Place(other, _rewritten(reference.repository, mirror), [endpoint])
+                yield ImageSource(mirror_host, _rewritten(reference.repository, mirror), [endpoint])
             if asks_registry:
                 server = DOCKER_HUB_SERVER if host == DOCKER_HUB else host
                 schemes = ("https", "http") if is_loopback(host) or is_loopback(f"{host}:443") else ("https",)
                 endpoints = [self._endpoint(f"{scheme}://{server}/v2", host, "") for scheme in schemes]
-                yield Place(host, reference.repository, endpoints)
+                yield ImageSource(host, reference.repository, endpoints)
 
-    def _endpoint(self, url: str, host: str, namespace: str) -> Endpoint:
+    def _endpoint(self, url: str, host: str, namespace: str) -> RegistryEndpoint:
         config = self._configs.get(host, self._configs.get("*", _Config()))
         try:
             authorities, certificate, key = (
@@ -93,7 +93,7 @@ class Registries:
             )
         except (OSError, ValueError) as error:
             raise FormatError(f"configs: {host}: tls: {error}") from None
-        return Endpoint(
+        return RegistryEndpoint(
             url, config.login, Tls(authorities, certificate, key), config.verifies, namespace=namespace
         )
 
@@ -132,7 +132,7 @@ def _section(value: object, *known: str) -> Mapping[str, Any]:
     return value
 
 
-def _switch(section: Mapping[str, Any], key: str) -> bool:
+def _boolean(section: Mapping[str, Any], key: str) -> bool:
     """Returns a boolean setting. The YAML reader leaves scalars as strings, so this converts the value."""
     word = section.get(key)
     return member({key: plain_value(word) if isinstance(word, str) else word}, key, bool)
@@ -176,7 +176,7 @@ def _config(entry: object) -> _Config:
     login = login_of(_section(section.get("auth"), "username", "password", "auth", "identity_token"))
     tls = _section(section.get("tls"), *_TLS_FILES, "insecure_skip_verify")
     files = tuple(member(tls, name, str) for name in _TLS_FILES)
-    return _Config(login if any(login) else None, files, not _switch(tls, "insecure_skip_verify"))
+    return _Config(login if any(login) else None, files, not _boolean(tls, "insecure_skip_verify"))
 
 
 def _rewritten(repository: str, mirror: _Mirror) -> str:

@@ -14,13 +14,13 @@ from orchestra.aio.backoff import Backoff
 # A pseudo status for a server that has closed the connection without a response.
 HUNG_UP: Final = 0
 _BUSY: Final = (408, 429)
-_FAULTS: Final = (HUNG_UP, 500, 502, 503, 504)
+_SERVER_ERRORS: Final = (HUNG_UP, 500, 502, 503, 504)
 _ATTEMPTS_MAX: Final = 5
 # The limit for the sum of all pauses of one request.
 _PAUSES_MAX_S: Final = 60.0
 
 
-def asked_pause_s(headers: Mapping[str, str], now_s: float) -> float | None:
+def retry_after_seconds(headers: Mapping[str, str], now_s: float) -> float | None:
     """Returns the seconds of a response's Retry-After header, or None if it is missing or invalid."""
     text = headers.get("Retry-After", "").strip()
     if re.fullmatch(r"[0-9]{1,15}(\.[0-9]+)?", text):
@@ -46,23 +46,23 @@ class Retries:
     """
 
     def __init__(self, *, is_last: bool) -> None:
-        self._statuses = _BUSY + _FAULTS if is_last else _BUSY
+        self._statuses = _BUSY + _SERVER_ERRORS if is_last else _BUSY
         self._attempts_left = _ATTEMPTS_MAX
         self._seconds_left = _PAUSES_MAX_S
-        self._busy = Backoff(500, 4000)
-        self._faulty = Backoff(100, 800)
+        self._busy_backoff = Backoff(500, 4000)
+        self._error_backoff = Backoff(100, 800)
 
-    def pause_s(self, status: int, asked_s: float | None = None) -> float | None:
+    def pause_s(self, status: int, retry_after_s: float | None = None) -> float | None:
         """Returns the pause before the next attempt, or None if this response is final."""
         if status not in self._statuses or self._attempts_left == 1:
             return None
         self._attempts_left -= 1
-        pause_s = (self._busy if status in _BUSY else self._faulty).next_ms() / 1000
-        if asked_s is not None and asked_s > self._seconds_left:
+        pause_s = (self._busy_backoff if status in _BUSY else self._error_backoff).next_ms() / 1000
+        if retry_after_s is not None and retry_after_s > self._seconds_left:
             # That wait is too long. Retry once more after a short pause, so that this client succeeds
             # wherever containerd's immediate retry would.
             self._attempts_left = 1
-        elif asked_s is not None:
-            pause_s = max(asked_s, pause_s)
+        elif retry_after_s is not None:
+            pause_s = max(retry_after_s, pause_s)
         self._seconds_left -= pause_s
         return pause_s

@@ -22,10 +22,10 @@ from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import cause_of, client_context
 from orchestra.base.system.portability import socket_error_message
 from orchestra.images.distribution import tokens
-from orchestra.images.distribution.endpoints import Endpoint, Login
-from orchestra.images.distribution.errors import RegistryError, words_of
+from orchestra.images.distribution.endpoints import Login, RegistryEndpoint
+from orchestra.images.distribution.errors import RegistryError, error_text_of
 from orchestra.images.distribution.proxies import SOCKS_SCHEMES, proxy_for
-from orchestra.images.distribution.retries import HUNG_UP, Retries, asked_pause_s
+from orchestra.images.distribution.retries import HUNG_UP, Retries, retry_after_seconds
 from orchestra.images.oci.errors import FormatError
 
 Body = bytes | Path | None
@@ -33,10 +33,10 @@ Body = bytes | Path | None
 Origin = tuple[str, str | None, int | None]
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _REDIRECTS_MAX: Final = 10
-_REFUSAL_BYTES_MAX: Final = 1 << 16
+_ERROR_BODY_BYTES_MAX: Final = 1 << 16
 
 
-class Session:
+class RegistrySession:
     """Sends authenticated HTTP requests to one endpoint.
 
     Credentials go only to the endpoint, to servers below its domain that ask for them, and to the token
@@ -44,10 +44,10 @@ class Session:
     `is_last` means that the caller has no other server to try, so a request is retried after a server error.
     """
 
-    def __init__(self, endpoint: Endpoint, *, is_last: bool = False) -> None:
+    def __init__(self, endpoint: RegistryEndpoint, *, is_last: bool = False) -> None:
         self.endpoint = endpoint
         self._is_last = is_last
-        with failures(endpoint.url):
+        with as_registry_errors(endpoint.url):
             self._root = URL(endpoint.url)
         self.name = endpoint.socket or self._root.host_port_subcomponent or endpoint.url
         # The connection pools: one for each SOCKS proxy, and one under None for all other requests.
@@ -82,10 +82,10 @@ class Session:
         With `repeats` false, it is not retried after a server error, since the server may have acted on it.
         Raises: RegistryError, also when reading the response fails.
         """
-        with failures(self.name):
+        with as_registry_errors(self.name):
             response = await self._follow(method, url, headers or {}, body, scope, repeats=repeats)
             if response.status >= 300:
-                raise await _refusal(response)
+                raise await _error_of(response)
             async with response:
                 yield response
 
@@ -119,7 +119,9 @@ class Session:
                     raise
                 await asyncio.sleep(pause_s)
                 continue
-            if pause_s := retries.pause_s(response.status, asked_pause_s(response.headers, time.time())):
+            if pause_s := retries.pause_s(
+                response.status, retry_after_seconds(response.headers, time.time())
+            ):
                 response.release()
                 await asyncio.sleep(pause_s)
                 # The token may have expired meanwhile.
@@ -160,22 +162,22 @@ class Session:
         connect_s, silence_s = (3, 15) if endpoint.in_cluster else (15, 60)
         # A server responds to an upload only after it has stored the data, which can take minutes.
         timeout = aiohttp.ClientTimeout(connect=connect_s, sock_read=300 if method == "PUT" else silence_s)
-        own = endpoint.headers if _origin(url) == _origin(self._root) else ()
+        endpoint_headers = endpoint.headers if _origin(url) == _origin(self._root) else ()
         with contextlib.ExitStack() as stack:
             data = stack.enter_context(body.open("rb")) if isinstance(body, Path) else body
-            through = URL(proxy) if proxy else None
-            if through is not None and through.scheme in SOCKS_SCHEMES:
+            proxy_url = URL(proxy) if proxy else None
+            if proxy_url is not None and proxy_url.scheme in SOCKS_SCHEMES:
                 from orchestra.images.distribution import socks
 
-                http = self._connections(through, partial(socks.connector, through))
-                stack.enter_context(socks.failures(through, url))
+                http = self._connections(proxy_url, partial(socks.connector, proxy_url))
+                stack.enter_context(socks.as_registry_errors(proxy_url, url))
             else:
                 http = self._connections(None, self._plain_connector)
                 options["proxy"] = proxy
             return await http.request(
                 method,
                 url,
-                headers=[*own, *headers.items()],
+                headers=[*endpoint_headers, *headers.items()],
                 data=io.BytesIO(data) if isinstance(data, bytes) else data,
                 allow_redirects=False,
                 timeout=timeout,
@@ -203,7 +205,7 @@ class Session:
 
         Raises: RegistryError if there are no credentials to try.
         """
-        refusal = await _refusal(response)
+        refusal = await _error_of(response)
         key = (_origin(response.url), scope)
         async with self._logging_in:
             # A concurrent request may have logged in already. The masters' registry has no login.
@@ -224,7 +226,7 @@ class Session:
         realm = URL(challenge["realm"])
         if any(login) and (response.url.scheme, realm.scheme) == ("https", "http"):
             raise RegistryError(f"{self.name} asks for credentials over plain HTTP, at {realm}", 401)
-        with failures(f"the token server {realm.host}"):
+        with as_registry_errors(f"the token server {realm.host}"):
             return f"Bearer {await self._token(tokens.token_requests(challenge, scope, login))}"
 
     async def _token(self, requests: Sequence[tokens.TokenRequest]) -> str:
@@ -234,7 +236,7 @@ class Session:
             if response.status < 300:
                 async with response:
                     return tokens.token_in(await read_up_to(response, tokens.ANSWER_BYTES_MAX + 1))
-            refusals.append(await _refusal(response))
+            refusals.append(await _error_of(response))
             if response.status not in tokens.TRY_ANOTHER_FORM:
                 break
         # A rejection of the credentials is more useful to report than an unsupported form of request.
@@ -275,18 +277,18 @@ async def read_up_to(response: aiohttp.ClientResponse, count: int) -> bytes:
         return end.partial
 
 
-async def _refusal(response: aiohttp.ClientResponse) -> RegistryError:
+async def _error_of(response: aiohttp.ClientResponse) -> RegistryError:
     async with response:
-        words = words_of(await read_up_to(response, _REFUSAL_BYTES_MAX))
-    reason = words_of((response.reason or "").encode(errors="replace"))
+        details = error_text_of(await read_up_to(response, _ERROR_BODY_BYTES_MAX))
+    reason = error_text_of((response.reason or "").encode(errors="replace"))
     answer = f"{response.url.host_port_subcomponent} answers {response.status} {reason}"
-    if asked_s := asked_pause_s(response.headers, time.time()):
-        answer += f", and asks to try again in {asked_s:.0f} s"
-    return RegistryError(f"{answer}: {words}" if words else answer, response.status, response.url.path)
+    if retry_after_s := retry_after_seconds(response.headers, time.time()):
+        answer += f", and asks to try again in {retry_after_s:.0f} s"
+    return RegistryError(f"{answer}: {details}" if details else answer, response.status, response.url.path)
 
 
 @contextlib.contextmanager
-def failures(server: str) -> Iterator[None]:
+def as_registry_errors(server: str) -> Iterator[None]:
     """Turns aiohttp's errors into RegistryError."""
     try:
         yield

@@ -31,7 +31,7 @@ def connector(proxy: URL) -> aiohttp.BaseConnector:
 
 
 @contextlib.contextmanager
-def failures(proxy: URL, server: URL) -> Iterator[None]:
+def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
     """Turns the errors of the SOCKS connector, which are not aiohttp's own, into RegistryError."""
     name = f"the proxy {proxy.host}:{proxy.port or _PORT}"
     through = f"cannot connect to {server.host}:{server.port} through {name}"

@@ -33,9 +33,9 @@ def bearer_challenge(headers: Iterable[str]) -> dict[str, str] | None:
     """Returns the parameters of the first WWW-Authenticate header that names a token server."""
     for header in headers:
         found = _PARAMETER.findall(header)
-        given = {key.lower(): re.sub(r"\\(.)", r"\1", quoted) or bare for key, quoted, bare in found}
-        if header.lower().startswith("bearer ") and "realm" in given:
-            return given
+        parameters = {key.lower(): re.sub(r"\\(.)", r"\1", quoted) or bare for key, quoted, bare in found}
+        if header.lower().startswith("bearer ") and "realm" in parameters:
+            return parameters
     return None
 
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from orchestra.images.oci.errors import FormatError
 
 T = TypeVar("T")
-_KINDS = {str: "a string", int: "an integer", list: "a list", dict: "a map", bool: "true or false"}
+_TYPE_NAMES = {str: "a string", int: "an integer", list: "a list", dict: "a map", bool: "true or false"}
 
 
 def load_object(data: bytes, what: str, bytes_max: int) -> dict[str, Any]:
@@ -38,7 +38,7 @@ def member(document: Mapping[str, Any], key: str, kind: type[T]) -> T:
     if value is None:
         return kind()
     if type(value) is not kind:
-        raise FormatError(f"{key!r:.100} has to be {_KINDS[kind]}")
+        raise FormatError(f"{key!r:.100} has to be {_TYPE_NAMES[kind]}")
     return value
 
 
@@ -46,7 +46,7 @@ def members(document: Mapping[str, Any], key: str, kind: type[T]) -> tuple[T, ..
     """Returns the items of a member that is a list, after checking their type. Raises: FormatError."""
     values = member(document, key, list)
     if any(type(value) is not kind for value in values):
-        raise FormatError(f"each item of {key!r} has to be {_KINDS[kind]}")
+        raise FormatError(f"each item of {key!r} has to be {_TYPE_NAMES[kind]}")
     return tuple(values)
 
 

@@ -13,12 +13,12 @@ from orchestra.images.oci.digests import check_digest
 from orchestra.images.oci.documents import load_object, member, members, string_map
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.platforms import Platform
-from orchestra.images.oci.targets import Target
+from orchestra.images.oci.targets import NodeTarget
 
 # Source: the OCI distribution specification, "Pushing Manifests".
 MANIFEST_BYTES_MAX: Final = 4 << 20
 DESCRIPTORS_MAX: Final = 1000
-_NONE: Final[Mapping[str, str]] = MappingProxyType({})
+_NO_ANNOTATIONS: Final[Mapping[str, str]] = MappingProxyType({})
 
 
 class Descriptor(NamedTuple):
@@ -28,7 +28,7 @@ class Descriptor(NamedTuple):
     digest: str
     size: int
     platform: Platform | None = None
-    annotations: Mapping[str, str] = _NONE
+    annotations: Mapping[str, str] = _NO_ANNOTATIONS
     artifact_type: str = ""
     # Other places from which the content can be downloaded.
     urls: tuple[str, ...] = ()
@@ -46,11 +46,11 @@ class Descriptor(NamedTuple):
         return required | {key: value for key, value in optional.items() if value}
 
     @property
-    def target(self) -> Target | None:
+    def target(self) -> NodeTarget | None:
         """The platform, Python and C library that the image needs; None if it names no platform."""
         if self.platform is None:
             return None
-        return Target.labelled(self.platform.normalized(), self.annotations)
+        return NodeTarget.from_labels(self.platform.normalized(), self.annotations)
 
 
 class Manifest(NamedTuple):
@@ -61,7 +61,7 @@ class Manifest(NamedTuple):
     layers: tuple[Descriptor, ...]
     subject: Descriptor | None = None
     artifact_type: str = ""
-    annotations: Mapping[str, str] = _NONE
+    annotations: Mapping[str, str] = _NO_ANNOTATIONS
 
 
 class Index(NamedTuple):
@@ -71,9 +71,9 @@ class Index(NamedTuple):
     manifests: tuple[Descriptor, ...]
     subject: Descriptor | None = None
     artifact_type: str = ""
-    annotations: Mapping[str, str] = _NONE
+    annotations: Mapping[str, str] = _NO_ANNOTATIONS
 
-    def choose(self, platform: Platform, node: Target | None = None) -> Descriptor:
+    def choose(self, platform: Platform, node: NodeTarget | None = None) -> Descriptor:
         """Returns the manifest that suits a platform best. A manifest without a platform is the last choice.
 
         `node` describes the node's Python and C library. An image without a base image uses them, so it is
@@ -81,12 +81,12 @@ class Index(NamedTuple):
 
         Raises: FormatError.
         """
-        for wanted in (*platform.runs(), None):
+        for wanted in (*platform.compatible_platforms(), None):
             for each in self.manifests:
                 is_known = each.media_type in media_types.MANIFESTS + media_types.INDEXES
                 needed = each.target
                 is_for_platform = is_known and (needed.platform if needed else None) == wanted
-                if is_for_platform and (not node or not needed or node.serves(needed)):
+                if is_for_platform and (not node or not needed or node.satisfies(needed)):
                     return each
         offered = {each.target for each in self.manifests if each.target}
         names = sorted({str(each) for each in offered} - {"unknown/unknown"})
@@ -116,12 +116,12 @@ def _parse(document: dict[str, Any], content_type: str) -> Manifest | Index:
     # A document that is both could be read in two ways, so that one digest would mean two images.
     if is_index and (document.get("layers") or document.get("config")):
         raise FormatError("it is both an index and an image")
-    fitting = media_types.INDEXES if is_index else media_types.MANIFESTS
+    allowed_types = media_types.INDEXES if is_index else media_types.MANIFESTS
     media_type = member(document, "mediaType", str) or (
-        content_type if content_type in fitting else fitting[0]
+        content_type if content_type in allowed_types else allowed_types[0]
     )
-    if media_type not in fitting:
-        raise FormatError(f"its mediaType is {media_type!r:.100}, and not {' or '.join(fitting)}")
+    if media_type not in allowed_types:
+        raise FormatError(f"its mediaType is {media_type!r:.100}, and not {' or '.join(allowed_types)}")
     listed = members(document, "manifests" if is_index else "layers", dict)
     if len(listed) > DESCRIPTORS_MAX:
         raise FormatError(f"it has more than {DESCRIPTORS_MAX} entries")

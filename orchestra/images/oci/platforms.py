@@ -45,7 +45,7 @@ class Platform(NamedTuple):
             variant = "v7"
         return Platform(system or "linux", architecture, variant)
 
-    def runs(self) -> list["Platform"]:
+    def compatible_platforms(self) -> list["Platform"]:
         """Returns the normalized platforms whose programs run on this platform, the best match first."""
         own = self.normalized()
         if own.architecture == "amd64":

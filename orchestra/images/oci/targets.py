@@ -16,15 +16,15 @@ NO_PYTHON: Final = "none"
 # The platform of a 32-bit userland on a 64-bit Arm kernel, as in the 32-bit Raspberry Pi OS.
 ARM_ON_64_BITS: Final = Platform("linux", "arm", "v8")
 # The pattern of a valid value for each label, in the order of NodeTarget's fields.
-_FORMS: Final = {labels.PYTHON: r"3\.\d{1,2}|none", labels.LIBC: r"(glibc|musl)(-\d\.\d{1,3})?"}
+_LABEL_PATTERNS: Final = {labels.PYTHON: r"3\.\d{1,2}|none", labels.LIBC: r"(glibc|musl)(-\d\.\d{1,3})?"}
 
 
-def numbers(version: str) -> tuple[int, ...]:
+def version_numbers(version: str) -> tuple[int, ...]:
     """Returns the numbers in a text such as "glibc-2.36", by which versions are compared."""
     return tuple(map(int, re.findall(r"\d+", version)))
 
 
-class Target(NamedTuple):
+class NodeTarget(NamedTuple):
     """What a node has, or what an image needs of a node. An empty field is unknown, or does not matter."""
 
     # The platform of the installed programs, which may be 32-bit on a 64-bit kernel.
@@ -35,10 +35,11 @@ class Target(NamedTuple):
     libc: str = ""
 
     @classmethod
-    def labelled(cls, platform: Platform, found: Mapping[str, str]) -> "Target":
+    def from_labels(cls, platform: Platform, node_labels: Mapping[str, str]) -> "NodeTarget":
         """Reads a node's labels, or the annotations of an index entry. A malformed value counts as absent."""
         values = (
-            found[key] if re.fullmatch(form, found.get(key, "")) else "" for key, form in _FORMS.items()
+            node_labels[key] if re.fullmatch(form, node_labels.get(key, "")) else ""
+            for key, form in _LABEL_PATTERNS.items()
         )
         return cls(platform, *values)
 
@@ -51,9 +52,11 @@ class Target(NamedTuple):
         parts = " and ".join(filter(None, (python, self.libc.replace("-", " "))))
         return f"{self.platform} with {parts}" if parts else str(self.platform)
 
-    def needs(self) -> dict[str, str]:
+    def to_labels(self) -> dict[str, str]:
         """Returns the labels or annotations that `from_labels` reads."""
-        return {key: value for key, value in zip(_FORMS, (self.python, self.libc), strict=True) if value}
+        return {
+            key: value for key, value in zip(_LABEL_PATTERNS, (self.python, self.libc), strict=True) if value
+        }
 
     @property
     def libc_name(self) -> str:
@@ -65,11 +68,13 @@ class Target(NamedTuple):
         """The platform of the kernel, by which a node chooses an image that brings its own libraries."""
         return Platform("linux", "arm64") if self.platform == ARM_ON_64_BITS else self.platform
 
-    def serves(self, needed: "Target") -> bool:
+    def satisfies(self, needed: "NodeTarget") -> bool:
         """Whether this node has the Python and the C library that an image needs, if it needs any."""
         if not needed.python and not needed.libc:
             return True
-        has_libc = self.libc_name == needed.libc_name and numbers(self.libc) >= numbers(needed.libc)
+        has_libc = self.libc_name == needed.libc_name and version_numbers(self.libc) >= version_numbers(
+            needed.libc
+        )
         return (
             self.platform.architecture == needed.platform.architecture
             and (not self.python or needed.python in ("", self.python))

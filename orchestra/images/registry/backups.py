@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.images.registry.disk import FOLDER, Disk
+from orchestra.images.registry.disk import FOLDER, RegistryDisk
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, ImageRecord, record_of
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
@@ -26,7 +26,7 @@ def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, by
 
     A piece that cannot be read ends with a tuple whose error message is not empty.
     """
-    disk = Disk(data_dir / FOLDER)
+    disk = RegistryDisk(data_dir / FOLDER)
     for digest in dict.fromkeys(record.digest for record in records_in(store)):
         try:
             for chunk in disk.chunks(digest):
@@ -40,13 +40,13 @@ def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, by
 
 def restore_pieces(annex: Annex, data_dir: Path) -> None:
     """Stores the pieces of a backup in a data directory. Raises: OrchestraError, OSError."""
-    disk = Disk(data_dir / FOLDER)
+    disk = RegistryDisk(data_dir / FOLDER)
     for item in annex.items(BACKUP_ITEM_PREFIX):
         if not item.problem:
             draft = disk.draft()
             try:
                 for chunk in annex.chunks(item.name):
                     draft.append(chunk)
-                disk.keep(draft, item.name.removeprefix(BACKUP_ITEM_PREFIX))
+                disk.commit(draft, item.name.removeprefix(BACKUP_ITEM_PREFIX))
             finally:
                 draft.discard()

@@ -10,8 +10,8 @@ from typing import Final
 
 from orchestra.aio.rpc.web import Headers, HttpRequest, HttpResponse
 from orchestra.base.log import get_logger
-from orchestra.images.registry.disk import CHUNK_BYTES, Disk, Draft
-from orchestra.images.registry.errors import Refusal
+from orchestra.images.registry.disk import CHUNK_BYTES, PartialFile, RegistryDisk
+from orchestra.images.registry.errors import RegistryApiError
 
 log = get_logger("registry")
 
@@ -31,18 +31,20 @@ async def read(request: HttpRequest, size: int) -> bytes:
             parts.append(part)
             size -= len(part)
     except OSError as error:
-        raise Refusal(400, "BLOB_UPLOAD_INVALID", "the request's body broke off: send it again") from error
+        raise RegistryApiError(
+            400, "BLOB_UPLOAD_INVALID", "the request's body broke off: send it again"
+        ) from error
     return b"".join(parts)
 
 
-async def receive(request: HttpRequest, disk: Disk, draft: Draft) -> None:
+async def receive(request: HttpRequest, disk: RegistryDisk, draft: PartialFile) -> None:
     """Appends a request's body to a partial file. Raises: RegistryApiError, OSError."""
     while chunk := await read(request, CHUNK_BYTES):
         await disk.run(draft.append, chunk)
 
 
 async def send(
-    request: HttpRequest, disk: Disk, digest: str, size: int, headers: Headers
+    request: HttpRequest, disk: RegistryDisk, digest: str, size: int, headers: Headers
 ) -> HttpResponse | None:
     """Responds with the file of a blob or manifest, or with the requested range of it.
 
@@ -52,9 +54,9 @@ async def send(
     start = 0
     stop = size
     headers = [*headers, ("accept-ranges", "bytes"), ("content-type", "application/octet-stream")]
-    if asked := request.header("range"):
+    if range_header := request.header("range"):
         status = 206
-        (start, stop) = _range(asked, size)
+        (start, stop) = _range(range_header, size)
         if start >= stop:
             return HttpResponse(416, [("content-range", f"bytes */{size}")])
         headers.append(("content-range", f"bytes {start}-{stop - 1}/{size}"))

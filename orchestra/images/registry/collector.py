@@ -16,8 +16,8 @@ from typing import Final
 
 from orchestra.base.errors import Unavailable
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.images.registry.pieces import SPREAD_SECONDS_MAX, Pieces
-from orchestra.images.registry.records import BATCH, Records, parts_of, unwritten_since
+from orchestra.images.registry.pieces import REPLICATION_SECONDS_MAX, ReplicatedPieces
+from orchestra.images.registry.records import RECORDS_PER_TRANSACTION, ImageRecords, parts_of, unwritten_since
 from orchestra.objects.kinds import REGISTRY
 from orchestra.store.image_records import (
     MANIFESTS,
@@ -31,7 +31,7 @@ from orchestra.store.image_records import (
 from orchestra.store.mvcc.model import DeleteRange, Op, Put
 
 UNUSED_SECONDS: Final = 24 * 3600
-_UNRECORDED_SECONDS: Final = 2 * SPREAD_SECONDS_MAX
+_UNRECORDED_SECONDS: Final = 2 * REPLICATION_SECONDS_MAX
 _DIGEST: Final = lazy_pattern(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 # The resources whose objects can pin an image by its digest.
 _WORKLOADS: Final = (
@@ -58,7 +58,7 @@ def plan(records: Iterable[ImageRecord], used: Container[bytes], now: int) -> li
     return ops
 
 
-async def collect(records: Records, pieces: Pieces, now: int) -> None:
+async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> None:
     """Runs one round of garbage collection. Every master does this. Raises: ApiError, OSError."""
     revision = await records.revision()
     found = {
@@ -71,17 +71,17 @@ async def collect(records: Records, pieces: Pieces, now: int) -> None:
     )
     if not found:
         return
-    ops = plan(found.values(), await _used(records, pieces, found, revision), now)
-    for at in range(0, len(ops), BATCH):
-        batch = [*ops[at : at + BATCH], Put(REMOVALS_KEY, b"")]
+    ops = plan(found.values(), await _used_keys(records, pieces, found, revision), now)
+    for at in range(0, len(ops), RECORDS_PER_TRANSACTION):
+        batch = [*ops[at : at + RECORDS_PER_TRANSACTION], Put(REMOVALS_KEY, b"")]
         done = await records.store.commit([unwritten_since(PREFIX, revision)], batch)
         if not done.succeeded:
             return
         revision = done.revision
 
 
-async def _used(
-    records: Records, pieces: Pieces, found: Mapping[bytes, ImageRecord], revision: int
+async def _used_keys(
+    records: ImageRecords, pieces: ReplicatedPieces, found: Mapping[bytes, ImageRecord], revision: int
 ) -> set[bytes]:
     """Returns the keys of the records that a tag, a manifest or a workload refers to.
 

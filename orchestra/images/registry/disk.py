@@ -23,7 +23,7 @@ from orchestra.base.system.disk_space import DiskBudget
 from orchestra.base.system.portability import sync_data
 from orchestra.base.uuids import uuid4_of
 from orchestra.images.oci.digests import Digester, check_digest
-from orchestra.images.registry.errors import Refusal
+from orchestra.images.registry.errors import RegistryApiError
 
 T = TypeVar("T")
 # The name of the registry's folder in a master's data directory.
@@ -34,12 +34,12 @@ BLOB_BYTES_MAX: Final = 32 << 30
 _UNSYNCED_BYTES_MAX: Final = 16 << 20
 
 
-def reserve_of(total_bytes: int) -> int:
+def reserved_bytes(total_bytes: int) -> int:
     """Returns the free space that images must leave for the store on a disk of this size."""
     return min(max(total_bytes // 10, 512 << 20), 4 << 30)
 
 
-class Draft:
+class PartialFile:
     """The file of a blob or manifest that is still being written."""
 
     def __init__(self, path: Path) -> None:
@@ -61,13 +61,13 @@ class Draft:
         """
         size = self.size + len(data)
         if size > BLOB_BYTES_MAX:
-            raise Refusal(
+            raise RegistryApiError(
                 413, "SIZE_INVALID", f"a blob has at most {BLOB_BYTES_MAX >> 30} GiB: split the layer"
             )
         import shutil
 
         usage = shutil.disk_usage(self.path.parent)
-        reserve = reserve_of(usage.total)
+        reserve = reserved_bytes(usage.total)
         if usage.free - len(data) < reserve:
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
         # A master's machine is often a node too, so the node's reserve of disk space applies as well.
@@ -89,14 +89,16 @@ class Draft:
             with self.path.open("rb") as file:
                 found = f"{algorithm}:{hashlib.file_digest(file, algorithm).hexdigest()}"
         if found != digest:
-            raise Refusal(400, "DIGEST_INVALID", f"the contents have the digest {found}, and not {digest}")
+            raise RegistryApiError(
+                400, "DIGEST_INVALID", f"the contents have the digest {found}, and not {digest}"
+            )
 
     def discard(self) -> None:
         """Deletes the file. It does nothing if the file has been committed as a piece."""
         self.path.unlink(missing_ok=True)
 
 
-class Disk:
+class RegistryDisk:
     """The folder in which a master keeps its pieces and its unfinished uploads.
 
     A file in pieces/ is complete, durable, and named by its digest. Methods raise OSError.
@@ -146,7 +148,7 @@ class Disk:
                 shutil.rmtree(self._drafts)
             self.has_old_drafts = False
 
-    def draft(self) -> Draft:
+    def draft(self) -> PartialFile:
         """Creates an empty draft."""
         self.drop_old_drafts()
         with self._lock:
@@ -157,9 +159,9 @@ class Disk:
                     _sync(folder.parent)
         path = self._drafts / uuid4_of(secrets.randbits(128))
         path.touch(0o600)
-        return Draft(path)
+        return PartialFile(path)
 
-    def keep(self, draft: Draft, digest: str) -> None:
+    def commit(self, draft: PartialFile, digest: str) -> None:
         """Verifies a draft, and stores it durably as a piece. Raises: RegistryApiError for a wrong digest."""
         draft.check(digest)
         _sync(draft.path)
@@ -174,7 +176,7 @@ class Disk:
         draft = self.draft()
         try:
             draft.append(data)
-            self.keep(draft, digest)
+            self.commit(draft, digest)
         finally:
             draft.discard()
 

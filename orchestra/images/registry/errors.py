@@ -3,10 +3,10 @@
 from orchestra.base.errors import BadRequest
 
 
-class Refusal(BadRequest):
+class RegistryApiError(BadRequest):
     """The registry rejects a request with an HTTP `status` and an `oci_code`, such as BLOB_UNKNOWN."""
 
-    def __init__(self, status: int, word: str, message: str) -> None:
+    def __init__(self, status: int, oci_code: str, message: str) -> None:
         super().__init__(message)
         self.status = status
-        self.word = word
+        self.oci_code = oci_code

@@ -15,42 +15,42 @@ from orchestra.base.errors import OrchestraError, Unavailable
 from orchestra.images.distribution.client import download
 from orchestra.images.distribution.endpoints import master_endpoint
 from orchestra.images.distribution.errors import RegistryError
-from orchestra.images.distribution.session import Session
+from orchestra.images.distribution.session import RegistrySession
 from orchestra.images.oci.manifests import Descriptor
-from orchestra.images.registry.disk import Disk
+from orchestra.images.registry.disk import RegistryDisk
 
 # The header with a master's name. Two addresses may lead to one master, which must count once.
-MASTER: Final = "Orchestra-Master"
+MASTER_NAME_HEADER: Final = "Orchestra-Master"
 # The time limit of a copy, to which one second is added for each MiB.
 _COPY_SECONDS: Final = 20
 
 
-class Peers:
+class PeerTransfer:
     """Sends one piece to the other masters, or fetches it from them. An instance serves one transfer.
 
     `addresses` are those of all masters, including this one.
     """
 
     def __init__(
-        self, disk: Disk, name: str, addresses: Sequence[str], tls: Callable[[str], Tls | None]
+        self, disk: RegistryDisk, name: str, addresses: Sequence[str], tls: Callable[[str], Tls | None]
     ) -> None:
         self._disk = disk
         self._seen = {name}
-        self._sessions = [Session(master_endpoint(each, tls(each))) for each in addresses]
+        self._sessions = [RegistrySession(master_endpoint(each, tls(each))) for each in addresses]
         self._failures: list[str] = []
 
-    async def _greet(self, session: Session) -> tuple[Session, str]:
+    async def _ask_name(self, session: RegistrySession) -> tuple[RegistrySession, str]:
         """Asks a master for its name, and returns that with the session."""
         async with session.request("GET", session.url("_pieces/"), "") as response:
-            return session, response.headers.get(MASTER, "")
+            return session, response.headers.get(MASTER_NAME_HEADER, "")
 
-    async def _others(self) -> AsyncGenerator[Session, None]:
+    async def _others(self) -> AsyncGenerator[RegistrySession, None]:
         """Yields a session for each other master as it answers, so that a frozen master delays nothing."""
-        greetings = [asyncio.create_task(self._greet(each)) for each in self._sessions]
+        name_requests = [asyncio.create_task(self._ask_name(each)) for each in self._sessions]
         try:
-            for greeting in asyncio.as_completed(greetings):
+            for name_request in asyncio.as_completed(name_requests):
                 try:
-                    session, name = await greeting
+                    session, name = await name_request
                 except RegistryError as error:
                     self._failures.append(str(error))
                     continue
@@ -59,12 +59,12 @@ class Peers:
                     yield session
         finally:
             # A stopping master cancels its transfers, even during this cleanup, which must still finish.
-            await run_to_completion(self._close(greetings))
+            await run_to_completion(self._close(name_requests))
 
-    async def _close(self, greetings: Sequence[asyncio.Task[tuple[Session, str]]]) -> None:
-        for task in greetings:
+    async def _close(self, name_requests: Sequence[asyncio.Task[tuple[RegistrySession, str]]]) -> None:
+        for task in name_requests:
             task.cancel()
-        await asyncio.gather(*greetings, return_exceptions=True)
+        await asyncio.gather(*name_requests, return_exceptions=True)
         for session in self._sessions:
             await session.close()
 
@@ -100,7 +100,7 @@ class Peers:
                     ) as chunks:
                         async for chunk in chunks:
                             await disk.run(draft.append, chunk)
-                    await disk.run(disk.keep, draft, digest)
+                    await disk.run(disk.commit, draft, digest)
                     return
                 except OrchestraError as error:
                     self._failures.append(str(error))

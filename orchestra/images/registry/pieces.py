@@ -13,19 +13,19 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.base.errors import Unavailable
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Index, Manifest, parse_manifest
-from orchestra.images.registry.disk import Disk
+from orchestra.images.registry.disk import RegistryDisk
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.image_records import ImageRecord
 
 if TYPE_CHECKING:
-    from orchestra.images.registry.peers import Peers
+    from orchestra.images.registry.peers import PeerTransfer
 
 # The longest time between a piece's arrival on this disk and the writing of its record.
-SPREAD_SECONDS_MAX: Final = 1800
+REPLICATION_SECONDS_MAX: Final = 1800
 _FETCHES_MAX: Final = 8
 
 
-class Masters(Protocol):
+class RegistryMasters(Protocol):
     """The addresses of the cluster's masters, and how many of them store images."""
 
     def addresses(self) -> tuple[str, ...]: ...
@@ -33,31 +33,31 @@ class Masters(Protocol):
     def image_replica_count(self) -> int: ...
 
 
-class Pieces:
+class ReplicatedPieces:
     """Reads pieces and replicates them between the masters' disks. Methods raise Unavailable and OSError."""
 
-    def __init__(self, disk: Disk, masters: Masters, keys: MasterKeys) -> None:
+    def __init__(self, disk: RegistryDisk, masters: RegistryMasters, keys: MasterKeys) -> None:
         self.disk = disk
         self.master = keys.name
         self._masters = masters
         self._keys = keys
         # The running fetches by digest.
         self._fetches: dict[str, asyncio.Task[None]] = {}
-        self._turns = asyncio.Semaphore(_FETCHES_MAX)
+        self._fetch_slots = asyncio.Semaphore(_FETCHES_MAX)
 
-    async def _peers(self) -> "Peers":
+    async def _peers(self) -> "PeerTransfer":
         # Imported on first use, because it needs aiohttp.
-        peers_class: type[Peers] = (await import_in_thread(f"{__package__}.peers")).Peers
+        peers_class: type[PeerTransfer] = (await import_in_thread(f"{__package__}.peers")).Peers
         return peers_class(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
 
-    async def spread(self, record: ImageRecord) -> None:
+    async def replicate(self, record: ImageRecord) -> None:
         """Copies a piece from this disk to other masters, until a majority has it."""
         if copies := self._masters.image_replica_count() // 2:
-            async with asyncio.timeout(SPREAD_SECONDS_MAX):
+            async with asyncio.timeout(REPLICATION_SECONDS_MAX):
                 peers = await self._peers()
                 await peers.send(record.digest, record.size, copies)
 
-    async def ensure(self, record: ImageRecord) -> None:
+    async def ensure_local(self, record: ImageRecord) -> None:
         """Fetches a piece unless this disk has it.
 
         Concurrent callers share one fetch, which continues if they are cancelled.
@@ -71,7 +71,7 @@ class Pieces:
         await asyncio.shield(self._fetches[digest])
 
     async def _fetch(self, record: ImageRecord) -> None:
-        async with self._turns:
+        async with self._fetch_slots:
             peers = await self._peers()
             await peers.fetch(record.digest, record.size)
 
@@ -79,7 +79,7 @@ class Pieces:
         """Returns the bytes of a manifest. A damaged file is replaced with another master's copy."""
         path = self.disk.path(record.digest)
         for _ in range(2):
-            await self.ensure(record)
+            await self.ensure_local(record)
             data = await self.disk.run(path.read_bytes)
             if await self.disk.run(digest_of, data, record.digest) == record.digest:
                 return data
@@ -88,7 +88,7 @@ class Pieces:
 
     async def chunks(self, record: ImageRecord) -> AsyncGenerator[bytes, None]:
         """Yields the bytes of a piece, and raises at their end if they do not have its digest."""
-        await self.ensure(record)
+        await self.ensure_local(record)
         chunks = self.disk.chunks(record.digest)
         while chunk := await self.disk.run(next, chunks, b""):
             yield chunk

@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.base.errors import Unavailable
 from orchestra.images.oci.manifests import Descriptor, Index, Manifest
-from orchestra.images.registry.errors import Refusal
+from orchestra.images.registry.errors import RegistryApiError
 from orchestra.store.image_records import BLOBS, MANIFESTS, REMOVALS_KEY, TAGS, ImageRecord, key_of, record_of
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -28,10 +28,10 @@ from orchestra.store.mvcc.model import (
 from orchestra.store.objects.guarded_store import GuardedStore
 
 # The number of records that one transaction changes. It is below the store's limit on operations.
-BATCH: Final = 100
+RECORDS_PER_TRANSACTION: Final = 100
 _PAGE: Final = 500
 _TRIES: Final = 64
-_BUSY: Final = "others keep changing this repository: try again"
+_CONFLICT_MESSAGE: Final = "others keep changing this repository: try again"
 
 
 def parts_of(repository: str, manifest: Manifest | Index) -> list[tuple[bytes, Descriptor]]:
@@ -50,7 +50,7 @@ def unwritten_since(prefix: bytes, revision: int) -> Compare:
     return Compare(prefix, CompareTarget.MOD, CompareResult.LESS, revision + 1, prefix_end(prefix))
 
 
-class Records:
+class ImageRecords:
     """The registry's records in the store.
 
     Reads are linearizable, so every master knows of a push at once. Methods raise ApiError.
@@ -90,9 +90,9 @@ class Records:
                 return record
             unchanged = Compare(key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
             await self.store.commit([unchanged], [record._replace(unused_since=0).put()])
-        raise Unavailable(_BUSY)
+        raise Unavailable(_CONFLICT_MESSAGE)
 
-    async def tagged(self, repository: str, tag: str) -> str:
+    async def digest_of_tag(self, repository: str, tag: str) -> str:
         """Returns the digest that a tag points to, or "" if there is no such tag."""
         kv = await self.store.get(key_of(TAGS, repository, tag))
         return record_of(kv).digest if kv else ""
@@ -108,13 +108,13 @@ class Records:
                 found = await self.find(key)
                 # A foreign layer is downloaded from its URLs, so it need not be here.
                 if found is None and not part.urls:
-                    raise Refusal(
+                    raise RegistryApiError(
                         400,
                         "MANIFEST_BLOB_UNKNOWN",
                         f"{record.repository} lacks {part.digest}: push it first",
                     )
                 if found is not None and found.size != part.size:
-                    raise Refusal(
+                    raise RegistryApiError(
                         400, "MANIFEST_INVALID", f"{part.digest} has {found.size} bytes, not {part.size}"
                     )
                 if found is not None:
@@ -126,7 +126,7 @@ class Records:
                 ops.append(record._replace(kind=TAGS, name=tag).put())
             if (await self.store.commit(compare, ops)).succeeded:
                 return
-        raise Unavailable(_BUSY)
+        raise Unavailable(_CONFLICT_MESSAGE)
 
     async def untag(self, repository: str, tag: str) -> None:
         """Deletes a tag. The manifest that it points to stays."""
@@ -148,8 +148,8 @@ class Records:
             ops.append(DeleteRange(record.key))
             # With more tags than fit into one transaction, the loop goes on with the rest.
             done = await self.store.commit(
-                [unwritten_since(prefix, revision)], [*ops[:BATCH], Put(REMOVALS_KEY, b"")]
+                [unwritten_since(prefix, revision)], [*ops[:RECORDS_PER_TRANSACTION], Put(REMOVALS_KEY, b"")]
             )
-            if done.succeeded and len(ops) <= BATCH:
+            if done.succeeded and len(ops) <= RECORDS_PER_TRANSACTION:
                 return
-        raise Unavailable(_BUSY)
+        raise Unavailable(_CONFLICT_MESSAGE)

@@ -19,22 +19,22 @@ from orchestra.images.oci.manifests import MANIFEST_BYTES_MAX, Descriptor, Manif
 from orchestra.images.oci.media_types import OCI_INDEX
 from orchestra.images.oci.references import is_repository, is_tag
 from orchestra.images.registry import bodies
-from orchestra.images.registry.disk import Draft
-from orchestra.images.registry.errors import Refusal
-from orchestra.images.registry.peers import MASTER
+from orchestra.images.registry.disk import PartialFile
+from orchestra.images.registry.errors import RegistryApiError
+from orchestra.images.registry.peers import MASTER_NAME_HEADER
 from orchestra.images.registry.records import parts_of
 from orchestra.images.registry.service import RegistryService
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.node_authorizer import CONNECT_PEER, image_right
 from orchestra.store.image_records import BLOBS, MANIFESTS, TAGS, ImageRecord, key_of, record_of
 
-_DIGEST: Final = "docker-content-digest"
+_DIGEST_HEADER: Final = "docker-content-digest"
 _PAGE_MAX: Final = 10_000
 _PATH: Final = re.compile(r"/v2/(.+?)/(blobs/uploads|blobs|manifests|tags|referrers)/([^/]*)")
-_CHUNK: Final = re.compile(r"(?:bytes[ =])?([0-9]{1,18})-([0-9]{1,18})")
+_CONTENT_RANGE: Final = re.compile(r"(?:bytes[ =])?([0-9]{1,18})-([0-9]{1,18})")
 
 
-class Exchange:
+class RegistryRequest:
     """One request to the registry. Its attribute `rights` lists the permissions that the caller needs.
 
     The constructor raises RegistryApiError for an unknown path or method.
@@ -50,12 +50,12 @@ class Exchange:
         self._records = service.records
         self._uploads = service.uploads
         # `_item` is the last path segment: a tag, a digest or an upload id.
-        self._name, part, self._item = _split(unquote(self._path))
+        self._repository, part, self._item = _split(unquote(self._path))
         route = _ROUTES.get((part, "GET" if request.method == "HEAD" else request.method))
         if route is None:
-            raise Refusal(405, "UNSUPPORTED", f"this path does not take {request.method}")
+            raise RegistryApiError(405, "UNSUPPORTED", f"this path does not take {request.method}")
         self._verb, self._handler = route
-        self.rights = [image_right(self._verb, self._name)] if self._verb else []
+        self.rights = [image_right(self._verb, self._repository)] if self._verb else []
         if part == "_pieces":
             self.rights = [CONNECT_PEER]
 
@@ -67,9 +67,9 @@ class Exchange:
         return json_reply({})
 
     async def _blob(self) -> ImageRecord:
-        record = await self._records.find(key_of(BLOBS, self._name, check_digest(self._item)))
+        record = await self._records.find(key_of(BLOBS, self._repository, check_digest(self._item)))
         if record is None:
-            raise Refusal(404, "BLOB_UNKNOWN", f"{self._name} has no blob {self._item}")
+            raise RegistryApiError(404, "BLOB_UNKNOWN", f"{self._repository} has no blob {self._item}")
         return record
 
     async def _is_available(self, record: ImageRecord) -> bool:
@@ -78,7 +78,7 @@ class Exchange:
         If not, the client is told that the blob is missing and uploads it, which restores a lost blob.
         """
         try:
-            await self._pieces.ensure(record)
+            await self._pieces.ensure_local(record)
         except Unavailable:
             return False
         return True
@@ -86,11 +86,11 @@ class Exchange:
     async def _get_blob(self) -> HttpResponse | None:
         record = await self._blob()
         if self._request.method != "HEAD":
-            await self._pieces.ensure(record)
+            await self._pieces.ensure_local(record)
         elif not await self._is_available(record):
             return HttpResponse(404)
         return await bodies.send(
-            self._request, self._disk, record.digest, record.size, [(_DIGEST, record.digest)]
+            self._request, self._disk, record.digest, record.size, [(_DIGEST_HEADER, record.digest)]
         )
 
     async def _delete_blob(self) -> HttpResponse:
@@ -106,9 +106,9 @@ class Exchange:
             found = await self._records.find(key_of(BLOBS, source, digest))
             if found is not None and await self._is_available(found):
                 original = found.key, Descriptor("", digest, found.size)
-                await self._records.add(found._replace(repository=self._name), [original])
+                await self._records.add(found._replace(repository=self._repository), [original])
                 return self._created("blobs", digest)
-        self._item = await self._uploads.begin(self._name)
+        self._item = await self._uploads.begin(self._repository)
         if "digest" not in query:
             return self._progress(202, 0)
         try:
@@ -116,61 +116,63 @@ class Exchange:
         finally:
             await self._uploads.end(self._item)
 
-    async def _append(self, draft: Draft) -> None:
-        if given := self._request.header("content-range"):
-            chunk = _CHUNK.fullmatch(given)
+    async def _append(self, draft: PartialFile) -> None:
+        if content_range := self._request.header("content-range"):
+            chunk = _CONTENT_RANGE.fullmatch(content_range)
             if chunk is None or int(chunk[1]) != draft.size:
-                raise Refusal(416, "BLOB_UPLOAD_INVALID", f"the next chunk begins at byte {draft.size}")
+                raise RegistryApiError(
+                    416, "BLOB_UPLOAD_INVALID", f"the next chunk begins at byte {draft.size}"
+                )
         await bodies.receive(self._request, self._disk, draft)
 
     async def _continue_upload(self) -> HttpResponse:
-        async with self._uploads.use(self._name, self._item) as draft:
+        async with self._uploads.use(self._repository, self._item) as draft:
             await self._append(draft)
             return self._progress(202, draft.size)
 
     async def _finish_upload(self) -> HttpResponse:
         digest = check_digest(self._query.get("digest", ""))
-        async with self._uploads.use(self._name, self._item) as draft:
+        async with self._uploads.use(self._repository, self._item) as draft:
             await self._append(draft)
             try:
-                await self._disk.run(self._disk.keep, draft, digest)
+                await self._disk.run(self._disk.commit, draft, digest)
             finally:
                 await self._uploads.end(self._item)
-        record = ImageRecord(BLOBS, self._name, digest, digest, draft.size, int(time.time()))
-        await self._pieces.spread(record)
+        record = ImageRecord(BLOBS, self._repository, digest, digest, draft.size, int(time.time()))
+        await self._pieces.replicate(record)
         await self._records.add(record)
         return self._created("blobs", digest)
 
     async def _get_upload(self) -> HttpResponse:
-        async with self._uploads.use(self._name, self._item) as draft:
+        async with self._uploads.use(self._repository, self._item) as draft:
             return self._progress(204, draft.size)
 
     async def _cancel_upload(self) -> HttpResponse:
-        async with self._uploads.use(self._name, self._item):
+        async with self._uploads.use(self._repository, self._item):
             await self._uploads.end(self._item)
         return HttpResponse(204)
 
     def _progress(self, status: int, size: int) -> HttpResponse:
-        place = f"/v2/{self._name}/blobs/uploads/{self._item}"
+        location = f"/v2/{self._repository}/blobs/uploads/{self._item}"
         received = f"0-{max(size - 1, 0)}"
         return HttpResponse(
-            status, [("location", place), ("range", received), ("docker-upload-uuid", self._item)]
+            status, [("location", location), ("range", received), ("docker-upload-uuid", self._item)]
         )
 
     def _created(self, part: str, digest: str, *more: tuple[str, str]) -> HttpResponse:
         """Returns the response 201 for a blob or a manifest, and adds its digest to the audit record."""
         CALLER.get().add_audit_field("annotations", {"digest": digest})
         return HttpResponse(
-            201, [("location", f"/v2/{self._name}/{part}/{digest}"), (_DIGEST, digest), *more]
+            201, [("location", f"/v2/{self._repository}/{part}/{digest}"), (_DIGEST_HEADER, digest), *more]
         )
 
     async def _manifest(self) -> ImageRecord:
-        name = self._name
+        name = self._repository
         item = self._item
-        digest = check_digest(item) if ":" in item else await self._records.tagged(name, item)
+        digest = check_digest(item) if ":" in item else await self._records.digest_of_tag(name, item)
         record = await self._records.find(key_of(MANIFESTS, name, digest)) if digest else None
         if record is None:
-            raise Refusal(
+            raise RegistryApiError(
                 404,
                 "MANIFEST_UNKNOWN",
                 f"the masters have no image {name}{'@' if ':' in item else ':'}{item}",
@@ -180,29 +182,38 @@ class Exchange:
     async def _get_manifest(self) -> HttpResponse:
         record = await self._manifest()
         data = await self._pieces.read(record)
-        return HttpResponse(200, [("content-type", record.media_type), (_DIGEST, record.digest)], data)
+        return HttpResponse(200, [("content-type", record.media_type), (_DIGEST_HEADER, record.digest)], data)
 
     async def _put_manifest(self) -> HttpResponse:
         disk = self._disk
         tag = "" if ":" in self._item else self._item
         if tag and not is_tag(tag):
-            raise Refusal(400, "MANIFEST_INVALID", "a tag is 1 to 128 letters, digits, '_', '.' and '-'")
+            raise RegistryApiError(
+                400, "MANIFEST_INVALID", "a tag is 1 to 128 letters, digits, '_', '.' and '-'"
+            )
         data = await bodies.read(self._request, MANIFEST_BYTES_MAX + 1)
         digest = await disk.run(digest_of, data) if tag else check_digest(self._item)
         media_type = self._request.header("content-type").partition(";")[0].strip().lower()
         try:
             parsed = await disk.run(parse_manifest, data, media_type)
         except FormatError as error:
-            raise Refusal(
+            raise RegistryApiError(
                 413 if len(data) > MANIFEST_BYTES_MAX else 400, "MANIFEST_INVALID", str(error)
             ) from None
         subject = parsed.subject.digest if parsed.subject else ""
         record = ImageRecord(
-            MANIFESTS, self._name, digest, digest, len(data), int(time.time()), parsed.media_type, subject
+            MANIFESTS,
+            self._repository,
+            digest,
+            digest,
+            len(data),
+            int(time.time()),
+            parsed.media_type,
+            subject,
         )
         await disk.run(disk.write, data, digest)
-        await self._pieces.spread(record)
-        await self._records.add(record, parts_of(self._name, parsed), tag)
+        await self._pieces.replicate(record)
+        await self._records.add(record, parts_of(self._repository, parsed), tag)
         return self._created("manifests", digest, *([("oci-subject", subject)] if subject else []))
 
     async def _delete_manifest(self) -> HttpResponse:
@@ -210,12 +221,12 @@ class Exchange:
         if is_digest(self._item):
             await self._records.remove(record)
         else:
-            await self._records.untag(self._name, self._item)
+            await self._records.untag(self._repository, self._item)
         return HttpResponse(202)
 
     async def _tags(self) -> HttpResponse:
-        tags = [record_of(kv).name async for kv in self._records.scan(key_of(TAGS, self._name))]
-        return self._page("tags", tags, name=self._name)
+        tags = [record_of(kv).name async for kv in self._records.scan(key_of(TAGS, self._repository))]
+        return self._page("tags", tags, name=self._repository)
 
     async def _catalog(self) -> HttpResponse:
         names = {record_of(kv).repository async for kv in self._records.scan(key_of(TAGS))}
@@ -226,7 +237,7 @@ class Exchange:
         count = self._query.get("n", str(_PAGE_MAX))
         last = self._query.get("last", "")
         if not re.fullmatch("[0-9]{1,18}", count):
-            raise Refusal(400, "UNSUPPORTED", "n has to be a number, 0 or more")
+            raise RegistryApiError(400, "UNSUPPORTED", "n has to be a number, 0 or more")
         rest = [each for each in names if each > last]
         page = rest[: min(int(count), _PAGE_MAX)]
         headers = [self._link(page[-1])] if 0 < len(page) < len(rest) else []
@@ -242,7 +253,7 @@ class Exchange:
         wanted = self._query.get("artifactType", "").replace(" ", "+")
         headers = [("oci-filters-applied", "artifactType")] if wanted else []
         listed: list[dict[str, Any]] = []
-        prefix = key_of(MANIFESTS, self._name)
+        prefix = key_of(MANIFESTS, self._repository)
         size = 0
         async for kv in self._records.scan(prefix, after=prefix + self._query.get("last", "").encode()):
             record = record_of(kv)
@@ -265,9 +276,9 @@ class Exchange:
     async def _get_piece(self) -> HttpResponse | None:
         """Sends a file to another master. Without a digest, it responds with this master's name."""
         if not self._item:
-            return HttpResponse(200, [(MASTER.lower(), self._pieces.master)])
+            return HttpResponse(200, [(MASTER_NAME_HEADER.lower(), self._pieces.master)])
         if (size := await self._disk.run(self._disk.size, self._item)) is None:
-            raise Refusal(404, "BLOB_UNKNOWN", f"master {self._pieces.master} lacks it")
+            raise RegistryApiError(404, "BLOB_UNKNOWN", f"master {self._pieces.master} lacks it")
         return await bodies.send(self._request, self._disk, self._item, size, [])
 
     async def _put_piece(self) -> HttpResponse:
@@ -276,30 +287,32 @@ class Exchange:
         draft = await disk.run(disk.draft)
         try:
             await bodies.receive(self._request, disk, draft)
-            await disk.run(disk.keep, draft, digest)
+            await disk.run(disk.commit, draft, digest)
         finally:
             await disk.run(draft.discard)
         return HttpResponse(201)
 
 
 # Maps a section of the API and an HTTP method to the RBAC verb that the caller needs, and to the handler.
-_ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[HttpResponse | None]]]]] = {
-    ("", "GET"): ("", Exchange._version),
-    ("_catalog", "GET"): ("list", Exchange._catalog),
-    ("_pieces", "GET"): ("get", Exchange._get_piece),
-    ("_pieces", "PUT"): ("create", Exchange._put_piece),
-    ("blobs", "GET"): ("get", Exchange._get_blob),
-    ("blobs", "DELETE"): ("delete", Exchange._delete_blob),
-    ("blobs/uploads", "POST"): ("create", Exchange._begin_upload),
-    ("blobs/uploads", "PATCH"): ("create", Exchange._continue_upload),
-    ("blobs/uploads", "PUT"): ("create", Exchange._finish_upload),
-    ("blobs/uploads", "GET"): ("create", Exchange._get_upload),
-    ("blobs/uploads", "DELETE"): ("create", Exchange._cancel_upload),
-    ("manifests", "GET"): ("get", Exchange._get_manifest),
-    ("manifests", "PUT"): ("create", Exchange._put_manifest),
-    ("manifests", "DELETE"): ("delete", Exchange._delete_manifest),
-    ("tags", "GET"): ("get", Exchange._tags),
-    ("referrers", "GET"): ("get", Exchange._referrers),
+_ROUTES: Final[
+    dict[tuple[str, str], tuple[str, Callable[[RegistryRequest], Awaitable[HttpResponse | None]]]]
+] = {
+    ("", "GET"): ("", RegistryRequest._version),
+    ("_catalog", "GET"): ("list", RegistryRequest._catalog),
+    ("_pieces", "GET"): ("get", RegistryRequest._get_piece),
+    ("_pieces", "PUT"): ("create", RegistryRequest._put_piece),
+    ("blobs", "GET"): ("get", RegistryRequest._get_blob),
+    ("blobs", "DELETE"): ("delete", RegistryRequest._delete_blob),
+    ("blobs/uploads", "POST"): ("create", RegistryRequest._begin_upload),
+    ("blobs/uploads", "PATCH"): ("create", RegistryRequest._continue_upload),
+    ("blobs/uploads", "PUT"): ("create", RegistryRequest._finish_upload),
+    ("blobs/uploads", "GET"): ("create", RegistryRequest._get_upload),
+    ("blobs/uploads", "DELETE"): ("create", RegistryRequest._cancel_upload),
+    ("manifests", "GET"): ("get", RegistryRequest._get_manifest),
+    ("manifests", "PUT"): ("create", RegistryRequest._put_manifest),
+    ("manifests", "DELETE"): ("delete", RegistryRequest._delete_manifest),
+    ("tags", "GET"): ("get", RegistryRequest._tags),
+    ("referrers", "GET"): ("get", RegistryRequest._referrers),
 }
 
 
@@ -311,9 +324,9 @@ def _split(path: str) -> tuple[str, str, str]:
         return "", "_pieces", path.removeprefix("/v2/_pieces/")
     found = _PATH.fullmatch(path)
     if found is None or not path.isascii() or (found[2] == "tags" and found[3] != "list"):
-        raise Refusal(404, "UNSUPPORTED", "the registry has no such path")
+        raise RegistryApiError(404, "UNSUPPORTED", "the registry has no such path")
     if not is_repository(found[1]):
-        raise Refusal(
+        raise RegistryApiError(
             400, "NAME_INVALID", "a repository is lowercase letters and digits, with '/', '.', '_' or '-'"
         )
     return found[1], found[2], found[3]

@@ -24,8 +24,8 @@ from orchestra.base.errors import (
 from orchestra.base.log import get_logger
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.registry.bodies import API_VERSION
-from orchestra.images.registry.errors import Refusal
-from orchestra.images.registry.routes import Exchange
+from orchestra.images.registry.errors import RegistryApiError
+from orchestra.images.registry.routes import RegistryRequest
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.calls import CALLER
@@ -47,7 +47,7 @@ _STATUSES: Final = (
 _HEADERS: Final = {401: [("www-authenticate", 'Basic realm="orchestra"')], 429: [("retry-after", "1")]}
 
 
-class Server:
+class RegistryServer:
     """Serves the registry's requests, at most _REQUESTS_MAX at a time."""
 
     def __init__(self, service: RegistryService) -> None:
@@ -59,13 +59,13 @@ class Server:
         """Returns the response to a request, also for an error. None means that it has been streamed."""
         try:
             self._refuse_browsers(request)
-            problem = self._service.out_of_touch()
+            problem = self._service.unavailable_reason()
             # A client that knows other masters is sent to them while this master is cut off from its peers.
             if problem and request.header(HAS_OTHER_MASTERS[0]):
                 raise Unavailable(problem)
-            exchange = Exchange(self._service, request)
+            registry_request = RegistryRequest(self._service, request)
             reply = await WebContext(request).run_guarded(
-                self._service.gate, lambda _: exchange.rights, self._answer, exchange
+                self._service.gate, lambda _: registry_request.rights, self._answer, registry_request
             )
         except ApiError as error:
             reply = _reply_of(error)
@@ -80,22 +80,22 @@ class Server:
             return None
         return reply._replace(headers=(*reply.headers, API_VERSION))
 
-    async def _answer(self, exchange: Exchange, context: Context) -> HttpResponse | None:
+    async def _answer(self, registry_request: RegistryRequest, context: Context) -> HttpResponse | None:
         if self._requests >= _REQUESTS_MAX:
             raise Unavailable("this master has too many requests for images: try again")
         # The request counts against the caller's limit of open streams.
         release = CALLER.get().count_stream()
         self._requests += 1
         try:
-            return await exchange.answer()
+            return await registry_request.answer()
         except FormatError as error:
-            raise Refusal(400, "DIGEST_INVALID", str(error)) from None
+            raise RegistryApiError(400, "DIGEST_INVALID", str(error)) from None
         except TimeoutError:
             raise Unavailable("the other masters are too slow: try again") from None
         except OSError as error:
             log.warning("cannot use the disk for images", why=error)
             status = 507 if error.errno == errno.ENOSPC else 500
-            raise Refusal(
+            raise RegistryApiError(
                 status, "UNKNOWN", f"the disk of master {self._service.pieces.master}: {error.strerror}"
             ) from error
         finally:
@@ -125,10 +125,10 @@ class Server:
 
 
 def _reply_of(error: ApiError) -> HttpResponse:
-    if isinstance(error, Refusal):
+    if isinstance(error, RegistryApiError):
         status = error.status
-        word = error.word
+        oci_code = error.oci_code
     else:
-        status, word = next((status, code) for cls, status, code in _STATUSES if isinstance(error, cls))
-    errors = {"errors": [{"code": word, "message": error.message}]}
+        status, oci_code = next((status, code) for cls, status, code in _STATUSES if isinstance(error, cls))
+    errors = {"errors": [{"code": oci_code, "message": error.message}]}
     return json_reply(errors, *_HEADERS.get(status, ()), status=status)

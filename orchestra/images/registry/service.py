@@ -17,9 +17,9 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.images.registry.collector import collect
-from orchestra.images.registry.disk import Disk
-from orchestra.images.registry.pieces import Masters, Pieces
-from orchestra.images.registry.records import Records
+from orchestra.images.registry.disk import RegistryDisk
+from orchestra.images.registry.pieces import RegistryMasters, ReplicatedPieces
+from orchestra.images.registry.records import ImageRecords
 from orchestra.images.registry.uploads import Uploads
 from orchestra.security.access.filters.gate import Gate
 from orchestra.store.image_records import PREFIX, record_of
@@ -28,12 +28,12 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue
 
 if TYPE_CHECKING:
-    from orchestra.images.registry.server import Server
+    from orchestra.images.registry.server import RegistryServer
 
 log = get_logger("registry")
 
-_TIDY_SECONDS: Final = 600
-_RETRY_MS: Final = (200, 60_000)
+_CLEANUP_SECONDS: Final = 600
+_RETRY_BACKOFF_MS: Final = (200, 60_000)
 
 
 class RegistryService:
@@ -48,24 +48,24 @@ class RegistryService:
         store: Store,
         gate: Gate,
         folder: Path,
-        masters: Masters,
+        masters: RegistryMasters,
         hosts: Sequence[str],
-        out_of_touch: Callable[[], str] = lambda: "",
+        unavailable_reason: Callable[[], str] = lambda: "",
     ) -> None:
-        self.out_of_touch = out_of_touch
+        self.unavailable_reason = unavailable_reason
         self.gate = gate
         self.hosts = hosts
-        self.disk = Disk(folder)
-        self.records = Records(store)
-        self.pieces = Pieces(self.disk, masters, gate.keys)
+        self.disk = RegistryDisk(folder)
+        self.records = ImageRecords(store)
+        self.pieces = ReplicatedPieces(self.disk, masters, gate.keys)
         self.uploads = Uploads(self.disk)
-        self._server: Server | None = None
+        self._server: RegistryServer | None = None
         self._is_closed = False
 
     def start(self, supervisor: Supervisor) -> None:
         """Starts the background work."""
         supervisor.start("image-copies", self._follow)
-        supervisor.start("image-collector", self._tidy)
+        supervisor.start("image-collector", self._clean_up)
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request for a path below /v2."""
@@ -82,7 +82,7 @@ class RegistryService:
 
     async def _follow(self) -> None:
         """Watches the records, and fetches every missing piece. After a failure it checks all again."""
-        backoff = Backoff(*_RETRY_MS)
+        backoff = Backoff(*_RETRY_BACKOFF_MS)
         store = self.records.store.unguarded
         while True:
             try:
@@ -109,7 +109,7 @@ class RegistryService:
         why = ""
         for kv in kvs:
             try:
-                await self.pieces.ensure(record_of(kv))
+                await self.pieces.ensure_local(record_of(kv))
             except (Unavailable, OSError) as error:
                 missing += 1
                 why = str(error)
@@ -117,11 +117,11 @@ class RegistryService:
             log.warning("this master lacks pieces of images", pieces=missing, why=why)
         return not missing
 
-    async def _tidy(self) -> None:
+    async def _clean_up(self) -> None:
         """Periodically ends idle uploads, and runs the garbage collector."""
         await asyncio.to_thread(self.disk.drop_old_drafts)
         while True:
-            await asyncio.sleep(_TIDY_SECONDS)
+            await asyncio.sleep(_CLEANUP_SECONDS)
             try:
                 await self.uploads.expire(time.monotonic())
                 await collect(self.records, self.pieces, int(time.time()))

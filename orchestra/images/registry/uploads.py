@@ -11,8 +11,8 @@ from typing import Final
 
 from orchestra.base.errors import TooManyRequests
 from orchestra.base.records import dataclass
-from orchestra.images.registry.disk import Disk, Draft
-from orchestra.images.registry.errors import Refusal
+from orchestra.images.registry.disk import PartialFile, RegistryDisk
+from orchestra.images.registry.errors import RegistryApiError
 
 UPLOADS_MAX: Final = 1024
 IDLE_SECONDS_MAX: Final = 600
@@ -21,7 +21,7 @@ IDLE_SECONDS_MAX: Final = 600
 @dataclass(slots=True)
 class _Upload:
     repository: str
-    draft: Draft
+    draft: PartialFile
     # The end of its last request, by time.monotonic().
     used_at: float
     # Whether a request is using the upload right now.
@@ -31,7 +31,7 @@ class _Upload:
 class Uploads:
     """The open uploads of one master. An upload's id is the name of its draft's file."""
 
-    def __init__(self, disk: Disk) -> None:
+    def __init__(self, disk: RegistryDisk) -> None:
         self._disk = disk
         self._open: dict[str, _Upload] = {}
 
@@ -44,18 +44,20 @@ class Uploads:
         return draft.path.name
 
     @contextlib.asynccontextmanager
-    async def use(self, repository: str, id_: str) -> AsyncIterator[Draft]:
+    async def use(self, repository: str, id_: str) -> AsyncIterator[PartialFile]:
         """Locks an upload for one request, and yields its draft. A disk error ends the upload.
 
         Raises: RegistryApiError if the upload is unknown or in use.
         """
         upload = self._open.get(id_)
         if upload is None or upload.repository != repository:
-            raise Refusal(
+            raise RegistryApiError(
                 404, "BLOB_UPLOAD_UNKNOWN", "the upload has ended, or is another master's: push again"
             )
         if upload.is_busy:
-            raise Refusal(409, "BLOB_UPLOAD_INVALID", "another request writes to this upload: wait for it")
+            raise RegistryApiError(
+                409, "BLOB_UPLOAD_INVALID", "another request writes to this upload: wait for it"
+            )
         upload.is_busy = True
         try:
             yield upload.draft

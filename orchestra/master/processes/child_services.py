@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.api.grpc.members import Members
-from orchestra.images.registry.disk import Draft
+from orchestra.images.registry.disk import PartialFile
 from orchestra.master.parts import MasterParts
 from orchestra.master.processes.link import ProcessLink
 from orchestra.master.processes.linked_store import SharedRevision, StoreService
@@ -52,7 +52,7 @@ class ParentService(StoreService):
         self._uploads = parts.registry.uploads
         # The image uploads that the child is writing to, by id: the partial file, and the exit stack whose
         # closing unlocks the upload.
-        self._locked_uploads: dict[str, tuple[Draft, contextlib.AsyncExitStack]] = {}
+        self._locked_uploads: dict[str, tuple[PartialFile, contextlib.AsyncExitStack]] = {}
         # Completes when the child is ready, with the address at which its control plane accepts calls, or ""
         # for an API process.
         self.is_ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()

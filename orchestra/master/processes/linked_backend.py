@@ -16,7 +16,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
-from orchestra.images.registry.disk import Disk, Draft
+from orchestra.images.registry.disk import PartialFile, RegistryDisk
 from orchestra.images.registry.uploads import Uploads
 from orchestra.master.processes.link import ProcessLink
 from orchestra.master.processes.shared_state import MasterState
@@ -160,17 +160,17 @@ class LinkedAudit(AuditLog):
 class LinkedUploads(Uploads):
     """The image uploads in progress. The parent tracks them, as each request may reach a different child."""
 
-    def __init__(self, disk: Disk, link: ProcessLink) -> None:
+    def __init__(self, disk: RegistryDisk, link: ProcessLink) -> None:
         super().__init__(disk)
         self._link = link
-        self._drafts: dict[Path, Draft] = {}
+        self._drafts: dict[Path, PartialFile] = {}
 
     async def begin(self, repository: str) -> str:
         """Opens an upload, and returns its id."""
         return str(await self._link.call("begin_upload", repository))
 
     @contextlib.asynccontextmanager
-    async def use(self, repository: str, id_: str) -> AsyncIterator[Draft]:
+    async def use(self, repository: str, id_: str) -> AsyncIterator[PartialFile]:
         """Locks an upload at the parent, and yields its partial file. A disk error ends the upload.
 
         Raises: RegistryApiError.
@@ -179,7 +179,7 @@ class LinkedUploads(Uploads):
         draft = None
         try:
             path, size = await anext(loan)
-            draft = self._drafts.setdefault(path, Draft(path))
+            draft = self._drafts.setdefault(path, PartialFile(path))
             if len(self._drafts) > _DRAFTS_MAX:
                 del self._drafts[next(iter(self._drafts))]
             draft.has_grown_to(size)

@@ -10,8 +10,8 @@ from aiohttp import web
 
 from orchestra.aio.rpc.contract import Tls
 from orchestra.hosts.local.addresses import free_port
-from orchestra.images.distribution.client import Registry
-from orchestra.images.distribution.endpoints import Endpoint, Login, master_endpoint
+from orchestra.images.distribution.client import RegistryClient
+from orchestra.images.distribution.endpoints import Login, RegistryEndpoint, master_endpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import media_types
 from orchestra.images.oci.errors import FormatError
@@ -46,14 +46,14 @@ async def test_a_token_is_renewed_and_follows_no_redirect(registry, other, login
         return web.Response(status=307, headers={"Location": f"http://{other.address}{signed}"})
 
     registry.guard = guard
-    endpoint = Endpoint(f"http://{registry.address}/v2", headers=(("X-Secret", "1"),))
-    async with Registry([replace(endpoint, login=login)]) as client:
+    endpoint = RegistryEndpoint(f"http://{registry.address}/v2", headers=(("X-Secret", "1"),))
+    async with RegistryClient([replace(endpoint, login=login)]) as client:
         for token in "112":
             assert await client.read_blob("a", blob) == b"data", token
     assert [each.path for each in registry.requests].count("/token") == 2
     assert [each.raw_path for each in other.requests] == [signed] * 3
     assert not any({"Authorization", "X-Secret"} & set(each.headers) for each in other.requests)
-    async with Registry([endpoint]) as client:
+    async with RegistryClient([endpoint]) as client:
         with pytest.raises(RegistryError, match="401 Unauthorized: who are you"):
             await client.read_blob("a", blob)
 
@@ -66,7 +66,7 @@ async def test_a_blob_is_resumed_with_and_without_ranges(registry, other):
         return refusal(503, "down")
 
     other.guard = down
-    async with Registry([master_endpoint(each.address, None) for each in (other, registry)]) as client:
+    async with RegistryClient([master_endpoint(each.address, None) for each in (other, registry)]) as client:
         assert await client.read_blob("a", blob) == BASE
         registry.break_after, registry.knows_ranges = None, False
         assert b"".join([each async for each in client.blob("a", blob, HALF)]) == BASE[HALF:]
@@ -82,7 +82,7 @@ async def test_a_frozen_master_is_asked_for_nothing_but_a_greeting(registry, oth
         await thawed.wait()
 
     other.guard = frozen
-    async with Registry([master_endpoint(each.address, None) for each in (other, registry)]) as client:
+    async with RegistryClient([master_endpoint(each.address, None) for each in (other, registry)]) as client:
         assert await client.read_blob("a", blob) == BASE
     thawed.set()
     assert set(asked) <= {"/v2/"}
@@ -91,7 +91,7 @@ async def test_a_frozen_master_is_asked_for_nothing_but_a_greeting(registry, oth
 async def test_a_manifest_has_to_match_its_digest(registry):
     digest = registry.push("a:1", [])["digest"]
     registry.contents[digest] += b" "
-    async with Registry([master_endpoint(registry.address, None)]) as client:
+    async with RegistryClient([master_endpoint(registry.address, None)]) as client:
         with pytest.raises(FormatError, match="does not match"):
             await client.manifest("a", digest)
 
@@ -100,7 +100,7 @@ async def test_the_proxy_of_the_environment_is_used(registry, monkeypatch):
     monkeypatch.setenv("HTTP_PROXY", f"http://ali:sesame@{registry.address}")
     monkeypatch.setenv("NO_PROXY", "other.test")
     digest = registry.push("a:1", [])["digest"]
-    async with Registry([Endpoint("http://r.test/v2")]) as client:
+    async with RegistryClient([RegistryEndpoint("http://r.test/v2")]) as client:
         assert (await client.manifest("a", "1")).digest == digest
     (request,) = registry.requests
     assert (request.host, request.headers["Proxy-Authorization"]) == ("r.test", ALI.basic())
@@ -137,8 +137,8 @@ async def test_a_private_image_goes_only_to_pods_with_credentials(node, registry
     await until((tmp_path / "log").read_text, lambda found: "listening on" in found)
     registry.push("a:1", [BASE])
     manifest = registry.contents.pop("a:1")
-    async with Registry(
-        [Endpoint(f"https://{private}/v2", ALI, Tls((tmp_path / "ca").read_bytes()))]
+    async with RegistryClient(
+        [RegistryEndpoint(f"https://{private}/v2", ALI, Tls((tmp_path / "ca").read_bytes()))]
     ) as client:
         for digest, data in registry.contents.items():
             assert not await client.has_blob("a", digest)

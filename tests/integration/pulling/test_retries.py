@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from aiohttp import web
 
-from orchestra.images.distribution.client import Registry
-from orchestra.images.distribution.endpoints import Endpoint, Login, master_endpoint
+from orchestra.images.distribution.client import RegistryClient
+from orchestra.images.distribution.endpoints import Login, RegistryEndpoint, master_endpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import media_types
 from orchestra.images.oci.manifests import parse_descriptor
@@ -30,7 +30,7 @@ def pauses(monkeypatch):
 
 
 def client_of(registry, login=None, **more):
-    return Registry([Endpoint(f"http://{registry.address}/v2", login, **more)])
+    return RegistryClient([RegistryEndpoint(f"http://{registry.address}/v2", login, **more)])
 
 
 def challenge(registry):
@@ -108,7 +108,7 @@ async def test_a_push_to_a_master_that_throttles_sends_each_body_again(registry,
 
     registry.guard = guard
     (tmp_path / "blob").write_bytes(b"data")
-    async with Registry([master_endpoint(registry.address, None)]) as client:
+    async with RegistryClient([master_endpoint(registry.address, None)]) as client:
         await client.put_blob("a", "sha256:0", tmp_path / "blob")
         await client.put_manifest("a", "1", b"{}", media_types.OCI_MANIFEST)
     assert bodies == [b"", b"", b"data", b"data", b"{}", b"{}"]
@@ -121,7 +121,7 @@ async def test_an_upload_that_a_fault_has_ended_is_begun_again(registry):
         return web.Response(status=202, headers={"Location": f"/{len(registry.requests)}"})
 
     registry.guard = guard
-    async with Registry([master_endpoint(registry.address, None)]) as client:
+    async with RegistryClient([master_endpoint(registry.address, None)]) as client:
         await client.put_blob("a", "sha256:0", b"data")
     assert [each.path for each in registry.requests if each.method == "PUT"] == ["/1", "/3"]
 
@@ -162,7 +162,7 @@ async def test_credentials_reach_only_servers_below_the_registrys_domain(
         return refusal(401, "log in", **{"WWW-Authenticate": "Basic"})
 
     registry.guard = guard
-    async with Registry([Endpoint("http://r.test/v2", ALI)]) as client:
+    async with RegistryClient([RegistryEndpoint("http://r.test/v2", ALI)]) as client:
         with pytest.raises(RegistryError, match="401"):
             await client.manifest("a", "1")
     assert any("Authorization" in each.headers for each in registry.requests) == is_trusted

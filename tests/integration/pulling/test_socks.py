@@ -8,8 +8,8 @@ import pytest
 
 from orchestra.aio.rpc.contract import Tls
 from orchestra.hosts.local.addresses import free_port
-from orchestra.images.distribution.client import Registry
-from orchestra.images.distribution.endpoints import Endpoint
+from orchestra.images.distribution.client import RegistryClient
+from orchestra.images.distribution.endpoints import RegistryEndpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.manifests import parse_descriptor
 from orchestra.security.pki.certificates import authority_certificate, issue_certificate
@@ -68,9 +68,9 @@ async def test_the_proxy_looks_up_the_name_and_tls_reaches_the_registry(tmp_path
     async with FaultyRegistry().serving(tls=context) as registry, socks_proxy(registry, asked) as proxy:
         blob = parse_descriptor(registry.add("", BASE))
         monkeypatch.setenv("HTTPS_PROXY", f"{scheme}://ali:se%40same@{proxy}")
-        async with Registry([Endpoint("https://r.test/v2", tls=tls)]) as client:
+        async with RegistryClient([RegistryEndpoint("https://r.test/v2", tls=tls)]) as client:
             assert await client.read_blob("a", blob) == BASE
-        async with Registry([Endpoint("https://impostor.test/v2", tls=tls)]) as client:
+        async with RegistryClient([RegistryEndpoint("https://impostor.test/v2", tls=tls)]) as client:
             with pytest.raises(
                 RegistryError, match=f"impostor.test:443 through the proxy {proxy}: .*certificate"
             ):
@@ -94,7 +94,10 @@ async def test_the_proxy_looks_up_the_name_and_tls_reaches_the_registry(tmp_path
     ],
 )
 async def test_a_failure_names_the_proxy_and_not_its_password(registry, monkeypatch, url, why):
-    async with socks_proxy(registry, []) as proxy, Registry([Endpoint("http://r.test/v2")]) as client:
+    async with (
+        socks_proxy(registry, []) as proxy,
+        RegistryClient([RegistryEndpoint("http://r.test/v2")]) as client,
+    ):
         monkeypatch.setenv("HTTP_PROXY", url.format(proxy, free_port()))
         with pytest.raises(RegistryError, match=why) as raised:
             await client.manifest("a", "1")

@@ -6,7 +6,7 @@ from typing import NamedTuple
 import aiohttp
 
 from orchestra.client.credentials import NO_CREDENTIALS
-from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.endpoints import master_endpoint
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.media_types import OCI_CONFIG, OCI_MANIFEST
@@ -30,7 +30,7 @@ def manifest_of(blob, **more):
 
 
 def _registry(address, credentials):
-    return Registry([master_endpoint(address, credentials.tls(address), credentials.metadata())])
+    return RegistryClient([master_endpoint(address, credentials.tls(address), credentials.metadata())])
 
 
 async def push(address, name, blob, credentials=NO_CREDENTIALS):

@@ -7,13 +7,13 @@ import select
 
 import pytest
 
-from orchestra.images.registry.disk import Disk
+from orchestra.images.registry.disk import RegistryDisk
 
 DIGEST = "sha256:" + "0" * 64
 
 
 async def test_a_piece_is_closed_if_its_download_ends_while_a_thread_opens_it(tmp_path, recwarn):
-    disk = Disk(tmp_path)
+    disk = RegistryDisk(tmp_path)
     disk.path(DIGEST).parent.mkdir(exist_ok=True)
     os.mkfifo(disk.path(DIGEST))
     opening = asyncio.create_task(disk.open(DIGEST))

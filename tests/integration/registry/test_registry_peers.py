@@ -9,18 +9,20 @@ from aiohttp.test_utils import RawTestServer
 
 from orchestra.base.errors import Unavailable
 from orchestra.images.oci.digests import digest_of
-from orchestra.images.registry.disk import Disk
-from orchestra.images.registry.peers import MASTER, Peers
+from orchestra.images.registry.disk import RegistryDisk
+from orchestra.images.registry.peers import MASTER_NAME_HEADER, PeerTransfer
 
 
 async def test_a_transfer_closes_its_sessions_whenever_it_is_cancelled(tmp_path):
     async def greet(request):
         # All addresses lead to the asking master itself, so the transfer ends after the greetings.
-        return web.Response(headers={MASTER: "m1"})
+        return web.Response(headers={MASTER_NAME_HEADER: "m1"})
 
     async with RawTestServer(greet) as server:
         for turns in itertools.count():
-            peers = Peers(Disk(tmp_path), "m1", [f"127.0.0.1:{server.port}"] * 3, lambda _: None)
+            peers = PeerTransfer(
+                RegistryDisk(tmp_path), "m1", [f"127.0.0.1:{server.port}"] * 3, lambda _: None
+            )
             fetch = asyncio.create_task(peers.fetch(digest_of(b""), 0))
             for _ in range(turns):
                 await asyncio.sleep(0)

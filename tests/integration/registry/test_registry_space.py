@@ -11,8 +11,8 @@ import pytest
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.registry.collector import UNUSED_SECONDS, collect
-from orchestra.images.registry.disk import Disk, reserve_of
-from orchestra.images.registry.errors import Refusal
+from orchestra.images.registry.disk import RegistryDisk, reserved_bytes
+from orchestra.images.registry.errors import RegistryApiError
 from orchestra.images.registry.service import RegistryService
 from orchestra.images.registry.uploads import IDLE_SECONDS_MAX, Uploads
 from orchestra.store.image_records import REMOVALS_KEY
@@ -74,21 +74,21 @@ async def test_a_push_during_a_collection_keeps_its_blob(master, service):
 
 
 async def test_abandoned_uploads_expire_and_running_ones_do_not(tmp_path):
-    uploads = Uploads(Disk(tmp_path))
+    uploads = Uploads(RegistryDisk(tmp_path))
     abandoned, running = await uploads.begin("web"), await uploads.begin("web")
     async with uploads.use("web", running):
         await uploads.expire(time.monotonic() + IDLE_SECONDS_MAX + 1)
     assert os.listdir(tmp_path / "uploads") == [running]
-    with pytest.raises(Refusal, match="has ended"):
+    with pytest.raises(RegistryApiError, match="has ended"):
         await uploads.use("web", abandoned).__aenter__()
-    Disk(tmp_path).drop_old_drafts()
+    RegistryDisk(tmp_path).drop_old_drafts()
     assert not list(tmp_path.glob("uploads/*"))
 
 
 @pytest.fixture
 def small_disk(tmp_path):
     subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={reserve_of(0) + (3 << 20)}", "tmpfs", tmp_path], check=True
+        ["mount", "-t", "tmpfs", "-o", f"size={reserved_bytes(0) + (3 << 20)}", "tmpfs", tmp_path], check=True
     )
     yield tmp_path
     subprocess.run(["umount", "--lazy", tmp_path], check=True)

@@ -13,17 +13,17 @@ from unittest import mock
 from orchestra.images.building.archives import read_archive
 from orchestra.images.building.images import BuildError
 from orchestra.images.distribution.endpoints import Login
-from orchestra.images.distribution.errors import RegistryError, words_of
+from orchestra.images.distribution.errors import RegistryError, error_text_of
 from orchestra.images.distribution.logins import logins_in
 from orchestra.images.distribution.proxies import proxy_for
 from orchestra.images.distribution.registries import load_registries
-from orchestra.images.distribution.retries import asked_pause_s
+from orchestra.images.distribution.retries import retry_after_seconds
 from orchestra.images.distribution.tokens import bearer_challenge, token_in, token_requests
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Index, parse_manifest
 from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.references import parse_reference
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.puller.limits import LayerRejected
 from orchestra_agent.images.puller.plans import check_manifest, make_pull_plan
@@ -76,7 +76,7 @@ ARCHIVES = [docker_archive()[:4096], archive(entry("index.json", DOCUMENTS[1])),
 
 def image_documents(data):
     platform = platform_of("armv7l")
-    assert words_of(data).isprintable()
+    assert error_text_of(data).isprintable()
     with suppress(FormatError):
         reference = parse_reference(data.decode(errors="replace"))
         assert parse_reference(str(reference)) == reference
@@ -90,7 +90,7 @@ def image_documents(data):
     with suppress(FormatError):
         token_in(data)
     text = data.decode(errors="surrogateescape")
-    asked_pause_s({"Retry-After": text}, 0)
+    retry_after_seconds({"Retry-After": text}, 0)
     with suppress(ValueError):
         token_requests(bearer_challenge([text]) or {"realm": ""}, "a", Login(text, text))
     with mock.patch("os.environ", {"HTTP_PROXY": "p", "HTTPS_PROXY": text, "NO_PROXY": text}):
@@ -130,4 +130,4 @@ def image_archives(data):
     ):
         folder = Path(name)
         (folder / "a").write_bytes(_mended(data))
-        assert runner.run(read_archive(folder / "a", Workplace(folder, folder, print)))
+        assert runner.run(read_archive(folder / "a", BuildWorkspace(folder, folder, print)))

@@ -41,7 +41,7 @@ from typing import Final
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import DiskBudget
-from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
@@ -130,7 +130,7 @@ class JobRunner:
         errors: list[str] = []
         if not reference.host and request["masters"]:
             source = masters_source(reference, request["masters"], request["tls_files"])
-            async with Registry(source.endpoints) as registry:
+            async with RegistryClient(source.endpoints) as registry:
                 try:
                     plan = await _ask_masters(registry, source)
                 except ImageFailure as error:
@@ -153,7 +153,7 @@ class JobRunner:
         ):
             async for source in sources:
                 try:
-                    async with Registry(source.endpoints) as registry:
+                    async with RegistryClient(source.endpoints) as registry:
                         if plan is None and await _is_unchanged(registry, source, request["known"]):
                             _reply(
                                 job, id=request["known"], parts=[], secret=source.secret, from_masters=False
@@ -172,7 +172,7 @@ class JobRunner:
                         break
         raise ImageFailure("; ".join(dict.fromkeys(errors)))
 
-    async def _fetch(self, job: int, plan: PullPlan, registry: Registry, source: PullSource) -> None:
+    async def _fetch(self, job: int, plan: PullPlan, registry: RegistryClient, source: PullSource) -> None:
         """Waits for the agent's list of peers, fetches the missing layers, and writes the image's record."""
         peers = await self._peers[job]
         missing = [layer for layer in plan.layers if not self._layers.has(layer)]
@@ -252,7 +252,7 @@ def _report_resolved(job: int, plan: PullPlan, source: PullSource) -> None:
     )
 
 
-async def _ask_masters(registry: Registry, source: PullSource) -> PullPlan | None:
+async def _ask_masters(registry: RegistryClient, source: PullSource) -> PullPlan | None:
     """Resolves an image name at the masters' registry. Returns None only if it answers that there is none.
 
     Any other failure ends the pull. Falling back to docker.io could run an unrelated image of the same name.
@@ -268,7 +268,7 @@ async def _ask_masters(registry: Registry, source: PullSource) -> PullPlan | Non
         ) from error
 
 
-async def _is_unchanged(registry: Registry, source: PullSource, local_id: str) -> bool:
+async def _is_unchanged(registry: RegistryClient, source: PullSource, local_id: str) -> bool:
     """Returns whether the reference still names the image whose id is `local_id`.
 
     It asks only for the manifest's digest, with a HEAD request, to save the registry's rate limit.
@@ -285,7 +285,7 @@ async def _is_unchanged(registry: Registry, source: PullSource, local_id: str) -
     return local_id == f"{source.reference.name}@{digest}"
 
 
-async def _resolve(registry: Registry, source: PullSource) -> PullPlan:
+async def _resolve(registry: RegistryClient, source: PullSource) -> PullPlan:
     platform = platform_of(os.uname().machine)
     try:
         async with asyncio.timeout(_RESOLVE_TIMEOUT_S):

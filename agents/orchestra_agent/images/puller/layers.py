@@ -17,10 +17,10 @@ from typing import Final
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import DiskBudget
-from orchestra.images.distribution.client import Registry, download
-from orchestra.images.distribution.endpoints import Endpoint
+from orchestra.images.distribution.client import RegistryClient, download
+from orchestra.images.distribution.endpoints import RegistryEndpoint
 from orchestra.images.distribution.errors import RegistryError
-from orchestra.images.distribution.session import Session
+from orchestra.images.distribution.session import RegistrySession
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Descriptor
 from orchestra_agent.images.layout import ImageStoreLayout
@@ -111,7 +111,7 @@ class LayerFetcher:
             return 0
 
     async def ensure(
-        self, layer: ImageLayer, registry: Registry, source: PullSource, peers: Sequence[str]
+        self, layer: ImageLayer, registry: RegistryClient, source: PullSource, peers: Sequence[str]
     ) -> None:
         """Fetches and unpacks a layer, unless it is there.
 
@@ -172,7 +172,7 @@ class LayerFetcher:
 
 
 async def _chunks(
-    blob: Descriptor, offset: int, registry: Registry, source: PullSource, peers: Sequence[str]
+    blob: Descriptor, offset: int, registry: RegistryClient, source: PullSource, peers: Sequence[str]
 ) -> AsyncGenerator[bytes, None]:
     """Yields a blob from `offset` on: as much as the peers supply, and the rest from the registry."""
     for peer in peers[:_PEERS_MAX]:
@@ -196,7 +196,9 @@ async def _from_peer(
     # The peer verifies this node's client certificate. The peer's certificate is not a server certificate,
     # and is not verified. That is safe because the blob's digest is checked.
     tls = source.endpoints[0].tls if url.startswith("https:") else None
-    session = Session(Endpoint(url, tls=tls, verifies=False, in_cluster=True, redirects=False))
+    session = RegistrySession(
+        RegistryEndpoint(url, tls=tls, verifies=False, in_cluster=True, redirects=False)
+    )
     deadline = asyncio.get_running_loop().time() + _PEER_RESPONSE_TIMEOUT_S
     try:
         async with aclosing(download(session, session.url(blob.digest), "", blob, offset)) as chunks:

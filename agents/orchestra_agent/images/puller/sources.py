@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
-from orchestra.images.distribution.endpoints import Endpoint, Login, master_endpoint
+from orchestra.images.distribution.endpoints import Login, RegistryEndpoint, master_endpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.logins import logins_in
 from orchestra.images.oci.errors import FormatError
@@ -25,7 +25,7 @@ class PullSource(NamedTuple):
     reference: Reference
     # The name of the repository at this registry or mirror.
     repository: str
-    endpoints: Sequence[Endpoint]
+    endpoints: Sequence[RegistryEndpoint]
     # The digest of the pod's pull secret that has the login; "" for the node's own login, or without a login.
     secret: str = ""
 
@@ -74,9 +74,9 @@ def registry_sources(
     """
     # Imported lazily, because these modules load YAML, which a pull from the masters does not need.
     from orchestra.images.distribution.helpers import saved_logins
-    from orchestra.images.distribution.registries import Place, load_registries
+    from orchestra.images.distribution.registries import ImageSource, load_registries
 
-    async def sources_at(place: Place) -> AsyncGenerator[PullSource, None]:
+    async def sources_at(place: ImageSource) -> AsyncGenerator[PullSource, None]:
         def source(login: Login | None, secret: str = "") -> PullSource:
             endpoints = [replace(each, login=login) for each in place.endpoints]
             return PullSource(reference, place.repository, endpoints, secret)

@@ -20,7 +20,7 @@ from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePa
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.releases import Bundle
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
-from orchestra.images.workplace import Workplace, workplace
+from orchestra.images.workplace import BuildWorkspace, open_workspace
 
 
 class BundleBuilder:
@@ -80,15 +80,17 @@ class BundleBuilder:
         async with self._haproxy_lock:
             if arch not in self._haproxies:
                 try:
-                    with self._workplace() as place:
-                        self._haproxies[arch] = BundlePart(*await newest_haproxy(arch, place, self._debian))
+                    with self._workspace() as workspace:
+                        self._haproxies[arch] = BundlePart(
+                            *await newest_haproxy(arch, workspace, self._debian)
+                        )
                 except OrchestraError as error:
                     self._haproxies[arch] = error
         part_or_error = self._haproxies[arch]
         if isinstance(part_or_error, BundlePart):
             return part_or_error
-        with self._workplace() as place:
-            cached = cached_haproxy(arch, place, self._debian) if may_be_old else None
+        with self._workspace() as workspace:
+            cached = cached_haproxy(arch, workspace, self._debian) if may_be_old else None
             if cached:
                 return BundlePart(*cached)
         raise part_or_error
@@ -96,30 +98,30 @@ class BundleBuilder:
     async def _get_source(self) -> ReleaseSource:
         async with self._source_lock:
             if self._source is None:
-                with self._workplace() as place:
-                    self._source = await read_source(self._source_path, place)
+                with self._workspace() as workspace:
+                    self._source = await read_source(self._source_path, workspace)
             return self._source
 
     async def _build(self, platform: HostPlatform, has_python: bool) -> Bundle:
         source = await self._get_source()
-        with self._workplace() as place:
-            python = "" if has_python else await pythons.python_for(platform, source.version, place)
-            libraries = await wheels.pack_libraries(source, platform, place)
+        with self._workspace() as workspace:
+            python = "" if has_python else await pythons.python_for(platform, source.version, workspace)
+            libraries = await wheels.pack_libraries(source, platform, workspace)
             # The archive of Orchestra's code depends on the Python version only if it includes bytecode.
             bytecode_version = platform.python if platform.runs_local_bytecode else False
-            code = place.cached("releases", (source.release, bytecode_version))
+            code = workspace.cache_path("releases", (source.release, bytecode_version))
             if not code.exists():
-                scratch_file = place.new_path()
+                scratch_file = workspace.new_path()
                 await asyncio.to_thread(pack, scratch_file, source.files, platform.runs_local_bytecode)
-                place.keep(scratch_file, code, CACHED_ARCHIVES_MAX)
+                workspace.add_to_cache(scratch_file, code, CACHED_ARCHIVES_MAX)
         return Bundle(platform, BundlePart(source.release, code), libraries, python)
 
     @contextlib.contextmanager
-    def _workplace(self) -> Iterator[Workplace]:
+    def _workspace(self) -> Iterator[BuildWorkspace]:
         """Provides the cache and a scratch folder for the block, and converts an OSError in it."""
         try:
-            with workplace(self._say, self._cache) as place:
-                yield place
+            with open_workspace(self._say, self._cache) as workspace:
+                yield workspace
         except OSError as error:
             where = f"{error.filename}: " if error.filename else ""
             raise OrchestraError(f"cannot make a bundle: {where}{error.strerror or error}") from error

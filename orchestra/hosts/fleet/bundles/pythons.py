@@ -1,6 +1,6 @@
 """Downloads and repacks a Python from conda-forge, for hosts whose own Python is missing or too old.
 
-`orchestra fleet` sends the resulting archive to such hosts along with Orchestra. The parameter `place`
+`orchestra fleet` sends the resulting archive to such hosts along with Orchestra. The parameter `workspace`
 provides a download cache, a scratch folder, and a callback for messages to the user.
 """
 
@@ -20,7 +20,7 @@ from orchestra.base.system.portability import cpu_architecture
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, short_hash
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.releases import PARTS
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 # The oldest version of Python that Orchestra runs on, and the version that is downloaded.
 OLDEST_PYTHON: Final = (3, 11)
@@ -46,7 +46,7 @@ def can_download_python(arch: str, libc: str, libc_version: tuple[int, ...]) -> 
     return arch in _SUBDIRS and libc == "glibc" and libc_version >= (2, 27)
 
 
-async def python_for(platform: HostPlatform, version: str, place: Workplace) -> BundlePart:
+async def python_for(platform: HostPlatform, version: str, workspace: BuildWorkspace) -> BundlePart:
     """Returns an archive with a Python for the platform, and downloads it unless it is cached.
 
     `version` is Orchestra's version. It is part of the cache key, so that a new Orchestra gets Python's
@@ -56,21 +56,21 @@ async def python_for(platform: HostPlatform, version: str, place: Workplace) -> 
     """
     channel = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or _CHANNEL
     name = f"python-{short_hash((platform, version, channel))}"
-    archive = place.cached("pythons", name)
+    archive = workspace.cache_path("pythons", name)
     if not archive.exists():
-        place.say(f"downloading {platform}")
-        folder = place.new_path()
-        scratch_path = place.new_path()
-        await _fetch(channel, platform, folder, place)
+        workspace.report(f"downloading {platform}")
+        folder = workspace.new_path()
+        scratch_path = workspace.new_path()
+        await _fetch(channel, platform, folder, workspace)
         await asyncio.to_thread(_pack, folder / "packages", f"{PARTS}/{name}", scratch_path)
-        place.keep(scratch_path, archive, CACHED_ARCHIVES_MAX)
+        workspace.add_to_cache(scratch_path, archive, CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive)
 
 
-async def _fetch(channel: str, platform: HostPlatform, folder: Path, place: Workplace) -> None:
+async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: BuildWorkspace) -> None:
     """Downloads the conda packages into `folder`/packages, by running the program `conda.py`."""
     arguments = [channel, _SUBDIRS[platform.arch], dotted(platform.libc_version), dotted(platform.python)]
-    arguments += [str(folder), *await _ensure_rattler(place)]
+    arguments += [str(folder), *await _ensure_rattler(workspace)]
     try:
         async with asyncio.timeout(_DOWNLOAD_SECONDS):
             failure = await run_python("-m", "orchestra.hosts.fleet.bundles.conda", *arguments)
@@ -83,7 +83,7 @@ async def _fetch(channel: str, platform: HostPlatform, folder: Path, place: Work
         )
 
 
-async def _ensure_rattler(place: Workplace) -> list[str]:
+async def _ensure_rattler(workspace: BuildWorkspace) -> list[str]:
     """Makes py-rattler available, and returns the folders to add to the import path for it.
 
     It is installed into the cache on demand, because it is larger than all other libraries and few users need
@@ -91,13 +91,13 @@ async def _ensure_rattler(place: Workplace) -> list[str]:
     """
     if importlib.util.find_spec("rattler"):
         return []
-    folder = place.cached("rattler", (_RATTLER, sys.version, cpu_architecture()))
+    folder = workspace.cache_path("rattler", (_RATTLER, sys.version, cpu_architecture()))
     if not folder.exists():
-        scratch_path = place.new_path()
+        scratch_path = workspace.new_path()
         arguments = "--only-binary=:all:", f"--target={scratch_path}", _RATTLER
         if failure := await run_pip("install", *arguments, needed_by="a Python for hosts"):
             raise OrchestraError(f"pip cannot install py-rattler, which downloads a Python:\n{failure}")
-        place.keep(scratch_path, folder, 2)
+        workspace.add_to_cache(scratch_path, folder, 2)
     return [str(folder)]
 
 

@@ -25,7 +25,7 @@ from orchestra.aio.python_programs import run_pip
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles.archives import PackedFile, short_hash
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 _DISTRIBUTION: Final = "orchestra-cluster"
 _PACKAGES: Final = ("orchestra", "orchestra_agent")
@@ -51,10 +51,10 @@ class ReleaseSource:
         return f"{self.version}-{short_hash(digests)}"
 
 
-async def read_source(source: str, place: Workplace) -> ReleaseSource:
+async def read_source(source: str, workspace: BuildWorkspace) -> ReleaseSource:
     """Reads Orchestra's files from a wheel or a checkout, or from the running program if `source` is empty.
 
-    `place` provides a scratch folder for building a checkout.
+    `workspace` provides a scratch folder for building a checkout.
 
     Raises: OrchestraError, OSError.
     """
@@ -63,7 +63,9 @@ async def read_source(source: str, place: Workplace) -> ReleaseSource:
         return await asyncio.to_thread(running_source)
     if not path.exists():
         raise OrchestraError(f"{source} does not exist: name a wheel or a checkout of Orchestra")
-    return await asyncio.to_thread(_read_wheel, await _build_wheel(path, place) if path.is_dir() else path)
+    return await asyncio.to_thread(
+        _read_wheel, await _build_wheel(path, workspace) if path.is_dir() else path
+    )
 
 
 def running_source() -> ReleaseSource:
@@ -129,12 +131,12 @@ def _read_wheel(path: Path) -> ReleaseSource:
         raise OrchestraError(f"{path} is not a wheel, or is damaged: {error}") from error
 
 
-async def _build_wheel(checkout: Path, place: Workplace) -> Path:
+async def _build_wheel(checkout: Path, workspace: BuildWorkspace) -> Path:
     """Builds a wheel of a checkout with pip, and returns the wheel's path."""
     if not all((checkout / name).exists() for name in ("pyproject.toml", "orchestra/__init__.py")):
         raise OrchestraError(f"{checkout} is not a checkout of Orchestra")
-    place.say(f"pip builds a wheel of {checkout}")
-    folder = place.new_path()
+    workspace.report(f"pip builds a wheel of {checkout}")
+    folder = workspace.new_path()
     arguments = "--no-deps", f"--wheel-dir={folder}", str(checkout)
     if failure := await run_pip("wheel", *arguments, needed_by=str(checkout)):
         raise OrchestraError(f"pip cannot build a wheel of {checkout}:\n{failure}")

@@ -1,8 +1,8 @@
 """Collects the Python libraries that Orchestra needs on a host, for `orchestra fleet` to send there.
 
 If all libraries that are installed on the user's computer suit the host's platform, those are packed.
-Otherwise pip downloads wheels for that platform. The parameter `place` provides a download cache, a scratch
-folder, and a callback for messages to the user.
+Otherwise pip downloads wheels for that platform. The parameter `workspace` provides a download cache, a
+scratch folder, and a callback for messages to the user.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from orchestra.hosts.fleet.bundles.archives import (
 )
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.source import ReleaseSource
-from orchestra.images.workplace import Workplace
+from orchestra.images.workplace import BuildWorkspace
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
 # Files that are not packed: those outside site-packages (scripts), bytecode, files for compilers and type
@@ -47,7 +47,9 @@ _EXCLUDED: Final = re.compile(
 _ONLY_WITH_GLIBC: Final = frozenset({"cel-expr-python", "google-re2"})
 
 
-async def pack_libraries(source: ReleaseSource, platform: HostPlatform, place: Workplace) -> BundlePart:
+async def pack_libraries(
+    source: ReleaseSource, platform: HostPlatform, workspace: BuildWorkspace
+) -> BundlePart:
     """Returns an archive of the libraries that a release needs on a platform.
 
     Raises: OrchestraError, OSError.
@@ -58,19 +60,21 @@ async def pack_libraries(source: ReleaseSource, platform: HostPlatform, place: W
         # the libraries' latest fixes.
         pip_variables = sorted((name, value) for name, value in os.environ.items() if name.startswith("PIP_"))
         key = source.version, source.requirements, platform, pip_variables, extra_indexes(platform)
-        folder = place.cached("wheels", key)
+        folder = workspace.cache_path("wheels", key)
         if not folder.exists():
-            place.keep(await _download(source.requirements, platform, place), folder, CACHED_ARCHIVES_MAX)
+            workspace.add_to_cache(
+                await _download(source.requirements, platform, workspace), folder, CACHED_ARCHIVES_MAX
+            )
         found, missing = _resolve(source.requirements, platform, [str(folder)], platform.tags())
         if missing:
             raise OrchestraError(f"{folder} lacks {missing[0]}: remove this folder of the cache")
     content = sorted((each.name, each.version, sorted(map(str, _tags_of(each)))) for each in found)
     name = f"libraries-{short_hash((content, platform.python))}"
-    archive = place.cached("libraries", (name, platform.runs_local_bytecode))
+    archive = workspace.cache_path("libraries", (name, platform.runs_local_bytecode))
     if not archive.exists():
-        scratch_file = place.new_path()
+        scratch_file = workspace.new_path()
         await asyncio.to_thread(pack, scratch_file, _files(found), platform.runs_local_bytecode)
-        place.keep(scratch_file, archive, CACHED_ARCHIVES_MAX)
+        workspace.add_to_cache(scratch_file, archive, CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive)
 
 
@@ -168,15 +172,15 @@ def _files(found: Iterable[Distribution]) -> Iterator[PackedFile]:
                 yield PackedFile(name, path.read_bytes(), path)
 
 
-async def _download(requirements: Sequence[str], platform: HostPlatform, place: Workplace) -> Path:
+async def _download(requirements: Sequence[str], platform: HostPlatform, workspace: BuildWorkspace) -> Path:
     """Downloads the wheels for a platform, and returns a folder into which they are unpacked."""
-    place.say(f"pip downloads the libraries for {platform}")
+    workspace.report(f"pip downloads the libraries for {platform}")
     wanted = [str(each) for each in _applicable(requirements, platform)]
     options = ["--only-binary=:all:", "--implementation=cp", f"--python-version={dotted(platform.python)}"]
     options += [f"--platform={each}" for each in platform.platform_tags()]
     options += [f"--extra-index-url={each}" for each in extra_indexes(platform)]
-    wheels = place.new_path()
-    folder = place.new_path()
+    wheels = workspace.new_path()
+    folder = workspace.new_path()
     arguments = (f"--dest={wheels}", *options, *wanted)
     what = f"a bundle for {platform}"
     if failure := await run_pip("download", *arguments, needed_by=what, markers=platform.markers()):

@@ -7,9 +7,9 @@ import pytest
 
 from orchestra.aio.rpc.contract import Tls
 from orchestra.images.distribution.client import download
-from orchestra.images.distribution.endpoints import Endpoint
+from orchestra.images.distribution.endpoints import RegistryEndpoint
 from orchestra.images.distribution.errors import RegistryError
-from orchestra.images.distribution.session import Session
+from orchestra.images.distribution.session import RegistrySession
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Descriptor
 from orchestra.security.pki.certificates import authority_certificate, issue_certificate
@@ -27,7 +27,7 @@ def serving(folder, tls=None):
 
 async def fetch(server, path=DIGEST, offset=0, tls=None, secret=""):
     url = f"{'https' if tls else 'http'}://127.0.0.1:{server.port}/{secret or server.secret}"
-    session = Session(Endpoint(url, tls=tls, verifies=False, in_cluster=True))
+    session = RegistrySession(RegistryEndpoint(url, tls=tls, verifies=False, in_cluster=True))
     try:
         chunks = download(session, session.url(path), "", Descriptor("", DIGEST, len(DATA)), offset)
         return b"".join([each async for each in chunks])

@@ -53,7 +53,7 @@ async def test_each_kind_of_node_finds_its_own_wheels(tmp_path, place, said):
     assert any("No matching distribution found for fast" in line for line in said)
     later = {"x86_64 3.8 glibc-2.28": "cp38-cp38", "armv7l 3.13 glibc-2.41": "abi3", "x86_64": "cp38-cp38"}
     for kind, tag in (fitting | later).items():
-        with tarfile.open(await report.image.chosen(target(kind)).blobs[1].get()) as archive:
+        with tarfile.open(await report.image.image_for_node(target(kind)).blobs[1].get()) as archive:
             assert tag in archive.extractfile("app/.packages/fast.py").read().decode()
     for kind in ("x86_64 3.9 glibc-2.36", "x86_64 3.8 glibc-2.27", "aarch64 3.9 glibc-2.36"):
         with pytest.raises(FormatError, match=f"not built for {target(kind)}; .*Run `orchestra push` again"):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.images.workplace import workplace
+from orchestra.images.workplace import open_workspace
 
 
 @pytest.fixture
@@ -14,5 +14,5 @@ def said():
 def place(tmp_path_factory, monkeypatch, said):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.mktemp("cache")))
     monkeypatch.setenv("PIP_NO_INDEX", "1")
-    with workplace(said.append) as made:
+    with open_workspace(said.append) as made:
         yield made

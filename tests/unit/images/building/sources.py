@@ -3,10 +3,10 @@
 import json
 import zipfile
 
-from orchestra.images.building.nodes import Cluster, Node
+from orchestra.images.building.nodes import TargetCluster, TargetNode
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.platforms import platform_of
-from orchestra.images.oci.targets import Target
+from orchestra.images.oci.targets import NodeTarget
 from tests.images import Link, layer
 
 
@@ -49,11 +49,11 @@ def cluster(**kinds):
     """What finds these nodes. By name: a machine, and then its Python and its C library if it reports them."""
 
     async def find():
-        return Cluster([Node(name, target(kind)) for name, kind in kinds.items()])
+        return TargetCluster([TargetNode(name, target(kind)) for name, kind in kinds.items()])
 
     return find
 
 
 def target(kind):
     machine, *programs = kind.split()
-    return Target(platform_of(machine), *programs)
+    return NodeTarget(platform_of(machine), *programs)

@@ -6,7 +6,7 @@ import tarfile
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.images.building.archives import Named, read_archive, write_archive
+from orchestra.images.building.archives import NamedImage, read_archive, write_archive
 from orchestra.images.building.images import image_of, index_of
 from tests.images import Link, layer
 from tests.unit.images.building.sources import docker_archive, folder
@@ -28,7 +28,7 @@ async def test_layers_behind_links_also_in_several_gzip_members(tmp_path, place)
 async def test_an_index_loses_the_platforms_that_were_not_saved(tmp_path, place):
     present, absent = image_of(b"1", []), image_of(b"2", [])
     with (tmp_path / "a").open("wb") as file:
-        await write_archive([Named("a:1", index_of([absent, present])._replace(images=[present]))], file)
+        await write_archive([NamedImage("a:1", index_of([absent, present])._replace(images=[present]))], file)
     [(_, image)] = await read_archive(tmp_path / "a", place)
     assert image.data == index_of([present]).data
 

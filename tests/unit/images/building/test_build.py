@@ -102,9 +102,9 @@ def test_the_cache_forgets_what_is_unused(place):
     for number in range(3):
         made = folder(place.new_path(), {"a": ""})
         os.utime(made, (number, number))
-        place.keep(made, place.cached("kind", number), 2)
-        assert place.cached("kind", 0).exists()
-    assert not place.cached("kind", 1).exists()
+        place.add_to_cache(made, place.cache_path("kind", number), 2)
+        assert place.cache_path("kind", 0).exists()
+    assert not place.cache_path("kind", 1).exists()
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from orchestra.images.building.dockerignore import DockerIgnore
 from orchestra.images.building.folders import entries_of
 from orchestra.images.building.images import BuildError
-from orchestra.images.building.programs import command_of, flaw_of_script
+from orchestra.images.building.programs import command_of, script_problem
 from tests.unit.images.building.sources import folder
 
 
@@ -110,5 +110,5 @@ def test_a_file_that_cannot_be_read_stops_the_build(tmp_path, name, data, words)
     ],
 )
 def test_scripts_that_linux_misreads(tmp_path, name, data, word):
-    flaw = flaw_of_script(folder(tmp_path, {name: data}) / name, is_started=False)
+    flaw = script_problem(folder(tmp_path, {name: data}) / name, is_executed=False)
     assert (word in flaw, bool(flaw)) == (True, bool(word))

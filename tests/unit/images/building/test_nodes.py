@@ -4,15 +4,15 @@ import pytest
 
 from orchestra.cli.images.registry_access import nodes_of
 from orchestra.images.building.build import Recipe, build, build_and_check
-from orchestra.images.building.images import BuildError, encoded, image_of, index_of
-from orchestra.images.building.nodes import Node, platforms_for, targets_for, warnings_of
+from orchestra.images.building.images import BuildError, canonical_json, image_of, index_of
+from orchestra.images.building.nodes import TargetNode, platforms_for, targets_for, warnings_of
 from orchestra.images.oci import labels
 from orchestra.pb import core
 from tests.unit.images.building.sources import cluster, elf, folder, target
 
 
 def plain(architecture):
-    return image_of(encoded({"architecture": architecture, "rootfs": {}}), [])
+    return image_of(canonical_json({"architecture": architecture, "rootfs": {}}), [])
 
 
 async def test_each_kind_is_built_once_for_its_oldest_library():
@@ -37,7 +37,7 @@ async def test_each_kind_is_built_once_for_its_oldest_library():
 
 
 def test_too_many_kinds_are_refused():
-    nodes = [Node("n", target(f"x86_64 3.{minor}")) for minor in range(17)]
+    nodes = [TargetNode("n", target(f"x86_64 3.{minor}")) for minor in range(17)]
     with pytest.raises(BuildError, match="17 kinds"):
         targets_for(nodes, platforms_for(nodes, ()))
 
@@ -75,16 +75,16 @@ async def test_the_nodes_that_cannot_run_a_program_are_named(tmp_path, place, pr
 
 async def test_an_archive_is_judged_by_its_config():
     nodes = [
-        Node("pc", target("x86_64")),
-        Node("pi", target("aarch64")),
-        Node("bare", target("x86_64"), False),
+        TargetNode("pc", target("x86_64")),
+        TargetNode("pi", target("aarch64")),
+        TargetNode("bare", target("x86_64"), False),
     ]
     first, second = await warnings_of(plain("amd64"), nodes)
     assert ("pi (linux/arm64)" in first, "bare (no namespaces" in second) == (True, True)
 
 
 async def test_a_base_serves_the_nodes_that_it_has_an_image_for(tmp_path, place):
-    base = index_of([plain(each).listed_for(target(each)) for each in ("amd64", "arm64", "s390x")])
+    base = index_of([plain(each).with_target(target(each)) for each in ("amd64", "arm64", "s390x")])
     recipe = Recipe(folder(tmp_path, {"main.py": ""}), base=base)
     report = await build_and_check(
         recipe._replace(find_cluster=cluster(a="x86_64", b="aarch64", c="riscv64")), place

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.images.distribution.retries import Retries, asked_pause_s
+from orchestra.images.distribution.retries import Retries, retry_after_seconds
 
 _DATE = "Thu, 01 Jan 1970 00:01:40 GMT"
 
@@ -24,7 +24,7 @@ _DATE = "Thu, 01 Jan 1970 00:01:40 GMT"
     ],
 )
 def test_retry_after_is_a_number_or_a_date(headers, expected):
-    assert asked_pause_s(headers, now_s=90) == expected
+    assert retry_after_seconds(headers, now_s=90) == expected
 
 
 @given(st.lists(st.tuples(st.sampled_from([429, 503, 0]), st.none() | st.floats(0, 100)), min_size=5))
