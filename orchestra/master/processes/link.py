@@ -199,7 +199,7 @@ class ProcessLink(asyncio.Protocol):
             # Callers would wait for these messages forever. Dropping the link restarts the child process.
             self._transport.abort()
             raise
-        size = frame.notify() - _LENGTH.size
+        size = frame.tell() - _LENGTH.size
         frame.seek(0)
         frame.write(_LENGTH.pack(size))
         self._transport.write(frame.getvalue())

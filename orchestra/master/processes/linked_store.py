@@ -59,7 +59,7 @@ class StoreService:
         self._revision = revision
         # The revision in the last trailer.
         self._trailer_revision = 0
-        link.trailer = self._make_trailer
+        link.make_trailer = self._make_trailer
         revision.set(store.revision)
 
     def _make_trailer(self) -> tuple[int, list[int]] | None:
