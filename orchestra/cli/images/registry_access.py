@@ -31,7 +31,7 @@ from orchestra.images.oci import labels
 from orchestra.images.oci.platforms import Platform
 from orchestra.images.oci.references import DOCKER_HUB, Reference, parse_reference
 from orchestra.images.oci.targets import NodeTarget
-from orchestra.images.workplace import BuildWorkspace, open_workspace
+from orchestra.images.workspace import BuildWorkspace, open_workspace
 
 if TYPE_CHECKING:
     from orchestra.client import Client

@@ -29,7 +29,7 @@ from orchestra.base.records import dataclass
 from orchestra.hosts.debian import packages
 from orchestra.hosts.debian.packages import Package
 from orchestra.hosts.debian.signatures import DEBIAN_KEYS, signed_text
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 # The environment variable that names a mirror to use instead of the default.
 _MIRROR_VARIABLE: Final = "ORCHESTRA_DEBIAN_MIRROR"

@@ -21,7 +21,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import BUNDLE_PROGRAM
 from orchestra.hosts.debian.archive import DebianArchive, download
 from orchestra.hosts.debian.packages import files_of
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 # The name of every packed HAProxy begins with this.
 HAPROXY_NAME_PREFIX: Final = "haproxy-"

@@ -17,7 +17,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import BUNDLE_LINK, NoHAProxy, download_folder, find_haproxy
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.client.waiting.watches import watch_objects_until
-from orchestra.images.workplace import open_workspace
+from orchestra.images.workspace import open_workspace
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.objects.traffic.peers import PROXY_LABELS
 

@@ -27,7 +27,7 @@ from orchestra.images.building.build import Recipe, build_and_check
 from orchestra.images.building.folders import IGNORED_BY_DEFAULT
 from orchestra.images.building.images import ImageTree
 from orchestra.images.oci.references import Reference
-from orchestra.images.workplace import open_workspace
+from orchestra.images.workspace import open_workspace
 from orchestra.objects.kinds import POD
 from orchestra.objects.manifests import load_documents
 

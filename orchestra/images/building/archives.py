@@ -39,7 +39,7 @@ from orchestra.images.oci.manifests import (
     Index,
     parse_manifest,
 )
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 _ENTRIES_MAX: Final = 20_000
 _HEADER_BYTES_MAX: Final = 1 << 13

@@ -39,7 +39,7 @@ from orchestra.images.oci.documents import member, members, string_map
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.platforms import Platform
 from orchestra.images.oci.targets import NO_PYTHON, NodeTarget, version_numbers
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 NO_BUILDER: Final = "none"
 _APP: Final = "app"

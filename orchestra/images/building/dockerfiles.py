@@ -21,7 +21,7 @@ from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.documents import member
 from orchestra.images.oci.platforms import Platform, platform_of
 from orchestra.images.oci.targets import NodeTarget
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 # For each builder, in the order of preference: a subcommand that succeeds only if the builder works.
 _PROBES: Final = {"docker": "version", "podman": "info", "buildah": "info"}

@@ -21,7 +21,7 @@ from orchestra.images.building.images import Blob, BuildError
 from orchestra.images.oci.digests import Digester
 from orchestra.images.oci.manifests import Descriptor
 from orchestra.images.oci.media_types import OCI_LAYER_GZIP
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 # Files of this size or more go into other layers than smaller files.
 _LARGE_BYTES: Final = 1 << 18

@@ -20,7 +20,7 @@ from orchestra.images.building.requirements import for_pip, inputs_of
 from orchestra.images.building.text_files import lines_of
 from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.targets import NodeTarget, version_numbers
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 LOCAL_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 # The C library that is assumed if a node's is unknown: that of Debian 11 and Ubuntu 20.04.

@@ -15,7 +15,7 @@ from orchestra.images.building.folders import entries_of, executable_entry
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.layers import fingerprint
 from orchestra.images.building.text_files import is_plain, lines_of, write_lines
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 # Matches the start of a line. Group 1 is the option, if any. Group 2 is the first word after it, without a
 # leading `name @` or `file://`; it may be a path.

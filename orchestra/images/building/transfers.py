@@ -15,7 +15,7 @@ from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Descriptor, Index
 from orchestra.images.oci.platforms import Platform
 from orchestra.images.oci.references import Reference
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 _UPLOADS_MAX: Final = 4
 

@@ -23,7 +23,7 @@ from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Index, parse_manifest
 from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.references import parse_reference
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.puller.limits import LayerRejected
 from orchestra_agent.images.puller.plans import check_manifest, make_pull_plan

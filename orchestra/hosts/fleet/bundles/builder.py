@@ -20,7 +20,7 @@ from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePa
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.releases import Bundle
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
-from orchestra.images.workplace import BuildWorkspace, open_workspace
+from orchestra.images.workspace import BuildWorkspace, open_workspace
 
 
 class BundleBuilder:

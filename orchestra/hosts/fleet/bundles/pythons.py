@@ -20,7 +20,7 @@ from orchestra.base.system.portability import cpu_architecture
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, short_hash
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.releases import PARTS
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 # The oldest version of Python that Orchestra runs on, and the version that is downloaded.
 OLDEST_PYTHON: Final = (3, 11)

@@ -25,7 +25,7 @@ from orchestra.aio.python_programs import run_pip
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.hosts.fleet.bundles.archives import PackedFile, short_hash
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 _DISTRIBUTION: Final = "orchestra-cluster"
 _PACKAGES: Final = ("orchestra", "orchestra_agent")

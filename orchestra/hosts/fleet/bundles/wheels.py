@@ -32,7 +32,7 @@ from orchestra.hosts.fleet.bundles.archives import (
 )
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.bundles.source import ReleaseSource
-from orchestra.images.workplace import BuildWorkspace
+from orchestra.images.workspace import BuildWorkspace
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
 # Files that are not packed: those outside site-packages (scripts), bytecode, files for compilers and type

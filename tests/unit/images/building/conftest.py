@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.images.workplace import open_workspace
+from orchestra.images.workspace import open_workspace
 
 
 @pytest.fixture
