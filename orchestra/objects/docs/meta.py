@@ -12,7 +12,8 @@ META_DOCS: Mapping[str, Mapping[str, str]] = {
         "annotations": "Arbitrary data for tools and controllers. Unlike labels, annotations cannot select "
         "objects.",
         "creationTimestamp": "CreationTimestamp is a timestamp of when the server created the object.",
-        "deletionGracePeriodSeconds": "How long the object must stop. Set with deletionTimestamp.",
+        "deletionGracePeriodSeconds": "The time that the object is given to stop. It is set together with "
+        "deletionTimestamp.",
         "deletionTimestamp": "When the object is due to be removed. Set by a delete, which cannot be undone.",
         "finalizers": "Tasks that must finish before the object is removed. Each controller removes its "
         "own entry.",

@@ -50,8 +50,8 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "setHostnameAsFQDN": "Whether the host name is the pod's full name in DNS, if that has at most 64 "
         "characters.",
         "shareProcessNamespace": "Whether the containers share one PID namespace.",
-        "terminationGracePeriodSeconds": "How long containers must exit after SIGTERM, before SIGKILL. "
-        "Default 30.",
+        "terminationGracePeriodSeconds": "The time that containers are given to exit after SIGTERM, before "
+        "SIGKILL. Default 30.",
         "tolerations": "Taints that the pod tolerates.",
         "topologySpreadConstraints": "How evenly pods are spread over nodes or zones. Without any "
         "constraint, the scheduler spreads the pods of one owner over both nodes and zones.",
@@ -151,7 +151,7 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "periodSeconds": "The interval between checks. Default 10.",
         "successThreshold": "Consecutive successes after which the probe has succeeded. Default 1.",
         "tcpSocket": "A TCP connection. It succeeds if the connection is accepted.",
-        "terminationGracePeriodSeconds": "How long the container must exit after a failed probe.",
+        "terminationGracePeriodSeconds": "The time that the container is given to exit after a failed probe.",
         "timeoutSeconds": "The timeout of a check. Default 1.",
     },
     "HTTPGetAction": {
