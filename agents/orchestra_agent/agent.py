@@ -54,6 +54,7 @@ class Agent:
         parts = self.parts
         settings = parts.settings
         settings.data_dir.mkdir(parents=True, exist_ok=True)
+        # Thaw the containers that a killed process has left frozen.
         thaw_abandoned(settings.data_dir / LOCK_FILE)
         damage_messages = await asyncio.to_thread(move_damaged_files, settings.data_dir)
         # How long containers outlive a killed agent. A negative value means without a limit.
@@ -66,8 +67,11 @@ class Agent:
         try:
             recovered = await runtime.recover()
             stored = await asyncio.to_thread(parts.store.load, boot_id())
+            # Without Linux namespaces, the only usable images are folders that users have pushed as images.
             parts.images.only_pushed_folders = runtime.isolation != NAMESPACES
+            # Whether no container of the previous agent is still running.
             idle = not recovered.running
+            # A rootless agent passes its uid and gid maps, which discards images unpacked under other maps.
             await parts.images.open(user_ids.agent_namespace.maps if idle and user_ids.host_uid() else None)
             address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await address.find()
@@ -76,8 +80,11 @@ class Agent:
             parts.node_port_proxy.on_port = parts.reporter.record_port
             if stored.services:
                 parts.node_port_proxy.catalog.load(stored.services)
+            # This creates the components that need the runtime. `lease_ns` is the end of the previous agent's
+            # lease, until which pods that must never run twice may keep running.
             parts.assemble(runtime, address, recovered.lease_ns)
             await asyncio.to_thread(parts.known_volumes.load)
+            # The fallback gives Services loopback addresses if the node has no pod network.
             parts.fallback.restore(stored.loopback, idle=idle)
             network = parts.network
             await network.open(stored.network, stored.policies, has_pods=bool(recovered.sandboxes))
@@ -85,6 +92,7 @@ class Agent:
             # open.
             if stored.services:
                 await parts.node_port_proxy.sync()
+            # Limit all pods together to the node's allocatable memory.
             await parts.allocatable.enforce(runtime)
             async with parts.supervisor:
                 if recovered.checkpoints or recovered.sandboxes:
@@ -123,6 +131,7 @@ class Agent:
                 parts.supervisor.start("volumes", parts.provisioner.run)
                 parts.supervisor.start("disks", parts.disks.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
+                # This task ends the grace period that follows a restore of the cluster from a backup.
                 parts.supervisor.start("restore-grace", parts.updates.run)
                 parts.supervisor.start("scale-to-zero", parts.scale_to_zero.run)
                 parts.supervisor.start("pressure", parts.evictions.run)
@@ -178,7 +187,10 @@ class Agent:
         self.parts.reporter.is_stopping = self.parts.updates.closed = True
 
     def _create_death_notice(self, linger_s: float) -> DeathNoticeUpdater:
-        """Prepares the spawner's call that tells the master that the agent died but its pods still run."""
+        """Prepares the "death notice", a call that the spawner makes if the agent dies.
+
+        With it, the spawner vouches to the master that the node's pods still run.
+        """
         parts = self.parts
         restart_s = RESTART_SECONDS if linger_s < 0 else min(RESTART_SECONDS, int(linger_s))
         request = wire.VouchRequest(

@@ -112,7 +112,7 @@ class Session:
 
     @property
     def _field_manager(self) -> str:
-        """The name under which writes are recorded. Each verb has its own, as with kubectl."""
+        """The field manager for managedFields. Each verb has its own name, as with kubectl."""
         name = "client-side-apply" if self._verb in ("apply", "diff") else self._verb
         return getattr(self.options, "field_manager", "") or f"orchestra-{name}".removesuffix("-")
 

@@ -68,4 +68,5 @@ class MemoryTrimmer:
             gc.freeze()
             self._frozen = True
         release_memory()
+        # Unmaps the unmodified pages of mapped files, such as program code, until they are used again.
         release_code_pages()

@@ -25,8 +25,9 @@ class PackedPod:
 
     def __init__(self, worker: PodWorker) -> None:
         text = checkpoint.dump(worker.state, worker.pod, worker.network.ports)
-        self._checkpoint = zlib.compress(text.encode(), 1)
+        self._checkpoint = zlib.compress(text.encode(), level=1)
         self._report = worker.pod_report().SerializeToString()
+        # The node's settings and services, which all workers share.
         self._context = worker.context
 
     def pod_report(self) -> wire.PodReport:

@@ -48,8 +48,8 @@ log = get_logger("rpc")
 Unary = Callable[[Any, Context], Awaitable[Any]]
 Stream = Callable[[Any, Context], AsyncGenerator[Any, None]]
 
-# The argument of a CancelledError that `end_call` causes. A caller that disconnects cancels the task without
-# it.
+# The argument of a CancelledError that `end_call` causes. When a caller disconnects, the task is cancelled
+# without this argument.
 _ENDED: Final = "ended by the server"
 
 
@@ -166,6 +166,7 @@ class RpcServer:
         self._add_health_and_reflection()
         if self._guard is None:
             return self._make_server()
+        # Unless the guard admits all callers, it needs to know the connection (the origin) of each call.
         server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
         self._guard.on_renewal(server.renew_tls)
         return server

@@ -29,7 +29,7 @@ _FEW_VALUES: Final = 1000
 # The messages of a stream are counted on the event loop, so they have a lower limit.
 _STREAMED_VALUES_MAX: Final = 10_000
 # The services whose streams have no limit. Agents send large batches of statuses, and other masters relay
-# them. Both are authorized before their first message is read.
+# these batches. Both kinds of caller are authorized before their first message is read.
 _UNLIMITED_STREAMS: Final = ("Agents",)
 
 

@@ -45,6 +45,7 @@ def _describe_pending(status: SecurityStatus) -> str:
     if status.masters_behind:
         return f"masters {', '.join(status.masters_behind)}"
     if status.secrets_behind:
+        # `encrypted` lists the resources that are encrypted in addition to Secrets.
         return f"{status.secrets_behind} {'objects' if status.encrypted else 'Secrets'}"
     return f"nodes {', '.join(status.nodes_behind)}" if status.nodes_behind else "the next step"
 
@@ -169,6 +170,7 @@ async def _status(session: Session) -> int:
         lines.append(f"Authority:\t{authority.id[:8]} {state}, made {created}")
     if status.stage >= MOVING:
         exceptions = f", except for {status.secrets_behind}" if status.secrets_behind else ""
+        # `secret_keys` counts the encryption keys so far, so it is also the number of the newest key.
         lines.append(f"Secrets:\tencrypted with key {status.secret_keys}{exceptions}")
         if status.encrypted:
             lines.append(f"Also encrypted:\t{', '.join(status.encrypted)}")

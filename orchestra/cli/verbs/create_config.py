@@ -20,6 +20,7 @@ _DOCKER_KEY = ".dockerconfigjson"
 async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
         obj.metadata.name += f"-{sources.content_hash(obj)}"
+    # This sends the write and prints its result. It honors --dry-run and --output.
     changes = ChangePrinter(session)
     await changes.create(obj)
     changes.finish()

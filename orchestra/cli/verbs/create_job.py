@@ -41,6 +41,7 @@ async def _job_from_cron_job(session: Session, name: str, source: str) -> batch.
 
 
 async def _create_job(session: Session) -> int:
+    # This sends the writes and prints their results. It honors --dry-run and --output.
     changes = ChangePrinter(session)
     name = generated.one_name(session.arguments, "job")
     if source := getattr(session.options, "from"):

@@ -2,8 +2,8 @@
 
 The verb resembles `etcdctl snapshot`. A backup is one file with a snapshot of the key-value store of the
 masters (control plane servers), and optionally the images of their registry and the data of persistent
-volumes. Secrets in it are encrypted, and their keys are saved in a separate file. "Scheduled backups" are
-those that the masters write regularly to a folder or an S3 bucket.
+volumes. The Secrets in it are encrypted, and the encryption keys are saved in a separate file. "Scheduled
+backups" are those that the masters write regularly to a folder or an S3 bucket.
 """
 
 from orchestra.cli.command import Command
@@ -12,7 +12,7 @@ from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.verbs import snapshot_commands
 
 _OUTPUT = Flag("output", "The output format: json or yaml.", "o")
-_KEY_FILE = Flag("key-file", "The file with the keys of the backup's Secrets (default: FILE.keys).")
+_KEY_FILE = Flag("key-file", "The file with the keys that decrypt the backup's Secrets (default: FILE.keys).")
 
 COMMANDS = (
     Command(

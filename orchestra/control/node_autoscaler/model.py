@@ -97,6 +97,7 @@ class ScalingPlan:
 
 
 def _is_movable(pod: core.Pod) -> bool:
+    # Only the mirror pod of a static pod has a `mirrored_hash`.
     return not is_daemon(pod) and not mirrored_hash(pod)
 
 
@@ -162,6 +163,7 @@ class ClusterModel:
 
     def requirements_of(self, pod: core.Pod) -> tuple[PodShape, str]:
         """Returns what a pod requires of a node, and the reason if its claims rule out all nodes, or ""."""
+        # `first_of` returns the name of a NetworkPolicy that selects the pod, or "".
         shape = shape_of(pod, self._selections.first_of(pod))
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
         if needs.nodes:

@@ -51,7 +51,7 @@ def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]
     found = [
         *_port_findings(facts, purpose),
         *_data_disk_findings(facts, purpose),
-        *own_clock_findings(facts, MASTER in purpose.roles),
+        *own_clock_findings(facts, is_master=MASTER in purpose.roles),
     ]
     found += _advertised_address_findings(facts, purpose)
     if AGENT in purpose.roles:
@@ -95,6 +95,8 @@ def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
         problem = f"the kernel's {name} controller is off, so limits on {name} do not hold"
         if name == "memory":
             problem = "the kernel's memory controller is off, so a pod can pass its limit before it is ended"
+        # On a Raspberry Pi, `boot_file` is the path of cmdline.txt, and `boot_cmdline` is the kernel command
+        # line that this file sets for the next boot.
         if name == "memory" and facts.boot_file and _MEMORY_ON not in facts.kernel_cmdline:
             remedy = f"add `{_MEMORY_PARAMETERS}` to the first line of {facts.boot_file}, and reboot"
             if _MEMORY_ON in facts.boot_cmdline:

@@ -28,6 +28,7 @@ def descendants(root: int) -> list[int]:
         if not entry.name.isdigit():
             continue
         try:
+            # These are the fields after the program's name, which is in parentheses: state, parent, ...
             fields = (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()
         except OSError:
             continue  # The process has exited.

@@ -22,6 +22,7 @@ def nearest(word: str, known: list[str]) -> str | None:
     from difflib import get_close_matches
 
     lowered = {name.lower(): name for name in known}
+    # Shortening the word bounds the cost of the comparison.
     word = word[:64].lower()
     if word in lowered:
         return lowered[word]

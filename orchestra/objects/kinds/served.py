@@ -24,7 +24,7 @@ class CustomKind(Kind["ParsedObject"]):
 
     def __init__(self, served: "api.ServedKind") -> None:
         super().__init__(
-            0,
+            0,  # Only built-in kinds have a number in the gRPC API.
             served.kind,
             served.plural,
             served.api_version,

@@ -137,7 +137,7 @@ class Annex:
         ]
 
     def chunks(self, name: str) -> Iterator[bytes]:
-        """Yields an item's bytes in chunks. If its checksum is wrong, it raises before the last chunk."""
+        """Yields an item's bytes in chunks. A wrong checksum raises an error before the last chunk."""
         assert self._archive is not None
         with self._translate_errors(name), self._archive.open(name) as reader:
             while chunk := reader.read(CHUNK_BYTES):

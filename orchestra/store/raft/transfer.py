@@ -28,6 +28,7 @@ def start_transfer(state: RaftState, to: int) -> None:
         and progress.state is ProgressState.REPLICATE
     }
     if to == NO_NODE:
+        # `match` is the index of the last entry that a follower is known to have.
         to = min(
             eligible, key=lambda node: (eligible[node].cold, -eligible[node].match, node), default=NO_NODE
         )

@@ -182,6 +182,7 @@ class TarReader:
         size = int(records.get(_SPARSE + b"size") or records.get(_SPARSE + b"realsize") or entry.size)
         if entry.kind == _SPARSE_FILE:
             numbers = self._read_old_map(block)
+            # This field of the old GNU header holds the file's real size.
             size = _parse_number(block[483:495])
         elif version == (b"1", b"0"):
             numbers = self._read_map()
@@ -208,6 +209,8 @@ class TarReader:
         The header has room for four pairs. More follow in extension blocks.
         """
         numbers: list[int] = []
+        # A pair has two numbers of 12 bytes each. The byte after the pairs says whether another block
+        # follows.
         pairs = block[386:482]
         is_extended = block[482]
         while True:
@@ -290,6 +293,7 @@ def _parse_header(block: bytes) -> TarEntry:
 
 def _prefix_and_atime(magic: bytes, tail: bytes, trailer: bytes) -> tuple[bytes, int]:
     """Returns the path prefix and the access time in seconds. Each format stores them differently."""
+    # The star format has the trailer "tar", and a shorter prefix that is followed by the access time.
     if magic.startswith(b"ustar\0"):
         return (
             (_until_nul(tail[:131]), _parse_number(tail[131:143]))

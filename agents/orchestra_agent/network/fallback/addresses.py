@@ -183,7 +183,7 @@ class LoopbackAddresses:
         return assignment
 
     def _choose_substitute(self, own: ProxyPort, taken: set[int]) -> int:
-        """Returns the first free substitute from the one that ends in the same three digits as the port."""
+        """Returns a free substitute port. The search starts at the number with the same last three digits."""
         candidates = _SUBSTITUTES[own.port % 1000 :]
         for number in candidates:
             if number not in taken and not self._probe_bind(own._replace(port=number)):

@@ -1,7 +1,8 @@
 """Loads and starts the manager of the ingress proxy (HAProxy) when the node gets its first route.
 
 This is the only module of the package that an agent without routes imports. The agent passes every batch of
-updates from the master (an `Orders` message) through it.
+updates from the master (an `Orders` message) through it. The manager's `pieces` are the node's copy of the
+routes: listening ports, host names with their rules, and certificates.
 """
 
 import asyncio
@@ -56,6 +57,7 @@ class IngressLoader:
         self._supervisor = supervisor
         self._start_pod = start_pod
         self._record = record
+        # `is_proxy` recognizes the static pods that run HAProxy.
         if stored or any(is_proxy(worker.pod) for worker in self._registry):
             self._manager.pieces.handle(wire.Orders.FromString(stored))
         self._started.set()
@@ -75,6 +77,7 @@ class IngressLoader:
             pieces = self._manager.pieces
             if self._is_listing:
                 pieces.start_list()
+        # `synced` marks the end of the initial snapshot.
         self._is_listing &= not orders.synced
         return self._manager.handle(orders, pending) if self._is_loaded else pending
 

@@ -80,6 +80,8 @@ class HealthChecks:
         """Returns the response for a Service. It is the same for every path."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()
+        # This node's share of the clients: the number of its ready endpoints, or 1 while the Service is
+        # scaled to zero.
         share = weight(slices, self._node)
         is_healthy = self._is_healthy()
         body = {

@@ -30,7 +30,8 @@ The index is stored in the packet's priority (its traffic control class) until t
 it.
 
 The rules retry failed TCP connections by relying on the client, which retransmits an unanswered SYN after a
-second. They drop a packet to cause that retransmission, and then pick an endpoint that it has not tried.
+second. They drop a packet to cause that retransmission, and then pick an endpoint that the client has not
+tried.
 
 Source: nft(8). `sleep_rules.py` adds the chains for Services that scale to zero.
 """
@@ -138,6 +139,7 @@ def _sets(layout: NetworkLayout, family: FamilyRanges) -> str:
     ip = family_keyword(family.version)
     address = f"ipv{family.version}_addr"
     frontend = f"{address} . inet_proto . inet_service"
+    # A pod number is the offset of a pod's address in the node's pod CIDR.
     pod_ips = (str(family.node_cidr[number]) for number in layout.pod_numbers)
     hairpins = ", ".join(f"{pod_ip} . {pod_ip}" for pod_ip in pod_ips)
     return f"""

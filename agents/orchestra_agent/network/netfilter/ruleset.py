@@ -83,7 +83,8 @@ class Ruleset:
     has to create a new Ruleset.
 
     `epoch` is a unique name for a marker chain. Every later transaction flushes and refills that chain, and
-    so fails if something has deleted or replaced the tables. `with_timeouts` is passed to `base_table`.
+    so fails if something has deleted or replaced the tables. `with_timeouts` says whether the kernel supports
+    connection tracking timeout policies.
     """
 
     def __init__(self, layout: NetworkLayout, epoch: str, *, with_timeouts: bool = True) -> None:
@@ -148,7 +149,10 @@ class Ruleset:
                 self._install_winner(frontend)
 
     def owner(self, frontend: NatFrontend) -> FrontendOwner | None:
-        """Returns the owner that gets a frontend: the candidate with the lowest rank, then lowest name."""
+        """Returns the owner that gets a frontend: the candidate with the lowest rank, then lowest name.
+
+        A target's `Rank` is the reason why the frontend exists, such as a node port or a cluster IP.
+        """
         candidates = self._candidates.get(frontend, {})
         return min(candidates, key=lambda owner: (candidates[owner].rank, owner), default=None)
 
@@ -245,6 +249,7 @@ class Ruleset:
         elements[f"{_outside_prefix(frontend)}services", key] = f" : goto {chain}"
         service_cidrs = (cidr for family in self.layout.families for cidr in family.service_cidrs)
         if not frontend.from_outside and not any(frontend.ip in cidr for cidr in service_cidrs):
+            # This set holds the frontends outside the Service CIDRs, whose clients may need SNAT.
             elements["exposed", key] = ""
         if target.scales_to_zero and not frontend.from_outside:
             # This set records when the frontend was last used.
@@ -354,7 +359,7 @@ def _dedicated_rules(
     elif target.allowed_sources is not None:
         # The Service has source ranges, but none in this IP family.
         yield "drop"
-    # That chain sets a short connection tracking timeout for unanswered SYNs.
+    # The chain `impatient` sets a short connection tracking timeout for unanswered SYNs.
     yield "jump impatient"
     # For each endpoint's set, the statements that record the client in it and send it to that endpoint.
     actions = {

@@ -62,9 +62,11 @@ class PodLinks:
         self._catalog = catalog or ServiceCatalog()
         # The nftables rules for Services and hostPorts.
         self.rules = KernelServices(self._catalog)
+        # Allocates the pods' addresses.
         self.pool = AddressPool()
         # Enforces NetworkPolicies.
         self.policies = PolicyLoader()
+        # Keeps hostPorts from capturing a loopback address at which a program listens on the same port.
         self.loopback = LoopbackExemptions(self.rules)
         # The node's address ranges and device names. None while it has no pod network, so that new pods share
         # the node's network.
@@ -220,5 +222,6 @@ def host_port_frontends(
             # traffic.
             if is_assigned(str(host_ip)):
                 frontend = NatFrontend(host_ip, PROTOCOL_NUMBERS[port.protocol], port.hostPort)
+                # The rank decides which target wins if several want the same frontend.
                 frontends[frontend] = NatTarget(Rank.NODE, (Address(str(pod_ip), port.containerPort),))
     return frontends

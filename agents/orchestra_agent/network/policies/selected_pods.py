@@ -38,7 +38,8 @@ class SelectedPods:
         self._entries: dict[str, PodPolicyEntry] = {}
         # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
-        # The cached value for the desired state's `ranges`; None after a change of policies.
+        # The cached value for the desired state's `ranges`: the ipBlocks of each rule as text, mapped to the
+        # namespace of a policy that has them. None after a change of policies.
         self._ranges: dict[str, str] | None = None
 
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
@@ -85,7 +86,8 @@ class SelectedPods:
     def take_desired_state(self, *, everything: bool) -> DesiredTableState:
         """Returns the desired state of the table.
 
-        It has the peer addresses that have changed since the last call, or with `everything` all of them.
+        It has the addresses of the policies' peers that have changed since the last call, or with
+        `everything` all of these addresses.
         """
         pods = {entry.number: policies for entry, policies in self.all_selected() if entry.number}
         if self._ranges is None:

@@ -59,6 +59,7 @@ def _ms_since_last_use(
         for element in nftables.dump_set_elements(kernel, family, table, USED_SET):
             left_ms = int.from_bytes(element.get(_NFTA_SET_ELEM_EXPIRATION, b""), "big")
             key = decode_attributes(element[_NFTA_SET_ELEM_KEY])[_NFTA_DATA_VALUE]
+            # USED_SECONDS is the full timeout of an element.
             ages_ms[key] = max(0, USED_SECONDS * 1000 - left_ms)
     return {
         # If a frontend has no element yet, the agent is about to add it. That counts as a use.

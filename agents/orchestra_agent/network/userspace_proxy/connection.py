@@ -1,8 +1,9 @@
 """One TCP connection through the agent's userspace proxy: finds an endpoint, and copies bytes both ways.
 
 `proxy.py` creates one for each client that it accepts. A connection has two *sides*: the socket to the
-client, and the socket to the endpoint (the backend). The ingress proxy's request holder reuses the class for
-a side.
+client, and the socket to the endpoint (the backend). The *balancer* chooses among the endpoints of one port
+of a Service. While the Service is scaled to zero, the balancer's *gate* holds new connections until a pod
+listens. `ProxySide` is also used by the code that holds the ingress proxy's requests.
 
 This uses asyncio's transports rather than streams: bytes go from one socket's callback into the other
 socket's buffer, and a full buffer pauses reading on the other side.
@@ -206,7 +207,6 @@ class ProxiedConnection:
         tried: set[Address] = set()
         while not transport.is_closing():
             gate = self._balancer.gate
-            # A gate holds connections while the Service is scaled to zero, until a pod listens.
             if gate is not None and gate.holds:
                 if not await gate.hold(transport):
                     transport.abort()
@@ -226,6 +226,8 @@ class ProxiedConnection:
             if address is None:
                 # There is no endpoint, or none accepts. A restarting program may accept again without any
                 # change to the EndpointSlices, so all endpoints are retried after a pause.
+                # `may_be_asleep` means that the Service is known only from the node's disk, and may have been
+                # scaled to zero since. The client then waits for up to HOLD_SECONDS.
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
                     started_at = now
                 wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)

@@ -6,7 +6,8 @@ single containers. This module decides about their order and about the whole pod
 in `states.Stage`.
 
 - A run is one start of a container. Events about a container carry the number of its run, so that a late
-  event about an earlier run is ignored.
+  event about an earlier run is ignored. A timer or an Event of the whole pod has the container name "", and
+  such a timer has the run 0.
 - A `plan` holds the settings from the manifest of a pod or a container.
 - A deleted pod is drained before it stops: it keeps running until the master (the control plane) confirms
   that no node routes new connections to it.

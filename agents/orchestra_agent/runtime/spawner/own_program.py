@@ -28,13 +28,14 @@ def protect(*, has_own_mounts: bool) -> None:
     the process has its own mount namespace already.
     """
     program = path()
-    # Root in an ordinary user's namespace can change only that user's files, such as a Python that uv
+    # Root in an ordinary user's user namespace can change only that user's files, such as a Python that uv
     # installed.
     can_change = syscalls.is_host_root() or os.geteuid() == os.stat(program).st_uid == 0
     if os.statvfs(program).f_flag & os.ST_RDONLY or not can_change:
         return
     try:
         if not has_own_mounts:
+            # Gives this process its own mount namespace.
             namespaces.enter_own()
         syscalls.mount(program, program, "", syscalls.MS_BIND)
         syscalls.mount_read_only(program)
@@ -45,7 +46,11 @@ def protect(*, has_own_mounts: bool) -> None:
 
 
 def protect_at_start(arguments: list[str]) -> None:
-    """Calls `protect` for a new spawner, before it imports the rest of its code. See `main` for arguments."""
+    """Calls `protect` for a new spawner, before the spawner imports the rest of its code.
+
+    `arguments` is the spawner's command line, which `main.py` describes. Modes other than "start" belong to
+    an upgrade. The runtime "host" runs containers without namespaces.
+    """
     mode = arguments[1]
     if mode == "start":
         runtime = arguments[4]

@@ -37,7 +37,8 @@ MASTERS_STREAMS_MAX = 2048
 class StreamServer:
     """Runs a task for each stream.
 
-    `find_worker` returns the worker of the pod with a given uid, or None.
+    `find_worker` returns the worker (the object that runs a pod) for a pod's uid, or None. `context` returns
+    the node's settings and services, which all workers share.
     """
 
     def __init__(
@@ -141,6 +142,7 @@ class StreamServer:
             from orchestra_agent.server.streams import image_commands
 
             context = self._context()
+            # A node that is configured to ignore images runs the machine's own programs, and pulls nothing.
             pull_refusal = context.why_no_images if context.settings.ignores_images else ""
             await image_commands.run_command(call, message.open_stream.images, self._images, pull_refusal)
             return

@@ -14,6 +14,7 @@ from orchestra.pb import images_v1_pb2 as pb
 from orchestra_agent.images.contract import ImageFailure, Images, ListedImage
 from orchestra_agent.server.streams.call import StreamCall
 
+# The interval between the progress messages of a pull, in seconds.
 _PROGRESS_S: Final = 0.25
 
 

@@ -2,7 +2,9 @@
 
 Orchestra's gRPC client and server use it. It applies back-pressure: while too many messages are unread, it
 does not reopen the stream's flow-control window. It also counts the buffered bytes against the server's
-memory budget.
+memory budget, and records them in `stream.reader_bytes`.
+
+Each message has a prefix of five bytes: a flag, which is 1 if the message is compressed, and its length.
 """
 
 from collections import deque

@@ -57,6 +57,7 @@ class ServerConnection(BaseConnection):
     def on_disconnected(self, why: str) -> None:
         """Cancels all calls of the connection."""
         self.server.connections.pop(self, None)
+        # A stopping server need not wait for this client to read its GOAWAY any more.
         self.server.drained(self)
         call_in_batches(self.http2.streams.values(), _cancel_owner)
 
@@ -100,6 +101,7 @@ class ServerConnection(BaseConnection):
                 if self._ping_ack_timer is None:
                     self._ping_ack_timer = self.loop.call_later(value, self._answer_ping)
             elif kind == http2.DRAINED:
+                # The client has read the GOAWAY, and will open no more streams.
                 self.server.drained(self)
             elif kind == http2.WRITABLE and call is not None:
                 call.on_writable()
@@ -117,6 +119,7 @@ class ServerConnection(BaseConnection):
         """Creates the owner of a new stream. A request with a `rejection` is not a gRPC call."""
         server = self.server
         if headers.rejection is not None and server.web is not None:
+            # `web` is the server's handler for plain HTTP requests.
             self._keepalive = WEB_KEEPALIVE
             stream.owner = request = Http2Request(server, self, stream, headers)
             request.start(server.web, ended)

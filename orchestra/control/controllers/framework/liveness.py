@@ -31,7 +31,7 @@ class NodeState:
     last_message_ns: int
     # The deadline for a new agent process to connect, if the disconnected one is known to be restarting.
     restarting_until_ns: int | None = None
-    # Set while the machine is shutting down and its agent is still connected.
+    # While the machine is shutting down and its agent is still connected: the deadlines of that shutdown.
     shutdown: ShutdownDeadlines | None = None
     # Whether the agent announced that it or its machine is stopping, so that its absence is not a crash.
     is_leaving: bool = False

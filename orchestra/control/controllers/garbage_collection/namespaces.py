@@ -43,8 +43,8 @@ class NamespacesReconciler:
         self._clock = context.clock
         # The monotonic time at which each namespace was deleted, until the deletion of its content begins.
         self._deleted_at_ns: dict[str, int] = {}
-        # The monotonic time of the last deletion of any object. It is updated only while such a
-        # namespace waits.
+        # The monotonic time of the last deletion of any object. It is updated only while `_deleted_at_ns` is
+        # not empty.
         self._last_deletion_ns = 0
         self._namespaces = context.informers.of(NAMESPACE)
         self._namespaces.subscribe(self._namespace_changed)
@@ -94,7 +94,7 @@ class NamespacesReconciler:
         if key in self._deleted_at_ns:
             begin_ns = namespaces.content_deletion_start_ns(self._deleted_at_ns[key], self._last_deletion_ns)
             if (wait_ns := begin_ns - self._clock.monotonic_ns()) > 0:
-                return ReconcileResult(wait_ns)
+                return ReconcileResult(requeue_after_ns=wait_ns)
             del self._deleted_at_ns[key]
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
@@ -125,10 +125,11 @@ class NamespacesReconciler:
             return DONE
         remaining = {kind: (await self._objects.list(kind, key)).items for kind in plan.delete}
         if not any(remaining.values()) and not has_remote_work:
-            return ReconcileResult(0)
+            return ReconcileResult(requeue_after_ns=0)
         await self._report(namespace, remaining, remote)
-        # Each removed object queues the namespace.
-        return ReconcileResult(RECHECK_NS, min(RECHECK_NS, _COOLDOWN_FACTOR * cooldown_ns_for(deleted)))
+        # Each removed object queues the namespace, so the cooldown limits how often it is reconciled.
+        cooldown_ns = min(RECHECK_NS, _COOLDOWN_FACTOR * cooldown_ns_for(deleted))
+        return ReconcileResult(requeue_after_ns=RECHECK_NS, cooldown_ns=cooldown_ns)
 
     async def _report(
         self,

@@ -1,7 +1,8 @@
 """CEL's string functions, including the searches with regular expressions ("patterns").
 
-Indexes count characters, not bytes. `overloads.py` explains the declarations at the end, and the `run`
-argument. The amounts of "work" that the functions charge approximate their running time.
+Indexes count characters, not bytes. Each declaration at the end gives the CEL name, the parameter types, the
+result type, the implementation and optionally a cost function. The argument `run` is the state of the
+evaluation. It limits Kubernetes' "cost", and also "work", our own measure that approximates running time.
 """
 
 from collections.abc import Sequence
@@ -24,7 +25,7 @@ _SPACES: Final = (
 _ESCAPES: Final = str.maketrans(
     {plain: "\\" + name for plain, name in zip('\a\b\f\n\r\t\v\\"', 'abfnrtv\\"', strict=True)}
 )
-# The number of compiled patterns that a budget keeps, so that using them again is not charged as compiling.
+# The number of compiled patterns that `run` caches, so that using them again is not charged as compiling.
 _PATTERNS_KEPT_MAX: Final = 32
 
 

@@ -17,6 +17,8 @@ def validate_stateful_set(errors: FieldErrors, obj: apps.StatefulSet) -> None:
     """Checks the spec, and the template's annotation that keeps a pod from running twice (`fencing.py`)."""
     spec = obj.spec
     _validate_templates(errors, spec)
+    # "true" fences the pods with a lease, PINNED is for pods whose data is on one node, and "false" turns
+    # fencing off.
     fencing = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
     errors.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(

@@ -12,7 +12,8 @@ from orchestra.objects import names
 from orchestra.objects.kinds import KINDS, PERSISTENT_VOLUME, REGISTRY, SECRET
 from orchestra.pb import trust_v1_pb2 as pb
 
-# A restore without keys deletes all encrypted resources in one transaction, which has limited operations.
+# The limit for added resources. Restoring a backup without its encryption keys deletes all encrypted
+# resources in one transaction, and the number of operations in a transaction is limited.
 RESOURCES_MAX: Final = 100
 
 _BUILT_IN: Final = {kind.resource: kind for kind in KINDS}
@@ -28,6 +29,7 @@ def _prefix(resource: str) -> bytes:
     if resource in _BUILT_IN:
         return _BUILT_IN[resource].prefix.encode()
     plural, _, group = resource.partition(".")
+    # REGISTRY is "/registry/", the prefix of the store keys of all objects.
     group_prefix = f"{REGISTRY}{group}/"
     return (group_prefix if plural == "*" else f"{group_prefix}{plural}/").encode()
 

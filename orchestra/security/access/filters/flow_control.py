@@ -3,7 +3,8 @@
 `guard.py` passes each request to `FlowControl.run`. The decisions are made in `security/auth/flows`, and this
 module adds the futures and timers. A request first needs a seat, which is the permission to be in progress.
 It is then paced: each of its steps, from one suspension to the next, may be delayed so that its flow
-(usually one user's requests) takes only a fair share of the event loop's time.
+(usually one user's requests) takes only a fair share of the event loop's time. A lane is a budget of that
+time: all flows share the main lane, and flows that have used little time may also use a second one.
 """
 
 import asyncio

@@ -2,8 +2,9 @@
 
 The copy has two parts, both defined in `trust_v1.proto`. The keyring holds the secret keys. The Trust record
 lists the cluster's certificate authorities ("authorities"), of which the last one signs and old ones are
-retired. It also has the keyring, encrypted for each master, and the cluster's stage: `orchestra cluster
-secure` takes an open cluster, which has no access control, from OPEN through PREPARING and MOVING to SECURE.
+retired. It also has the keyring, encrypted ("wrapped") for each master, and the cluster's stage. An open
+cluster has no access control, and `orchestra cluster secure` takes it from OPEN through PREPARING (the
+masters get their keys) and MOVING (credentials work, but are not required yet) to SECURE.
 
 A founding authority is a temporary one. The masters of a new cluster derive it from a shared token, to trust
 each other until the first real authority exists.
@@ -109,6 +110,7 @@ class MasterKeys:
         keyring = self.keyring
         own = trust.masters.get(self.name)
         if keyring.version < trust.keyring_version:
+            # The record has an unencrypted keyring only for masters without a disk, on an external etcd.
             if trust.HasField("clear_keyring"):
                 keyring = trust.clear_keyring
             elif own is not None and own.public_key == self.public_key and own.wrapped_keyring:
@@ -176,6 +178,7 @@ class MasterKeys:
         except TimeoutError:
             raise Unavailable(
                 "this master does not have the cluster's keys yet: check that a majority of masters runs",
+                # The request has had no effect, so the caller may safely repeat it.
                 not_done=True,
             ) from None
 
@@ -234,8 +237,9 @@ class MasterKeys:
         if self.server_tls is None or trust.stage < pb.MOVING:
             return None
         if trust.awaited and not trust.authorities[0].founding and is_loopback(address):
-            # The masters of a new cluster on one machine have no shared token. Until all of them have the
-            # keyring, they trust each other as local callers (see `authn/local_callers.py`).
+            # The masters of a new cluster on one machine have no shared token. `awaited` lists those that
+            # still lack the keyring. Until all have it, they trust each other as local callers (see
+            # `authn/local_callers.py`).
             return None
         return replace(self.server_tls, check=self._check_server)
 

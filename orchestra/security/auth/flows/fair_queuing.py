@@ -186,6 +186,7 @@ def reject_request(level: PriorityLevel, reason: str) -> TooManyRequests:
     return TooManyRequests(
         f'Too many requests, please try again later: the priority level "{level.name}" {_REASONS[reason]}',
         retry_after_ms=1000,
+        # The request has had no effect, so the caller may safely repeat it.
         not_done=True,
     )
 

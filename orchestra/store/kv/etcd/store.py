@@ -70,10 +70,13 @@ class EtcdStore:
     ) -> Self:
         """Connects to the cluster with these members, HOST:PORT each.
 
+        `access` holds the TLS settings and the login. The default has neither.
+
         Raises: StoreUnavailable if none answers within timeout_seconds; UsageError for an invalid address.
         """
         connection = EtcdConnection(addresses, access=access, timeout_seconds=timeout_seconds, rng=rng)
         try:
+            # Counting all keys tests the connection, and returns the revision and the cluster's id.
             request = rpc.RangeRequest(key=b"\0", range_end=b"\0", count_only=True, limit=1)
             answer = await connection.call(
                 lambda endpoint, seconds_left: endpoint.kv.Range(

@@ -12,7 +12,10 @@ from orchestra.store.objects.writes.chain import FieldManagers
 
 
 class CustomObjects:
-    """The version converter for custom objects, and the reader and the writer that use it."""
+    """The version converter for custom objects, and the reader and the writer that use it.
+
+    `managers` records metadata.managedFields, and `remote` calls conversion webhooks.
+    """
 
     def __init__(
         self,

@@ -1,8 +1,8 @@
 """Sends the requests that only the Raft leader can answer: about leases, membership and leadership transfer.
 
 `Member` and `ReplicatedLog` call it on every member, and `leader/service.py` answers. A request is a
-`pb.LeaderRequest`, whose oneof "question" holds the operation. In the `pb.Answer`, `refusal` is empty on
-success, and otherwise the class name of the error.
+`pb.Ask`, whose oneof "question" holds the operation. In the `pb.Answer`, `refusal` is empty on success, and
+otherwise the class name of the error.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ class LeaderClient:
     async def keep_alive(self, lease: int) -> int:
         """Renews a lease, and returns its TTL in seconds. Raises: LeaseNotFound, StoreUnavailable."""
         if self._leader == self._own_id:
-            # Renewals are frequent, so the leader skips building a message for its own.
+            # Renewals are frequent, so the leader executes them directly, without building a message.
             try:
                 return await self._renew(lease)
             except (NotLeader, NotProposed):
@@ -139,6 +139,7 @@ class LeaderClient:
 
 def _is_completed_transfer(request: pb.Ask, leader: int) -> bool:
     """Returns whether `request` is for a leadership transfer that the new `leader` fulfills."""
+    # A `move_leader` of 0 leaves the choice of the successor to the leader.
     return request.WhichOneof("question") == "move_leader" and request.move_leader in (0, leader)
 
 
@@ -156,6 +157,7 @@ def _raise_refusal(request: pb.Ask, answer: pb.Answer, attempts: int) -> pb.Answ
     ):
         return answer
     if refusal == LeaseNotFound.__name__:
+        # Both kinds of request, a renewal and a query for the remaining time, hold the lease's id.
         raise LeaseNotFound(request.keep_alive or request.remaining)
     if refusal == NoSpace.__name__:
         raise NoSpace(answer.message)

@@ -1,7 +1,11 @@
 """Models the contents of the ingress proxy's running HAProxy, and computes the commands that update it.
 
 `proxy.py` calls `advance_state` with a plan (the compiled routes, see `plan.py`) to avoid a reload, and
-`fresh_state` if a reload is needed. This module does no I/O. `hosts.py` explains the entries of the map.
+`fresh_state` if a reload is needed. This module does no I/O. A plan's "pools" are its backends with their
+servers.
+
+HAProxy routes by look-ups in the file routes.map, whose entries `hosts.py` explains. An entry leads to a
+backend or to further entries, whose keys begin with "/": a weighted choice, or a chain of conditional rules.
 
 A running HAProxy cannot get new backends, so each configuration has spare ones. Once used, a backend serves
 one Service until the next reload. Its servers are disabled and never deleted, because before HAProxy 3.0 a
@@ -26,9 +30,9 @@ _COMMAND_BYTES_MAX: Final = 30_000
 
 def server_options(name: str) -> str:
     """Returns the options that follow a server's arguments. Servers added at run time inherit no defaults."""
-    # Close idle connections early, before applications close them. A connection to the agent's socket for
-    # held requests (scale to zero) is never reused, because after its release the agent would not hold the
-    # next request.
+    # Close idle connections early, before applications close them. The server HELD is the agent's socket that
+    # holds requests while a Service is scaled to zero. A connection to it is never reused, because once the
+    # agent has released a connection, it would not hold the next request on it.
     return "weight 1 pool-max-conn 0" if name == HELD else "weight 1 pool-max-conn -1 pool-purge-delay 1s"
 
 
@@ -52,7 +56,7 @@ class ProxyState:
     """
 
     frontends: dict[str, Frontend]
-    # The frontends' map look-ups, conditional rules and ACLs.
+    # The "steps" of routing in the frontends: their map look-ups, conditional rules and ACLs.
     steps: set[Step]
     # By backend key.
     slots: dict[str, BackendSlot]
@@ -116,6 +120,7 @@ def fresh_state(plan: ProxyPlan) -> ProxyState:
     It has as many spare backends as used ones, so reloads become rarer as the routes grow.
     """
     used = Counter(pool.rules for pool in plan.pools.values() if pool.servers is not None)
+    # The number of spares for each section body: the larger of its uses (if several) and its minimum.
     counts = Counter({rules: count for rules, count in used.items() if count > 1}) | Counter(
         MIN_SPARE_BACKENDS
     )

@@ -116,6 +116,7 @@ class PathHealth:
 
     def _packet_loss_fault(self) -> PathFault | None:
         has_enough_samples = len(self._window) >= _LOSS_SAMPLES_MIN
+        # `trouble` is the type of the fault.
         if self.fault is not None and self.fault.trouble is PathFaultType.PacketLoss:
             # The percentage is not updated, because each change would cause a write of the Node object.
             latest = list(self._window)[-_LOSS_SAMPLES_MIN:]
@@ -126,4 +127,5 @@ class PathHealth:
         loss_runs = sum(1 for before, after in pairwise(replies) if before and not after)
         if not has_enough_samples or percent < _LOSS_PERCENT_MIN or loss_runs < _LOSS_RUNS_MIN:
             return None
+        # The percentage is rounded to a multiple of 10.
         return PathFault(PathFaultType.PacketLoss, self._peer, int(round(percent, -1)))

@@ -27,7 +27,14 @@ if TYPE_CHECKING:
 def build(
     users: UserNamespace, node: NodeRootfs, pod: PodRootfs, config: ProcessConfig
 ) -> list[tuple[int, MountSpec]]:
-    """Like `rootfs.build`. Files that this process creates from now on belong to the pod's root user."""
+    """Mounts a container's root like `rootfs.build`, and returns each volume with its file descriptor.
+
+    `users` is the pod's user namespace, and `users.first_id` is the node's uid and gid for the pod's root
+    user. Files that this process creates from now on belong to that user. `node` and `pod` are the parts of
+    the root that all containers of the node and of the pod share.
+    """
+    # The layers that come from no image: the mount points that an image may lack, the /proc, /sys and /dev
+    # of an empty root, and the layer that hides the node's /tmp, /run and data directory.
     builtin_layers = (node.mount_points_layer, node.image_layer, f"{node.directory}/node")
     layers = {*config["layers"], *builtin_layers}
     for layer in layers:
@@ -40,9 +47,11 @@ def build(
     # Changing the file user has dropped the capabilities that concern files. The mask -1 restores them all.
     syscalls.set_capabilities(-1)
     if config["base"] == "image":
-        # Mounts /dev again, over the one that was prepared with the node's root user as its owner.
+        # The container runs an image, and not the node's own programs. This mounts /dev again, over the /dev
+        # that was prepared with the node's root user as its owner.
         image_mounts.stage(node, users.first_id)
-    # Only the volumes in the request are mapped. The others are created with the right ids on the node.
+    # Only the volumes that the agent has requested are mapped. The others are created with the right ids on
+    # the node.
     requested = {(mount.source, mount.target) for mount in volume_sources.requested(config)}
     volumes = rootfs.build(node, pod, config)
     for fd, mount in volumes:

@@ -1,7 +1,8 @@
 """Parses /proc/PID/mountinfo, for all parts of the agent.
 
-It is in the package of the spawner (the process that runs containers), which may import nothing outside of
-it. Paths are decoded as `os` decodes them, so that a path with any bytes can be passed back to the kernel.
+It is in the package of the spawner (the process that runs containers), because the spawner may import nothing
+from the rest of the agent. Paths are decoded as `os` decodes them, so that a path with any bytes can be
+passed back to the kernel.
 
 Source: proc_pid_mountinfo(5); the kernel's fs/proc_namespace.c.
 """
