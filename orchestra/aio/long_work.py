@@ -19,8 +19,7 @@ from orchestra.base.offloading import YIELD_HOOK
 
 T = TypeVar("T")
 
-# The pause before each long step on the event loop. It is enough for Raft's heartbeats and a few small
-# requests.
+# The pause before each long step on the event loop. It suffices for Raft's heartbeats and a few requests.
 _PAUSE_SECONDS: Final = 0.005
 # A worker thread that has used this much CPU time sleeps for as long. That frees the GIL for a round of Raft.
 _THREAD_PAUSE_SECONDS: Final = 0.05
@@ -87,7 +86,7 @@ async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
 
 
 def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
-    """Runs `work`, and makes its calls of `base.pauses.yield_to_loop_thread` sleep from time to time."""
+    """Runs `work`, and makes its calls of `base.offloading.yield_to_loop_thread` sleep from time to time."""
     since = time.thread_time()
 
     def pause() -> None:

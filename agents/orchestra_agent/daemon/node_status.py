@@ -25,8 +25,7 @@ class NodeStatus:
 
     capacity, allocatable: the quantity of each resource, by its name.
     pressure_conditions: returns MemoryPressure and similar conditions.
-    images: returns the node's images. Its argument is the IP address at which the node serves them to other
-    nodes.
+    images: returns the node's images, given the IP address at which it serves them to other nodes.
     """
 
     def __init__(
@@ -61,8 +60,9 @@ class NodeStatus:
         message = wire.Register(
             name=settings.name,
             instance=instance,
-            # These four flags announce optional features of the protocol. `attended` means that the
-            # containers' parent process notifies the master if the agent dies.
+            # These four flags announce optional features of the protocol. `attended`: the containers' parent
+            # process notifies the master if the agent dies. `follows_loads`: the agent reports the usage of
+            # autoscaled pods without being polled. `takes_tokens`: a pod's token may be sent with the pod.
             attended=True,
             follows_loads=True,
             takes_tokens=True,

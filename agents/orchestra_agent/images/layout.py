@@ -146,8 +146,7 @@ class ImageStoreLayout:
         """Deletes the discarded folders permanently. Raises: OSError."""
         if not (folders := list_entries(self.trash)):
             return
-        # The renames are synced first: a power cut must not bring back a folder that has lost some of its
-        # files.
+        # Sync the renames first, so that a power cut cannot bring back a partly deleted folder.
         for parent in (self.layers, self.records, self.flat):
             fd = os.open(parent, os.O_DIRECTORY)
             try:

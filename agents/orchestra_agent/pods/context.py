@@ -87,8 +87,7 @@ class WorkerContext:
     configs: ConfigCache = field(default_factory=ConfigCache)
     # Returns the Services of a namespace that this node proxies.
     services: Callable[[str], Iterable[core.Service]] = _no_services
-    # Takes a pod's uid. Returns the node's allocatable resources, and how much of them all other pods
-    # request.
+    # Takes a pod's uid. Returns the node's allocatable resources, and the requests of all other pods.
     resources_for: Callable[[str], NodeResources] = _unlimited
     # Returns the types of the node's pressure conditions that are true now, such as MemoryPressure.
     pressure_conditions: Callable[[], set[str]] = set
@@ -107,8 +106,7 @@ class WorkerContext:
     loopback_addresses: LoopbackLookup = no_loopback_addresses
     # For the same pods: writes the names of Services into the pod's /etc/hosts.
     write_service_names: Callable[[core.Pod], Awaitable[None]] = _do_nothing
-    # Writes the configuration of the node's ingress proxy before each start of its container. Raises:
-    # OSError.
+    # Writes the ingress proxy's configuration before each start of its container. Raises: OSError.
     prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing
     # The node's image store. With None, no images are pulled.
     images: Images | None = None
@@ -127,6 +125,7 @@ class WorkerContext:
         """Why this node runs containers on its own files instead of their images, or "" if it runs images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
+        # Without Linux namespaces, a node runs only folders that were uploaded with `orchestra push`.
         return "" if self.runtime.isolation == NAMESPACES else ONLY_PUSHED_FOLDERS_MESSAGE
 
     def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:

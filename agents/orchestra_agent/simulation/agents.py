@@ -1,9 +1,8 @@
 """Simulated node agents for benchmarks and tests of the control plane. One process can run many of them.
 
 Each agent has a real session (the gRPC stream to the leading master), but runs no containers. A pod is
-Running and ready as soon as the master has sent it and it has its ServiceAccount token. It gets the status
-and the Events of the real state machine, and an address of the node's pod CIDR. A deleted pod is gone at
-once.
+Running and ready as soon as the master has sent it and it has its ServiceAccount token. It gets the same
+status and Events as from a real agent, and an address of the node's pod CIDR. A deleted pod is gone at once.
 
 In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. An open cluster is a
 cluster that runs without TLS and authentication.
@@ -49,8 +48,7 @@ _IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
 # The start of the range that RFC 2544 sets aside for benchmarks.
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
 _CALL_TIMEOUT_SECONDS = 3.0
-# The conditions of a healthy node, except the pod network's, which depends on whether the node has a pod
-# CIDR.
+# The conditions of a healthy node, except for the pod network's, which requires a pod CIDR.
 _CONDITIONS = {
     **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), False),
     **dict.fromkeys(("PodsIsolated", "LimitsEnforced", POLICIES_ENFORCED), True),
@@ -95,8 +93,7 @@ class SimulatedAgent:
         # snapshot, by the monotonic clock.
         self.connections = self.synced_ns = 0
         self._clock = clock or SystemClock()
-        # Returns a container's simulated usage, as millicores and bytes of memory. It may be replaced at any
-        # time.
+        # Returns a container's simulated usage in millicores and bytes of memory. Callers may replace it.
         self.load: LoadFunction = idle
         sampler = SimulatedSampler(self.pods.containers, self._load_now, self._clock)
         self._loads = LoadReporter(sampler, self._clock, self.session.outbox.report_loads)
@@ -120,8 +117,8 @@ class SimulatedAgent:
     async def join(self, admin_channel: Channel) -> None:
         """Gets a client certificate, unless the cluster is open.
 
-        owner: a channel without TLS to a master on this machine. The master trusts it as an administrator's,
-        because it comes from the master's own user.
+        admin_channel: a channel without TLS to a master on this machine. The master treats the caller as an
+        administrator, because both run as the same user.
         """
         key = new_key()
         try:
@@ -156,6 +153,7 @@ class SimulatedAgent:
             instance=self._instance,
             labels=labels,
             node_info=info,
+            # The agent supports the master's requests for usage reports, and tokens that come with a pod.
             follows_loads=True,
             takes_tokens=True,
             bookmark=self._bookmark.start_session(),
@@ -235,6 +233,7 @@ class SimulatedAgent:
             service_account=account_of(pod),
             pod=metadata.name,
             pod_uid=metadata.uid,
+            # The pod has not asked for the token, so its ServiceAccount may turn it off.
             automatic=True,
         )
         channel = channel_of(self.session.stub)

@@ -134,8 +134,8 @@ class PodDirectory:
     def make(self, pod: core.Pod, *, logs_in: Path | None = None) -> None:
         """Creates the missing directories for logs and writable layers.
 
-        `logs_in` is the node's log folder, such as /var/log. Without it, the logs stay in the pod's
-        directory.
+        `logs_in` is the node's log folder, such as /var/log. The logs are then "published" there, and `logs`
+        is a symlink to their folder. Without `logs_in`, they stay in the pod's directory.
         """
         os.makedirs(os.path.dirname(self.path), DATA_DIR_MODE, exist_ok=True)
         os.makedirs(self.scratch, exist_ok=True)

@@ -69,7 +69,9 @@ def acme_settings(options: Any) -> AcmeSettings | None:
         why = "it has no certificate in PEM" if isinstance(error, ssl.SSLError) else error.strerror
         raise UsageError(f"--acme-ca-file: cannot use {ca_file}: {why}") from None
     binding = _read_account_binding(options.acme_eab_file) if options.acme_eab_file else ("", "")
-    settings = AcmeSettings(directory, ca_file, options.acme_email, *binding, not options.acme_unlimited)
+    settings = AcmeSettings(
+        directory, ca_file, options.acme_email, *binding, is_limited=not options.acme_unlimited
+    )
     return None if directory == "off" else settings
 
 

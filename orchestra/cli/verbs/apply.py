@@ -2,6 +2,7 @@
 
 `Applier` reads the manifests and sends each object, by client-side or server-side apply. `ChangePrinter`
 prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
+`Reported` is an exception with error messages that are already formatted.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError

@@ -115,6 +115,7 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
 async def _autoscale(session: Session) -> int:
     spec = _spec_from_flags(session)
     changes = ChangePrinter(session)
+    # Fetches the objects that the command line names, which may be custom objects.
     found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to autoscale")

@@ -42,6 +42,7 @@ async def _can_reach(session: Session) -> int:
     peers = [*source.ends, *(each.end for each in targets)]
     await cluster.read_policies({end.namespace for end in peers if end.role is Role.POD})
     await cluster.read_namespaces({end.namespace for end in peers if end.namespace})
+    # `source.version` is the IP version if the source is an address, and otherwise 0.
     outcomes = evaluate_paths(
         cluster, PathFinder(cluster.nodes, cluster.policies).between(source.ends, targets, source.version)
     )

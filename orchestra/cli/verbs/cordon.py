@@ -70,4 +70,4 @@ def _make_command(verb_name: str, unschedulable: bool) -> Command:
     )
 
 
-COMMANDS = (_make_command("cordon", True), _make_command("uncordon", False))
+COMMANDS = (_make_command("cordon", unschedulable=True), _make_command("uncordon", unschedulable=False))

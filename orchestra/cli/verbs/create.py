@@ -3,7 +3,7 @@
 With -f it creates the objects in manifests. Its subcommands build one object from flags: those for
 Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`.
 `ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`.
+`is_server_dry_run`. `Reported` is an exception with error messages that are already formatted.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError

@@ -134,7 +134,7 @@ async def _create_user(session: Session) -> int:
     context = Context(
         ",".join(masters or created.masters), options.namespace, authorities, token=created.token
     )
-    session.write(config_text(Config("", name, {name: context})))
+    session.write(config_text(Config(path="", current=name, contexts={name: context})))
     if folder is not None:
         for file, data in (
             ("ca.crt", authorities),

@@ -44,6 +44,7 @@ def load_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str]
         raise UsageError("--timeout must be more than 0, such as 5m")
     if options.filename:
         given = load_inventory(Path(options.filename))
+        # An Ansible inventory may have hosts without a role, which are skipped.
         for groups, names in given.left_out.items():
             session.warn(
                 f"warning: left out, because the group {groups} gives no role: {join_first_names(names)}. "
@@ -89,9 +90,10 @@ async def connect_to_fleet(
 
 @asynccontextmanager
 async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | None]:
-    """Fetches and verifies the backup of --restore and its keys, before any host is changed.
+    """Fetches and verifies the backup of --restore and its key file, before any host is changed.
 
-    It yields None without that flag.
+    The key file has the cluster's secret keys, and is kept apart from the backup. Without --restore, this
+    yields None.
     """
     options = session.options
     # `fleet add` has no such flag.
@@ -115,7 +117,9 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
                 f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
             )
         assert key_file is not None
-        yield FleetRestore(file, key_file, print_contents(session, file).volumes.held > 0)
+        # `held` is the number of volumes whose data the backup includes.
+        has_volumes = print_contents(session, file).volumes.held > 0
+        yield FleetRestore(file, key_file, has_volumes)
 
 
 def _check_settings(host: InventoryHost) -> None:

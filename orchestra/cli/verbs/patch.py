@@ -62,6 +62,7 @@ async def _patch(session: Session) -> int:
         options.patch.encode("utf-8", "surrogateescape") if options.patch else read_bytes(options.patch_file)
     )
     patch = parse_patch(text, options.type)
+    # Fetches the objects that the command line names, which may be custom objects.
     found = await find(session, custom=True)
     for obj in found.objects:
         kind = kind_of(obj)

@@ -48,6 +48,7 @@ async def _replace(session: Session) -> int:
             failures += format_error(error)
     changes.finish()
     if failures:
+        # This exception carries error messages that are already formatted, one for each failure.
         raise Reported(failures)
     return 0
 

@@ -35,6 +35,7 @@ _STAGE_DESCRIPTIONS: Final = {
 def describe_progress(task: Task) -> str:
     """Returns a line with the task's current stage, or with the problem that holds it up."""
     state = f"waiting, {task.problem}" if task.problem else _STAGE_DESCRIPTIONS.get(task.stage)
+    # `title` names the task, as in "move to n2".
     return f"{title(task)}: {state}"
 
 
@@ -62,9 +63,9 @@ class ClaimedVolume:
         raise OrchestraError(f'claim "{self.name}" has no volume yet: it gets one with its first pod')
 
     async def update_record(self, change: Callable[[Copies], T]) -> tuple[str, T]:
-        """Lets `update_record` edit the volume's record in place, and retries after a conflict.
+        """Lets `change` edit the volume's record in place and stores the record, retrying after a conflict.
 
-        Returns the PersistentVolume's name, and the result of `update_record`.
+        Returns the PersistentVolume's name, and the result of `change`.
         """
         for _ in range(_UPDATE_ATTEMPTS_MAX):
             volume = await self.fetch()
@@ -81,8 +82,8 @@ class ClaimedVolume:
     async def request_task(self, verb: str, node: str = "", name: str = "") -> tuple[str, Task]:
         """Requests a task, unless the same one is in progress. Returns the volume's name and the task.
 
-        `verb` is the type of the task, `node` the destination or "" for the default, and `name` the
-        snapshot's.
+        `verb` is the type of the task, `node` is the destination or "" for the default, and `name` is the
+        name of the snapshot.
         """
         requested = Task(
             secrets.token_hex(4), verb, node, name, getattr(self.session.options, "force", False)
@@ -125,6 +126,7 @@ class ClaimedVolume:
             raise OrchestraError(
                 f"timed out, and the {title(task)} goes on: see orchestra volume ls"
             ) from None
+        # The record keeps the outcome of only the last task, which may be a later one by now.
         ended = read_copies(found).ended if found else None
         if ended is None or ended.id != task.id:
             raise OrchestraError(f"the {title(task)} has ended: orchestra describe pvc {self.name} says how")

@@ -71,7 +71,7 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
 def _validate_inline_volume(errors: FieldErrors, spec: storage.PersistentVolumeSpec, path: str) -> None:
     from orchestra.objects.validation.storage import validate_access_modes
 
-    validate_access_modes(errors, spec.accessModes, f"{path}.accessModes", "")
+    validate_access_modes(errors, spec.accessModes, f"{path}.accessModes", detail="")
     check_not_empty(
         errors,
         f"{path}.csi",

@@ -92,6 +92,7 @@ class CallerUsage:
                 f'"{name}" makes more than {rate} requests a second: slow down, or raise the '
                 "master's --caller-requests",
                 retry_after_ms=math.ceil(wait_seconds * 1000),
+                # The request had no effect, so the client may retry even a write.
                 not_done=True,
             )
         if self.unshared is not None:

@@ -48,6 +48,7 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
     ]
     events = machine.history.copy()
     base_revision = events[0].kv.mod_revision - 1 if events else machine.revision
+    # `drain` yields the records of the index's copy in batches, and frees each batch.
     keys = chain(chain.from_iterable(machine.keys().drain()), (event.prev_kv for event in events))
     # The base consists of the current keys that no event has changed, and the versions that the first event
     # of each other key has replaced.

@@ -2,8 +2,8 @@
 
 The "driver" (`orchestra.store.replication.raft_loop.driver`) calls it, and does all I/O for it. This module
 checks the term of each message and passes it on; the algorithm is in the other modules. A "node" here is the
-id of a Raft member, and 0 (`NO_NODE`) means none. Section numbers refer to the Raft paper and Ongaro's
-thesis.
+id of a Raft member, and 0 (`NO_NODE`) means none. A "mark" names the last log entry that a snapshot includes.
+Section numbers refer to the Raft paper and Ongaro's thesis.
 """
 
 from collections.abc import Iterator, Sequence
@@ -67,6 +67,7 @@ class RaftCore:
                 f"the log has an entry of term {log.last_term}, the hard state is of {hard_state.term}"
             )
         if settings.lease_reads and hard_state.term:
+            # Before its restart, this member may have confirmed a leader's lease that has not ended yet.
             self._state.no_vote_until_tick = settings.election_ticks
         # The results of `ready` and of `interim_ready`, each until `advance` is called for it.
         self._current_ready: Ready | None = None
@@ -159,6 +160,7 @@ class RaftCore:
         if state.is_leader:
             raise AssertionError(f"{leader:016x} leads term {state.term}, which this member leads")
         state.election_elapsed = 0
+        # `fast_elections_left` counts the elections with short timeouts after a leader's connection broke.
         if state.role is not RaftRole.FOLLOWER or state.leader != leader or state.fast_elections_left:
             state.fast_elections_left = 0
             become_follower(state, state.term, leader)
@@ -274,9 +276,9 @@ class RaftCore:
     def offer_snapshot(self, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) -> None:
         """Provides the snapshot for a follower in `Ready.snapshots_wanted`.
 
-        `mark` names the last entry that the snapshot includes. Later calls of `ready` read `chunks` as fast
-        as the follower accepts them. If the iterator raises an OSError or OrchestraError, the sending is
-        aborted, and the follower appears in `Ready.snapshots_wanted` again later.
+        Later calls of `ready` read `chunks` as fast as the follower accepts them. If the iterator raises an
+        OSError or OrchestraError, the sending is aborted, and the follower appears in
+        `Ready.snapshots_wanted` again later.
         """
         snapshots.offer(self._state, node, mark, chunks)
 

@@ -7,6 +7,10 @@ the node needs. A stream is "synced" once that snapshot is complete.
 Without a master the pods keep running, and the next Register carries the status of every pod. In a large
 cluster any master accepts the agent's connection and relays the session to the leader, so the next stream
 reuses the same connection.
+
+`MasterChooser` decides which master to try next, and how many milliseconds to wait first. `MasterDialer`
+opens the connections. It may find a "replacement" connection for the next stream while the current stream is
+open. The old connection is then "retired": it stays open until the leader has accepted the new session.
 """
 
 import asyncio
@@ -74,6 +78,7 @@ class MasterSession:
         self._on_unauthorized = on_unauthorized
         rng = rng or random.Random()
         self._masters = MasterChooser(masters, rng)
+        # The stored addresses are added in the same way as those that a master announces in its Welcome.
         self._masters.on_welcome(stored_masters)
         self._dialer = MasterDialer(self._masters, dial, wait_until_silent, has_streams, self._warn_unreached)
         self._requests = StreamRequests()
@@ -290,6 +295,8 @@ class MasterSession:
         if refused.leader_address:
             log.info("redirected to the leading master", master=master, leader=refused.leader_address)
             return self._masters.on_redirect(refused.leader_address)
+        # `taken`: another agent is connected under this node's name. `displaced`: that agent is certainly
+        # alive, so this agent has to stop its pods.
         self.registration.on_refusal(taken=refused.taken, displaced=refused.displaced)
         self._warn_once("refused by the master", master, refused.reason)
         return self._masters.on_refusal(int(refused.retry_after_ms))

@@ -72,6 +72,7 @@ class DnsServer:
 
     def _respond(self, own_address: str, tcp: bool, query: bytes, client: str) -> bytes | asyncio.Task[bytes]:
         # The UDP server has already checked the cache. Entries omit the first two bytes, the message id.
+        # The key of a TCP query is wrapped in a tuple, because its reply may be longer than over UDP.
         if tcp:
             cached = self.replies.by_query.get((query[2:],))
             if cached:

@@ -4,8 +4,9 @@
 nor the new state allows. So a table is never rebuilt in place: a new one is filled beside it, and a packet
 has to pass both until the old one is deleted.
 
-The *layout* describes the node's pod network. All methods block, and raise OSError. Only one may run at a
-time.
+The *layout* describes the node's pod network. `sets` is the netlink connection that updates the table's
+nftables sets. A pod is *isolated* if a policy restricts its traffic. A *drop* describes packets that the
+table has dropped. All methods block, and raise OSError. Only one may run at a time.
 """
 
 import os

@@ -4,7 +4,9 @@ It follows the kubelet's rules for the phase, the container statuses and the con
 calls `status_of`.
 
 A run is one start of a container, numbered from 1. A container's `plan` holds the settings from its manifest.
-The stages of a pod (OPENING and CLOSING refer to its sandbox) are described in `states.Stage`.
+`start_blocked` means that its last start failed before anything ran, for lack of an image or configuration.
+The stages of a pod (OPENING and CLOSING refer to its sandbox) are described in `states.Stage`. A pod's
+`failure` is the (reason, message) with which it has failed as a whole, for instance by an eviction.
 """
 
 from collections.abc import Mapping, Sequence
@@ -142,6 +144,8 @@ def _container_status(
         if part.terminated.message:
             limit = _MESSAGES_BYTES_MAX // len(state.containers)
             part.terminated.message = part.terminated.message.encode()[:limit].decode(errors="ignore")
+    # `allocated` has the resources that the node has granted. It is None until the pod's worker is created,
+    # and always for an ephemeral container.
     if container.allocated:
         status.allocatedResources.MergeFrom(from_amounts(container.allocated).requests)
         # A running container shows the resources in force in its cgroup, which lag behind during a resize.
@@ -162,8 +166,7 @@ def _container_status(
             mount_status.readOnly = True
             mount_status.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
-        # Orchestra's extension of ContainerStatus: on a shared network the node may choose a container's
-        # ports.
+        # Orchestra's extension of ContainerStatus, because on a shared network the node may choose the ports.
         entry = status.ports.add(
             containerPort=port.container_port,
             hostPort=port.host_port,
@@ -305,6 +308,7 @@ def _add_conditions(
     if state.failure is not None and is_eviction(*state.failure):
         add_condition("DisruptionTarget", True, "TerminationByKubelet")
         status.conditions[-1].message = state.failure[1]
+    # PENDING and IN_PROGRESS are the types of the conditions of an in-place resize.
     if status.phase not in FINISHED and state.resize_condition is not None:
         resize_type, reason, message = state.resize_condition
         if resize_type == PENDING:

@@ -2,8 +2,8 @@
 
 The modules in `pods/containers` call this when they start a container. Two things are specific to Orchestra:
 
-- `orchestra push` builds an image from a folder of files. Without a base image, the result "stands on the
-  node": it contains only /app, and the container takes all other files from the node.
+- `orchestra push` builds an image from a folder of files. Without a base image, the result is a "pushed
+  folder": it contains only /app, and the container takes all other files from the node.
 - The node can tell a program where to listen, through the environment variables HOST and PORT.
 """
 
@@ -22,8 +22,7 @@ _SIGNAL_MAX: Final = 64
 def image_variables(image: UnpackedImage, node_variables: Mapping[str, str]) -> dict[str, str]:
     """Returns the environment that a container of this image starts from, before the manifest's is added.
 
-    `node_variables` is the environment of containers without an image. It applies if the image stands on the
-    node.
+    `node_variables` is the environment of containers without an image. It also applies to a pushed folder.
     """
     # Malformed entries are skipped: those without a name, without "=", or with a zero byte.
     from_image = dict(

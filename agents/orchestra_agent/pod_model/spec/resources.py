@@ -26,14 +26,19 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
     pod_level = amounts_of(pod.spec.resources.limits)
     cpu = limits.get("cpu") or pod_level.get("cpu", 0)
     memory = limits.get("memory") or pod_level.get("memory", 0)
-    return ResourceLimits(requests.get("cpu", cpu), cpu, memory)
+    return ResourceLimits(cpu_request=requests.get("cpu", cpu), cpu_limit=cpu, memory=memory)
 
 
 def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
     """Returns the limits of the pod's cgroup. `pids` limits its processes and threads; 0 means no limit."""
     limits = pod_limits(pod.spec)
-    requests = pod_amounts(pod.spec)
-    return ResourceLimits(requests.get("cpu", 0), limits.get("cpu", 0), limits.get("memory", 0), pids)
+    requests = pod_amounts(pod.spec, "requests")
+    return ResourceLimits(
+        cpu_request=requests.get("cpu", 0),
+        cpu_limit=limits.get("cpu", 0),
+        memory=limits.get("memory", 0),
+        pids=pids,
+    )
 
 
 def _memory_request(container: core.Container) -> int:
@@ -55,8 +60,7 @@ def oom_score(pod: core.Pod, container: core.Container, node_memory: int) -> int
         # A sidecar is not killed before the containers that it serves.
         requested = max(requested, min(map(_memory_request, pod.spec.containers)))
     if pod_level_request := amounts_of(pod.spec.resources.requests).get("memory", 0):
-        # The part of the pod-level request that exceeds the containers' requests is divided evenly among
-        # them.
+        # The part of the pod-level request beyond the containers' requests is divided evenly among them.
         spec = core.PodSpec(initContainers=pod.spec.initContainers, containers=pod.spec.containers)
         surplus = pod_level_request - pod_amounts(spec).get("memory", 0)
         requested += surplus // (len(spec.initContainers) + len(spec.containers))

@@ -1,7 +1,8 @@
 """Completes the agent's requests with the keys that an agent of an older version does not send.
 
-The rest of the spawner can then read every key by subscript, which mypy checks. `protocol` documents the
-keys. All requests share the default values, so no code may change one of them in place.
+The spawner is the parent process of the node's containers. The rest of its code can then read every key by
+subscript, which mypy checks. `protocol` documents the keys. All requests share the default values, so no code
+may change one of them in place.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ _STATS: protocol.StatsOptions = {"pod": ""}
 _REMEMBER: protocol.RememberOptions = {"settled": ()}
 _DEATH_NOTICE: protocol.DeathNoticeOptions = {"stays_s": 0.0, "tls": ()}
 _LIST: protocol.ListOptions = {"agent": "", "try_users": False}
-# The default keys of each operation that has any.
+# The default keys of each operation that has any. "bequeath" is the released name of the operation that sets
+# the death notice: the call by which the spawner informs the master that the agent has died.
 _BY_OPERATION: dict[str, Mapping[str, object]] = {
     "open": _OPEN, "start": _START, "execute": _EXECUTE, "stats": _STATS, "remember": _REMEMBER,
     "bequeath": _DEATH_NOTICE, "list": _LIST,
@@ -40,6 +42,7 @@ _SECURITY: protocol.SecuritySettings = {
     "image_user": "", "confined": False, "keeps_groups": False, "of_image": False, "apparmor": "",
     "hides_accounts": False, "is_ambient": False, "is_batch": False,
 }  # fmt: skip
+# The keys of a process's configuration that the spawner sets itself, and that are in no request.
 _DECISIONS: SpawnerDecisions = {
     "seccomp_filter": b"", "cgroup_view": ((), False), "cgroup_files": (), "cgroup": "",
     "cgroup_namespace_fd": -1, "no_devices_in_volumes": False, "spawner_proc": "", "own_terminal": False,

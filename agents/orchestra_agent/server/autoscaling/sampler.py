@@ -99,8 +99,7 @@ class ContainerCgroup:
         # The CPU time when the memory usage was last read, and the working set in bytes at that moment.
         self._cpu_ns = 0
         self._memory = 0
-        # The time when memory.stat was last read, and the memory usage and inactive page cache at that
-        # moment.
+        # When memory.stat was last read, and the memory usage and inactive page cache at that moment.
         self._stat_ns: int | None = None
         self._stat_usage = 0
         self._inactive = 0
@@ -151,6 +150,7 @@ class NodeSampler:
     def __init__(
         self, runtime: Runtime, running: Callable[[Sequence[str]], Iterable[RunningContainer]], clock: Clock
     ) -> None:
+        # The time to wait between two samples.
         self.pause_ns = SAMPLE_NS
         self._runtime = runtime
         self._running = running

@@ -54,6 +54,7 @@ class Http2Channel:
         tls: Tls | None = None,
     ) -> None:
         self._server_name = tls.server_name if tls else ""
+        # An optional further check of the server's certificate.
         self._check = tls.check if tls else None
         # The most recent connection, which may have been closed since.
         self._connection: ClientConnection | None = None
@@ -216,6 +217,7 @@ class Http2Channel:
         """Changes the keep-alive, also for an open connection."""
         self._keepalive = keepalive
         if self._connection is not None:
+            # `origin` holds the connection's details, including its keep-alive settings.
             self._connection.origin.keepalive = keepalive
 
     @property

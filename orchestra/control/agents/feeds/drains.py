@@ -124,7 +124,7 @@ class Drains:
         return self._release([*gone, *updated])
 
     def _forget_unlisted(self) -> None:
-        """Drops the oldest entries. They leak for pods that were deleted before their slices changed."""
+        """Drops the oldest entries, which would leak for pods that are deleted before their slices change."""
         while len(self._unlisted_at) > UNLISTED_MAX:
             uid = next(iter(self._unlisted_at))
             if self._applied and self._unlisted_at[uid] > self._applied_by_all:
@@ -183,8 +183,7 @@ class Drains:
             until_deadline: always wait until the deadline. This is for a pod that was terminating before this
                 master led, because agents that have not connected yet may route to it.
             awaits_slice: also wait for an EndpointSlice that lists the pod as terminating, because a slice
-            may
-                still come to list it as ready.
+                that lists it as ready may still arrive.
             delay_ns: how much longer than WAIT_NS_MAX the drain may take in a cluster of this size.
         """
         if uid in self._drains:

@@ -2,9 +2,8 @@
 
 A *dependent* is an object with owner references. The collector watches the metadata of every kind except
 Events: built-in kinds, custom kinds, and *remote* kinds, which aggregated API servers store. It reconciles
-two sorts of
-objects: dependents whose owner may be gone, and owners whose deletion waits for their dependents (foreground
-or orphan deletion). `plans/garbage_collector.py` decides what to do with each.
+two sorts of objects: dependents whose owner may be gone, and owners whose deletion waits for their dependents
+(foreground or orphan deletion). `plans/garbage_collector.py` decides what to do with each.
 
 Unlike Kubernetes, it builds no separate graph. It finds dependents through the informers' index by owner uid.
 """
@@ -159,6 +158,7 @@ class GarbageCollector:
             return self._apis.kind_named(*_group_and_kind(reference))
         kinds = self._objects.kinds
         if (resource := kinds.named(reference.apiVersion, reference.kind)) is not None:
+            # The kind under which objects of this version are stored.
             return resource.stored
         # The reference may name a version of a custom kind that is no longer served.
         kind = kinds.in_group(*_group_and_kind(reference))
@@ -285,8 +285,8 @@ class GarbageCollector:
             return DONE
         if awaits_dependents(obj.metadata):
             await self._reconcile_owner(obj)
-            # Each removed dependent queues the owner, whose plan reads all dependents. A cooldown limits
-            # that.
+            # Each removed dependent queues the owner, whose plan reads all dependents. A cooldown limits the
+            # rate of these reconciles.
             return ReconcileResult(cooldown_ns=cooldown_ns_for(self._count_dependents(obj.metadata.uid)))
         owners = {
             reference.uid: await self._confirmed_state(obj, reference)
@@ -302,13 +302,14 @@ class GarbageCollector:
 
     async def _reconcile_owner(self, obj: ApiObject) -> None:
         plan = self._plan_owner(obj)
+        # `plan.finish` is the finalizer to remove from the owner, or "". `plan.orphan` has the dependents
+        # that lose their reference to it, and `plan.queue` has the dependents to reconcile.
         if plan.finish:
             # Before the finalizer is removed, all caches must catch up, including the list of custom kinds.
             # Otherwise a dependent that they do not show yet would later be deleted instead of orphaned.
             await self._objects.defined.catch_up()
             if isinstance(obj, RemoteObject):
-                # A remote object's resourceVersion is not one of our store. Any list returns our current
-                # revision.
+                # A remote object's resourceVersion is not from our store. Any list returns our revision.
                 revision = (await self._objects.list(API_SERVICE, limit=1)).revision
             else:
                 revision = int(obj.metadata.resourceVersion)

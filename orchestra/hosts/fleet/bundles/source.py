@@ -54,7 +54,7 @@ class ReleaseSource:
 async def read_source(source: str, workspace: BuildWorkspace) -> ReleaseSource:
     """Reads Orchestra's files from a wheel or a checkout, or from the running program if `source` is empty.
 
-    `workspace` provides a scratch folder for building a checkout.
+    `workspace` provides a scratch folder for building a checkout, and prints progress lines with `say`.
 
     Raises: OrchestraError, OSError.
     """

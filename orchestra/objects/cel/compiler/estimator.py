@@ -176,6 +176,7 @@ class _Estimator:
         return self._estimate_call(node, parts, cost)
 
     def _estimate_fold(self, node: ExprNode) -> _Estimate:
+        # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
         source, start, condition, step, result = node.args
         range_estimate = self.estimate(source)
         start_estimate = self.estimate(start)

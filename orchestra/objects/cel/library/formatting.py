@@ -2,6 +2,9 @@
 
 As in Go, a "clause" is a placeholder such as `%.2f`, and its "verb" is the final letter. A value's "kind" is
 the name of its CEL type. `compiler/literals.py` also uses the parser here, to check constant templates.
+
+`run` is the state of one evaluation. Its `charge_*` methods deduct from the work that the evaluation may
+still do, and raise an exception when that budget is used up.
 """
 
 import math

@@ -28,7 +28,8 @@ from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Cla
 _SECONDS_MAX: Final = 365 * 86400
 # As in Kubernetes, a certificate is valid from this long before it was issued, for clocks that are behind.
 _BACKDATE_SECONDS: Final = 300
-# A certificate of at least this lifetime also ends that much earlier, so that it has the requested lifetime.
+# A certificate of at least this lifetime also ends _BACKDATE_SECONDS earlier, so that its whole validity has
+# the requested length.
 _LONG_SECONDS: Final = 8 * 3600
 
 
@@ -141,6 +142,7 @@ class MasterAuthority:
         if why := client_refusal(parsed, request.spec.usages):
             raise BadRequest(why)
         cache = self._cache
+        # The subject's only common name is the user's name.
         (name,) = parsed.names
         await cache.wait_ready()
         seconds = min(request.spec.expirationSeconds or _SECONDS_MAX, _SECONDS_MAX)
@@ -149,6 +151,7 @@ class MasterAuthority:
         begins = max(cache.now_seconds() - _BACKDATE_SECONDS, 0)
         wanted = Credential(type=Credential.USER, name=name, groups=parsed.groups)
         ends = await CredentialManager(cache).add_user_key(wanted, lookup_key(parsed.key), seconds)
+        # The CA's private key, and the cross-certificates for clients that trust only an earlier CA.
         signer, chain = cache.keys.signer()
         # The clock may have reached the next second since `begins`.
         validity = begins, min(ends, begins + _BACKDATE_SECONDS + seconds)

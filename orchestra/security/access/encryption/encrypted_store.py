@@ -5,7 +5,8 @@ resources that `orchestra cluster encrypt` has added. The master's `ObjectStore`
 
 An encrypted value consists of `_MARKER`, the number of the encryption key in two bytes, and the ciphertext.
 So a master can decrypt a value even before it learns that the resource is encrypted. The encryption keys are
-in the keyring (the cluster's secret keys), and new values use the newest one.
+in the keyring (the cluster's secret keys), and new values use the newest one. `Trust` is the cluster's record
+of its security settings. `seal` and `unseal` encrypt and decrypt, with the store key as associated data.
 """
 
 import asyncio
@@ -224,8 +225,8 @@ class _DecryptingWatch:
 
     @property
     def read_revision(self) -> int:
-        # While a batch is being decrypted, the inner watch's revision covers events that are not delivered
-        # yet.
+        # While a batch is being decrypted, the inner watch's revision covers undelivered events. The result
+        # is then 0, which claims no delivery.
         return 0 if self._is_decrypting else self._watch.read_revision
 
     def __aiter__(self) -> Self:

@@ -19,7 +19,7 @@ from orchestra.security.auth.model import ORCHESTRA_GROUP, READ_VERBS, Attribute
 
 log = get_logger("audit")
 
-# The audit levels. This one records nothing.
+# The audit levels, each with the calls that it records. NONE records nothing.
 NONE: Final = "none"
 # Denied calls, writes, commands in pods, and reads of Secrets and snapshots.
 CHANGES: Final = "changes"
@@ -78,6 +78,7 @@ class AuditLog:
             return self.level != NONE
         if attributes.verb in READ_VERBS:
             return attributes.resource in _SENSITIVE_RESOURCES
+        # The verb "connect" stands for an agent that opens its session with the master.
         return attributes.verb != "connect" and not (
             attributes.group == ORCHESTRA_GROUP and attributes.resource in _ETCD_RESOURCES
         )

@@ -43,6 +43,7 @@ def built_in_plugins(
 ) -> tuple[Plugin[Any], ...]:
     """Returns the plugins that every store runs. A master's own plugins run after them, and quotas last.
 
+    lookups: the cache from which plugins read other objects.
     suffix: returns the random suffix of a generated name.
     """
     return (
@@ -57,8 +58,11 @@ def built_in_plugins(
         DefaultStorageClass(lookups),
         ClaimResize(lookups),
         DefaultIngressClass(lookups),
+        # Warns if an Ingress names a class that does not exist.
         MissingIngressClass(lookups),
+        # Compiles the CEL expressions of a policy or webhook in a thread, ahead of their validation.
         CompiledExpressions(),
+        # Refuses ServiceCIDRs with conflicting address ranges.
         ServiceRanges(lookups),
         ServiceAllocation(ports, addresses),
     )

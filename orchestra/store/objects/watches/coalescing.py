@@ -26,7 +26,7 @@ class Coalescer:
 
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
-        self._pace = TokenBucketLimiter(CHANGES_PER_SECOND, 2, NS_PER_SECOND)
+        self._pace = TokenBucketLimiter(CHANGES_PER_SECOND, burst_seconds=2, debt_limit_ns=NS_PER_SECOND)
         # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None
 

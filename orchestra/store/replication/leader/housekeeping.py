@@ -67,7 +67,8 @@ class LeadershipConfirmation:
 class Housekeeping:
     """Expires leases and compacts revisions, from the first applied entry of this leader's term to its end.
 
-    Its proposals are never forwarded to a later leader, which may have renewed a lease that had expired here.
+    Its proposals are never forwarded to a later leader (`once=True`), because that leader may have renewed a
+    lease that had expired here.
     """
 
     def __init__(

@@ -73,11 +73,10 @@ def mark_spawner(node_tag: int) -> None:
 
 
 def tag_as_relay(is_relay: bool) -> None:
-    """Marks this process as an agent by a soft limit of 0, or with False removes that from an agent's child.
+    """Marks this process as an agent, by a soft limit of 0. An agent's child passes False to remove the mark.
 
     An agent relays connections for others: port-forward, node ports, probes. A master on the same machine
-    must not mistake those for connections of the user who owns it, so it trusts no process with a lowered
-    limit.
+    must not mistake those for connections of its own user, so it trusts no process with a lowered limit.
     """
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     resource.setrlimit(RLIMIT_LOCKS, (0 if is_relay else hard, hard))
@@ -168,7 +167,7 @@ def kill(pid: int, tag: int, number: int = signal.SIGKILL) -> None:
 
 
 def usage(pid: int) -> tuple[int, int, int]:
-    """Returns (CPU milliseconds, resident bytes, 1 as its count) of one process; zeros if it has ended."""
+    """Returns (CPU milliseconds, resident bytes, process count) of one process, or zeros if it has ended."""
     try:
         with open(f"/proc/{pid}/stat", "rb") as stat:
             fields = stat.read().rpartition(b")")[2].split()
@@ -176,7 +175,8 @@ def usage(pid: int) -> tuple[int, int, int]:
         return 0, 0, 0
     # utime, stime, cutime and cstime. The last two cover reaped children, which no poll may ever have seen.
     ticks = sum(map(int, fields[11:15]))
-    return ticks * 1000 // os.sysconf("SC_CLK_TCK"), int(fields[21]) * os.sysconf("SC_PAGE_SIZE"), 1
+    resident_pages = int(fields[21])
+    return ticks * 1000 // os.sysconf("SC_CLK_TCK"), resident_pages * os.sysconf("SC_PAGE_SIZE"), 1
 
 
 def session_of(pid: int) -> int:

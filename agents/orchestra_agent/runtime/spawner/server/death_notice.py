@@ -24,13 +24,13 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import ClassVar, Self
 
-# The wait before the call. When a machine goes down, the spawner dies up to some milliseconds after the
-# agent.
+# The wait before the call. When a machine goes down, the spawner may outlive the agent by some milliseconds.
 _DELAY_S = 0.02
 # The timeouts for connecting, and for the answer to a call that is not held open.
 _CONNECT_S = 1.0
 _ANSWER_S = 5.0
-# A broken call is retried after this pause, which doubles. The master waits a little longer than that.
+# A broken call is retried after this pause, which doubles up to the maximum. The master allows time for
+# retries.
 _RETRY_S = 0.03
 _RETRY_MAX_S = 1.0
 # The size of an HTTP/2 frame's header, two flags, and frame types. Source: RFC 9113 §4.1 and §6.
@@ -48,7 +48,8 @@ _GO_AWAY = 7
 class DeathNotice(Serializable):
     """The call that the spawner makes to a master when the agent has died, and the process that makes it."""
 
-    # The names in the state that is handed over at an upgrade of the spawner (see `state`).
+    # The stored names of this class and its attributes, in the state that an upgrade of the spawner hands
+    # over (see `state`).
     STATE_NAME = "Will"
     STATE_FIELDS: ClassVar = {"call": "words", "hold_s": "stays_s", "sender": "speaker"}
 
@@ -59,8 +60,7 @@ class DeathNotice(Serializable):
         self.call = call
         # How long the call is held open; 0 means until it is answered.
         self.hold_s = hold_s
-        # The server's name, and the files of the CA bundle, the certificate and the key. Empty for plain
-        # text.
+        # The server's name, and the files of the CA bundle, the certificate and the key. Empty without TLS.
         self.tls: list[str] = []
         # When to send the call, by the monotonic clock; 0 while the agent lives.
         self.due = 0.0

@@ -6,6 +6,7 @@ nothing. The spawner's state is passed as text (see `state`) in a memfd.
 
 from __future__ import annotations
 
+import errno
 import os
 import select
 import signal
@@ -79,7 +80,9 @@ def _rehearse(program: list[str], inherited: list[int]) -> None:
     finally:
         os.close(pidfd)
     if status:
-        raise OSError(8, f"the newer spawner cannot take over (it ended with {status}): see spawner.log")
+        raise OSError(
+            errno.ENOEXEC, f"the newer spawner cannot take over (it ended with {status}): see spawner.log"
+        )
 
 
 def read_state(fd: int) -> str:

@@ -2,6 +2,11 @@
 
 The spawner is the parent of all containers, and its event loop in `daemon` calls this module. A process is a
 container's main process, or a "command" that is executed in a container (a probe, a hook or `kubectl exec`).
+
+A command's `parent_container` is the id of its container, and is empty for a main process. A process's
+`group` is the name of its container's cgroup, and its `tag` identifies the container's processes without
+cgroups. In a container's PID namespace, PID 1 is either the main process or a "pause process". A `Capture`
+copies one of a container's output streams to its log.
 """
 
 from __future__ import annotations
@@ -49,7 +54,8 @@ class ProcessSupervisor(StatePart):
     written.
     """
 
-    # How this object is handed over at an upgrade of the spawner (see `state`).
+    # For the handover at an upgrade of the spawner (see `state`): the attributes that are left out, and the
+    # stored names of renamed attributes.
     TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller")
     STATE_FIELDS: ClassVar = {
         "processes": "_processes", "is_stopping": "_stopping", "_dropped_stop_signals": "_unstopped",
@@ -152,6 +158,7 @@ class ProcessSupervisor(StatePart):
             self._agent.send_reply(process.request_id, error)
             close_all(client_fds)
         elif process.interactive:
+            # "given" has the file descriptors that are passed to the agent.
             running: protocol.ExecuteStreamingReply = {"ok": True, "command": process.id, "given": client_fds}
             self._agent.send_reply(process.request_id, running)
         elif not process.parent_container:
@@ -336,6 +343,7 @@ class ProcessSupervisor(StatePart):
         if process.log is not None:
             process.log.close()
         process.ended = True
+        # `finish` removes the cgroup, and returns whether it had an OOM kill.
         process.oom_killed |= self._forker.cgroups.finish(process.group)
         self.limit_memory(process.group, 0)
         if process.failure is None:

@@ -1,9 +1,9 @@
 """One decision of a HorizontalPodAutoscaler: how many replicas its target should have, and its new status.
 
 The autoscaling controller calls the pure function `plan`. Each metric makes a *proposal* for the number of
-replicas (`replica_calculator`), and the highest proposal is then limited by spec.behavior (`behavior`). A
-metric is
-*awaited* while it has no measurements yet, which is normal for a short time and is not reported as a failure.
+replicas (`replica_calculator`), and the highest proposal is then limited by spec.behavior (`behavior`).
+A metric is *awaited* while it has no measurements yet, which is normal for a short time and is not reported
+as a failure. A pod is *serving* while it is running and ready.
 """
 
 from dataclasses import replace
@@ -75,6 +75,7 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
             message = "the target is asleep: a connection to its Service wakes it, and scaling then resumes"
         _report_inactive(report, (_DISABLED, message), [])
         return AutoscalerPlan(0, report, AutoscalerHistory())
+    # Removes the condition with this reason, which an earlier decision may have set.
     report.drop(_DISABLED)
     serving = (pod.metadata.uid for pod in observed.pods if pod.status.phase == "Running" and is_ready(pod))
     history = history.with_serving(serving, observed.now_ns)
@@ -89,7 +90,8 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
     if (fault := _selector_fault(observed)) is not None:
         why, warning = fault
         _report_inactive(report, why, [])
-        report.warnings += (warning, ("FailedComputeMetricsReplicas", warning[1]))
+        _, warning_message = warning
+        report.warnings += (warning, ("FailedComputeMetricsReplicas", warning_message))
         return AutoscalerPlan(current, report, history)
     return _plan_from_metrics(observed, history, report)
 
@@ -150,8 +152,7 @@ def _plan_from_metrics(
     statuses = _metric_statuses(observed.autoscaler, proposals, awaited)
 
     highest = max(proposals, key=lambda index: proposals[index].replicas, default=None)
-    # Do not scale down while a metric cannot be read: that metric may be the one that needs the current
-    # replicas.
+    # Do not scale down while a metric cannot be read, because that metric may need the current replicas.
     if highest is None or (errors and max(1, proposals[highest].replicas) < current):
         if failures:
             _report_failures(report, spec, failures, statuses)
@@ -167,9 +168,14 @@ def _plan_from_metrics(
         now_ns,
         current=current,
         wanted=wanted,
+        # A "brief" measurement covers less than 10 s, and may show only a spike or a pause. `sustained`
+        # counts the pods with such measurements as idle, and `steady` ignores the metrics that have any.
         sustained=max(each.sustained for each in proposals.values()),
         steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
+        # The fewest replicas that are safe, given that some measurements are missing or outdated.
         floor=max(each.floor for each in proposals.values()),
+        # Whether the measurements may understate the load. "Latecomers" are pods that began to serve too
+        # recently to be counted.
         may_be_low=any(each.is_brief or each.has_latecomers for each in proposals.values()),
     )
     report.set(ABLE_TO_SCALE, result.able_to_scale, holds=True)

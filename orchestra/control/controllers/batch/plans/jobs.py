@@ -170,7 +170,8 @@ def _surplus(job: batch.Job, tally: JobTally, active: Sequence[core.Pod], wanted
     """
     indexed = jobs.is_indexed(job.spec)
     if len(active) > wanted or (indexed and len({index_of(job, pod) for pod in active}) < len(active)):
-        active = sorted(active, key=lambda pod: deletion_rank(pod, 0), reverse=True)
+        # The pods that are most worth keeping come first.
+        active = sorted(active, key=lambda pod: deletion_rank(pod, neighbours=0), reverse=True)
     if not indexed:
         return list(active[wanted:])
     finished_indexes = tally.completed_indexes | tally.failed_indexes
@@ -195,12 +196,12 @@ def _fill_indexes(
 ) -> None:
     """Adds pods for the unfinished indexes that have no pod, up to `free_slots`.
 
-    An index that waits for its retry takes a slot too, so that only a few failed pods have to be kept at a
-    time.
+    An index that waits for its retry takes a slot too, so that only a few failed pods are kept at a time.
     """
     for index in (tally.completed_indexes | tally.failed_indexes).missing(job.spec.completions):
         if index in occupied_indexes:
             continue
+        # The index's last failed pod. Its `failures` are the index's numbers of counted and ignored failures.
         last = tally.awaiting_retry.get(index)
         retry_time = now if last is None else retry_at(last.pod, sum(last.failures), now)
         if retry_time > now:

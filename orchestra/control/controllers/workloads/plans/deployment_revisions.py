@@ -30,6 +30,7 @@ _OWN_ANNOTATIONS = frozenset(
         REVISION_HISTORY,
         DESIRED_REPLICAS,
         MAX_REPLICAS,
+        # Scale to zero keeps the number of replicas to restore in this annotation.
         ASLEEP,
         "deprecated.deployment.rollback.to",
     )

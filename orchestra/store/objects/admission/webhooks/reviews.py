@@ -150,6 +150,7 @@ def _refusal(name: str, given: Json) -> ApiError:
     # Inside Orchestra, every denial is Forbidden, so that no controller mistakes a webhook's 404 or 409 for a
     # missing object or a conflict. The exception is 429, after which a drain retries.
     error = (TooManyRequests if code == 429 else Forbidden)(message)
+    # The Status with the webhook's own code and reason, for the REST API.
     error.given_status = status
     return error
 
