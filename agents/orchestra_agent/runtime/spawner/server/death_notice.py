@@ -29,8 +29,7 @@ _DELAY_S = 0.02
 # The timeouts for connecting, and for the answer to a call that is not held open.
 _CONNECT_S = 1.0
 _ANSWER_S = 5.0
-# A broken call is retried after this pause, which doubles up to the maximum. The master allows time for
-# retries.
+# A broken call is retried after this pause, which doubles. The master waits a little longer than that.
 _RETRY_S = 0.03
 _RETRY_MAX_S = 1.0
 # The size of an HTTP/2 frame's header, two flags, and frame types. Source: RFC 9113 §4.1 and §6.
