@@ -47,7 +47,7 @@ class ReplicatedPieces:
 
     async def _peers(self) -> "PeerTransfer":
         # Imported on first use, because it needs aiohttp.
-        peers_class: type[PeerTransfer] = (await import_in_thread(f"{__package__}.peers")).Peers
+        peers_class: type[PeerTransfer] = (await import_in_thread(f"{__package__}.peers")).PeerTransfer
         return peers_class(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
 
     async def replicate(self, record: ImageRecord) -> None:

@@ -72,7 +72,7 @@ class RegistryService:
         if self._server is None:
             module = await import_in_thread(f"{__package__}.server")
             # A concurrent request may have created the server during the import.
-            self._server = self._server or module.Server(self)
+            self._server = self._server or module.RegistryServer(self)
         return await self._server.answer(request)
 
     async def close(self) -> None:
