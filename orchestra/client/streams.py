@@ -1,7 +1,8 @@
 """The results of `Client.watch` and `Client.logs`: streams that reconnect and resume after a failure.
 
 A master is an API server. It relays a container's log from the agent (Orchestra's kubelet) of the pod's node.
-A revision is a resourceVersion as a number.
+A revision is a resourceVersion as a number. An `api.Object`, or envelope, is a protobuf oneof that holds an
+object of any kind.
 """
 
 import asyncio
@@ -150,6 +151,7 @@ class Watch(Stream, Generic[ObjectT_co]):
         self._call = None
         if not isinstance(failed, Unavailable | DeadlineExceeded):
             self._closed = True
+            # A master that is too old for custom resources rejects them with an obscure message.
             raise explain_old_master_error(failed)
         await self._reconnect(failed)
 
@@ -267,7 +269,8 @@ class LogStream(Stream):
         if self._broke_at is None:
             self._broke_at = now
         is_too_late = now - self._broke_at > RESUME_SECONDS
-        # In a moment the master may reach the agent again, or a new leader may have been elected.
+        # `not_done` means that the request has not taken effect. A followed log is also resumed, because in a
+        # moment the master may reach the agent again, or a new leader may have been elected.
         may_retry = (
             unsent or failed.not_done or (resumes and not is_too_late and isinstance(failed, Unavailable))
         )

@@ -29,6 +29,7 @@ _PREDEFINED_SCHEDULES = {
 _UNIT_NS = {
     "ns": 1,
     "us": 10**3,
+    # Go accepts both the micro sign (U+00B5) and the Greek letter mu (U+03BC).
     "µs": 10**3,
     "μs": 10**3,
     "ms": 10**6,
@@ -161,6 +162,7 @@ def _parse_interval(text: str) -> int:
     from fractions import Fraction
 
     found = _EVERY.fullmatch(text)
+    # The pattern's first group is the sign, and the second is the duration without it.
     ns = (
         sum(Fraction(number) * _UNIT_NS[unit] for number, unit in _DURATION_PART.findall(found[2]))
         if found

@@ -53,6 +53,7 @@ def _schema_cutter() -> Callable[[bytes], bytes]:
         paths += [(*parents, field.name) for field in descriptor.fields if field.name != name]
         descriptor = descriptor.fields_by_name[name].message_type
         parents += (name,)
+    # An excerpter copies only the fields at these paths from an encoded message.
     return excerpter(message, frozenset(paths))
 
 

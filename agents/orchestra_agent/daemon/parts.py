@@ -1,6 +1,8 @@
 """Creates the components of a node's agent, and connects them to each other. `agent.py` runs them.
 
-This module has no logic of its own. Each component is explained in the module that it is imported from.
+This module has no logic of its own. Each component is explained in the module that it is imported from. A
+"loader" imports and starts its feature only when that is first needed. `reporter.record` sends an Event about
+its first argument, or about the node if that is None.
 """
 
 import os
@@ -128,6 +130,7 @@ class AgentParts:
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
+        # The agent does not answer load balancers' health checks on a port that a pod has as a host port.
         self.ports.on_host_ports_changed = self.network.health_ports.yield_to
         self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, lease_ns)
@@ -158,6 +161,8 @@ class AgentParts:
         )
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
+        # If the spawner (the parent process of all containers) has its own mount namespace, containers get
+        # their volumes by bind mounts.
         folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
         self.provisioner = VolumeProvisioner(
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
@@ -177,6 +182,7 @@ class AgentParts:
             self.scale_to_zero,
         )
         self.context.prepare_proxy = self.ingress.prepare
+        # `updates.stored` looks up a pod that was loaded from the node's disk and is not started yet.
         self.static_pods = StaticPodManager(
             settings.manifest_dir or settings.data_dir / "manifests",
             settings.name,

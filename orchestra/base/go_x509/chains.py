@@ -101,6 +101,7 @@ class _ChainSearch:
         _check_certificate(issuer, self._now)
         if issuer.extensions.name_constraints is not None:
             permitted, excluded = issuer.extensions.name_constraints
+            # `extensions.names` has the subject alternative names. The tag is a name's type, such as DNS.
             for tag, name in (entry for each in below for entry in each.extensions.names):
                 for subtrees in (permitted, excluded):
                     constraints = subtrees.texts.get(tag, ()) if isinstance(name, str) else subtrees.networks
@@ -111,6 +112,7 @@ class _ChainSearch:
         # A trusted certificate of version 1 or 2 has no extensions, so it cannot be marked as a CA.
         if not is_trusted and not issuer.extensions.is_ca:
             raise Untrusted("x509: certificate is not authorized to sign other certificates")
+        # A negative path_length means no limit. `below` has the leaf besides the intermediates.
         if 0 <= issuer.extensions.path_length < len(below) - 1:
             raise Untrusted("x509: too many intermediates for path length constraint")
 
@@ -120,6 +122,7 @@ def _possible_issuers(child: Certificate, pool: Sequence[Certificate]) -> list[C
     wanted = child.extensions.authority_key_id
 
     def rank(each: Certificate) -> tuple[bool, bool]:
+        """As in Go: an equal key ID first, then a missing one on either side, and a different one last."""
         key_id = each.extensions.subject_key_id
         return key_id != wanted, bool(key_id and wanted)
 
@@ -182,6 +185,7 @@ def _check_host(leaf: Certificate, host: str) -> None:
         without_names = f"certificate is not valid for any names, but wanted to match {host}"
     if leaf.extensions.encoded_names is None and names.matches_host(leaf.common_name, host):
         raise Untrusted("x509: certificate relies on legacy Common Name field, use SANs instead")
+    # 253 characters is the maximum length of a DNS name.
     listed_names = ", ".join(name[:253] for name in valid[:_NAMES_IN_ERROR_MAX])
     if not listed_names:
         raise Untrusted(f"x509: {without_names}")

@@ -35,6 +35,7 @@ from orchestra.master.settings import (
 from orchestra.objects.names import dns_subdomain
 from orchestra.store.kv.etcd_access import EtcdAccess
 
+# The flags that only apply to the embedded store.
 _EMBEDDED_ONLY = (
     "peer-listen",
     "initial-cluster",

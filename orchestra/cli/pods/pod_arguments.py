@@ -82,6 +82,7 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
     """Returns the error for a workload or a Service without pods, with a hint if it is scaled to zero."""
     kind = kind_of(obj)
     message = f"no pods found for {argument}"
+    # The replicas that a sleeping workload has after it wakes, or 0 if it does not sleep.
     replicas = waking_replicas(obj) if kind.scalable else 0
     if replicas:
         how = f"or now with `orchestra scale {argument} --replicas={replicas}`"
@@ -90,6 +91,7 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
         from orchestra.client.proxy_target import service_slices
 
         with suppress(Forbidden):
+            # The nodes hold the connections to a Service while its workload sleeps.
             if are_connections_held(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
                 return OrchestraError(f"{message}: they sleep, and wake at a connection")
     return OrchestraError(message)

@@ -1,4 +1,8 @@
-"""Loads the manifests of -f and applies them, client-side or server-side, for `apply` and `diff`."""
+"""Loads the manifests of -f and applies them, client-side or server-side, for `apply` and `diff`.
+
+A `Session` is one run of the command line: its flags (`options`), its settings and its API client. `Reported`
+is an error that carries formatted lines for the user.
+"""
 
 from functools import partial
 from typing import Any, Final
@@ -49,6 +53,7 @@ class Applier:
         if not filenames(session):
             raise UsageError("must specify -f: a file, a folder, or - for standard input")
         validate = getattr(options, "validate", "strict")
+        # A manifest for server-side apply may be partial: it has only the fields that its manager owns.
         return cls(
             session,
             await load_with_custom_kinds(
@@ -71,7 +76,7 @@ class Applier:
     async def apply(self, obj: ApiObject, *, dry_run: bool) -> tuple[ApiObject, str]:
         """Applies one of the objects. Returns the resulting object, and an outcome such as "created".
 
-        Raises: ApiError, and Reported (formatted lines for the user) for validation errors in the manifest.
+        Raises: ApiError, and Reported for validation errors in the manifest.
         """
         if dry_run and await is_kind_pending(self._session, obj):
             # The server cannot dry-run an object whose CustomResourceDefinition is not applied yet.

@@ -123,11 +123,13 @@ class ClusterChecks:
             )
         # The finding is fatal only if the user has named a cluster. Otherwise they may not need access to the
         # cluster that happens to run on this machine.
-        self.findings.append(Finding(str(error), remedy, self._session.settings.is_server_configured))
+        is_fatal = self._session.settings.is_server_configured
+        self.findings.append(Finding(str(error), remedy, is_fatal=is_fatal))
 
     async def _check_cluster_state(self, versions: dict[str, str]) -> None:
         """Runs the checks that need a leader. `versions` maps each master's name to its Orchestra version."""
         client = self._session.client
+        # With `try_masters`, the nodes first dial every master, so that the detours are up to date.
         if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
             self.findings += cluster.actor_findings(status)
             self.findings += masters.detour_findings(status.detours, self._members)
@@ -156,6 +158,7 @@ class ClusterChecks:
         client = self._session.client
         if (await client.list(NETWORK_POLICY, "", limit=1)).items:
             self.findings += edge.policy_findings(nodes)
+        # The names of the IngressClasses that Orchestra's own ingress controller serves.
         classes = served_names([*(await client.list(INGRESS_CLASS)).items])
         ingresses = [each for each in (await client.list(INGRESS, "")).items if class_of(each) in classes]
         self.has_routes = bool(ingresses)

@@ -66,6 +66,7 @@ async def nearest_node_message(session: Session, pod: core.Pod) -> str:
         log.debug("cannot list the events of a pod", error=error)
         return ""
     latest = max(events, key=lambda event: time_ns(event.lastTimestamp), default=core.Event())
+    # The message ends with " See: " and a suggested command, which is cut off.
     return latest.message.partition(" See: ")[0]
 
 
@@ -83,8 +84,9 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         from orchestra.control.why.query import explain_scheduling
 
         try:
+            # No object comes from a file. With `may_write`, the simulation would send dry-run creates.
             (result,) = await explain_scheduling(
-                ClusterReader(session, limit=_LISTED_MAX), [obj], {}, may_write=False
+                ClusterReader(session, limit=_LISTED_MAX), [obj], files={}, may_write=False
             )
         except TooManyObjects:
             result = None
@@ -99,7 +101,7 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
 
 
 async def print_scheduling_hints(session: Session, obj: ApiObject, explained: set[str]) -> None:
-    """Prints the short form whenever pods of a workload keep waiting for a new reason, until cancelled.
+    """Prints a hint whenever pods of a workload keep waiting for a new reason, until cancelled.
 
     It adds the scheduler's messages that it has explained to `explained`.
     """

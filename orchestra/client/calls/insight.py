@@ -1,6 +1,7 @@
 """The client's calls to Insight, the diagnostic gRPC service behind the dashboard and `orchestra why`.
 
 These are functions, and not a base class of `Client`, so that `Client` can import this module at first use.
+An `Endpoint` is the channel to one API server, and a `pb.Ref` names an object.
 """
 
 from typing import TYPE_CHECKING, cast
@@ -38,12 +39,17 @@ async def explain_url(connection: Connection, url: str, timeout: float | None) -
 
 
 async def summary(connection: Connection, namespace: str, problems: int, timeout: float | None) -> pb.Summary:
-    """Implements Client.summary, with the first message of the streaming method Overview."""
+    """Implements Client.summary, which returns the dashboard's counts and problems.
+
+    `problems` limits their number, and 0 selects the server's default. The streaming method Overview sends
+    only one message here, because the request does not set `watch`.
+    """
     request = pb.OverviewRequest(namespace=namespace, problems=problems)
     attempts = connection.attempts(timeout or _OVERVIEW_SECONDS)
     while True:
         endpoint = await connection.endpoint(attempts)
         call = _insight(endpoint).Overview(request, timeout=attempts.seconds_left())
+        # The endpoint counts its calls, so that it is not closed during one.
         endpoint.call_began()
         try:
             updates = [update async for update in call]

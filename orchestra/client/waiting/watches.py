@@ -80,7 +80,7 @@ async def watch_objects_until(
 
     It restarts the watch after the loss of an API server, and raises TimeoutError after `seconds`.
     """
-    backoff = Backoff(20, 500)
+    backoff = Backoff(initial_ms=20, limit_ms=500)
     async with asyncio.timeout(seconds):
         while True:
             objects: dict[str, ObjectT] = {}

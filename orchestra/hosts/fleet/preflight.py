@@ -2,7 +2,9 @@
 
 This module collects each host's facts, and tests the ports between the hosts with real packets. Most of the
 evaluation is in `orchestra.hosts.doctor`, which `orchestra doctor` uses too. The results are "findings": a
-problem with its remedy. A host's "roles" are "master" (control plane) and "agent" (node).
+problem with its remedy. A host's "roles" are "master" (control plane) and "agent" (node). The "inventory" is
+the user's file that lists the hosts. A `MachinePurpose` has a host's roles and their flags, and so determines
+the ports and folders that the host needs.
 """
 
 import asyncio
@@ -201,6 +203,7 @@ class _PortTest:
         if not (has_python or candidate.installed):
             self._untested[index] = "the test needs Python on the host"
             return None
+        # A host without a Python of its own uses that of the installed release of Orchestra.
         python = candidate.facts.python if has_python else f"{CURRENT}/bin/python"
         command = (python, "-IS", "-", step, f"{self._token}-{index}", json.dumps(step_input))
         try:

@@ -2,7 +2,9 @@
 
 The backup is copied over SSH to the host of the first master, whose data directory is restored from it. The
 other hosts then join as usual, and at the end the persistent volumes are restored. `launch.py` calls these
-steps.
+steps. A `FleetOperation` is one run of an `orchestra fleet` command: `remotes` has all of its hosts, and
+`working` those that have not failed. A host's "roles" are its services, MASTER (control plane) and AGENT
+(node).
 """
 
 import math

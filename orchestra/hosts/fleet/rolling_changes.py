@@ -86,6 +86,7 @@ class RollingChanges:
         release = release or before.release
         async with cluster.drained(remote, force=self.force) if self.drain else nullcontext():
             if MASTER in before.roles:
+                # Fails if another master is down already.
                 await cluster.check_may_stop(remote.name)
             ready_pods = await self._ready_pods(remote)
             # The host records the release to roll back to, in case this command is interrupted.
@@ -136,6 +137,7 @@ class RollingChanges:
         await asyncio.sleep(self.settle_seconds)
 
         async def why_not() -> str:
+            """Returns why the host is not healthy yet, or "". A pod that no longer exists counts as ready."""
             pods = await cluster.pod_readiness(remote.name) if ready_pods else {}
             return next((f"the pod {pod} is not ready" for pod in ready_pods if not pods.get(pod, True)), "")
 

@@ -121,7 +121,7 @@ class WatchedFolder:
                 self._watch_files(),
                 self._run_versions(),
                 self._announce(ingresses, service),
-                watch_objects_until(self._client, POD, _NAMESPACE, self._report, None),
+                watch_objects_until(self._client, POD, _NAMESPACE, self._report, seconds=None),
             )
         finally:
             for task in self._outputs.values():
@@ -182,11 +182,13 @@ class WatchedFolder:
 
     async def _run_version(self, shipper: Shipper, recipe: Recipe) -> None:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
+        # A workspace is the scratch folder and the cache of a build.
         with open_workspace(self._say) as workspace:
             image, command, _, _, warnings = await build_and_check(recipe, workspace)
             pinned_image = f"{self._name}@{image.descriptor.digest}"
             if pinned_image == self._image:
                 return
+            # The reference has no registry, and is NAME:latest.
             sent = await shipper.send(image, Reference("", self._name, "latest"))
         for warning in warnings:
             self._say(warning)

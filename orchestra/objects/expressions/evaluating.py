@@ -32,7 +32,8 @@ class PolicyFailure(NamedTuple):
     """A validation that evaluated to false, or an error during evaluation."""
 
     message: str
-    # The index of the validation in the policy, or 0 if the error belongs to no validation.
+    # The index of the validation in the policy, or 0 if the error belongs to no validation. The underscore
+    # avoids a clash with `tuple.index`.
     index_: int = 0
     # The reason for the Status that denies the request.
     reason: str = "Invalid"
@@ -76,6 +77,7 @@ class Evaluation:
         if expression.program is None:
             return EvalError(f"compilation error: {expression.problem}")
         if self._inline_budget is not None:
+            # An overdrawn budget stays at -1.
             self._inline_budget.cost_left = max(self._inline_budget.cost_left - _EVALUATION_COST, -1)
         try:
             return expression.program.evaluate(self._values, self._budget)
@@ -127,6 +129,7 @@ class Evaluation:
             return PolicyVerdict([PolicyFailure(matches)])
         if not matches:
             return PolicyVerdict()
+        # `Lazy` evaluates each of the policy's variables at its first use.
         self._values["variables"] = Lazy(
             {
                 name: partial(self._evaluate_variable, name, each)

@@ -27,6 +27,7 @@ def _merged(target: Any, patch: Any, prunes_lists: bool) -> Any:
             merged.pop(key, None)
         else:
             merged[key] = _merged(merged.get(key), value, prunes_lists)
+    # Copy the values that the patch has not touched, so that the result shares nothing with the target.
     return {key: value if key in patch else clone(value) for key, value in merged.items()}
 
 

@@ -5,7 +5,7 @@ order of list items. That also holds for a directive under a field that the targ
 `$patch` is then discarded as a whole, and other directives stay in the result, as unknown fields.
 
 In the helpers, `path` is the location in the object, for error messages. A `schema` or `field` of None means
-that the value has no known type, and so no merge rules.
+that the value has no known type, and so no merge rules. `identity` returns a hashable key for a JSON value.
 
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go.
 """
@@ -34,7 +34,7 @@ _Identify = Callable[[Any], Hashable]
 def strategic_merge(message_type: type[Message], target: Any, patch: Any) -> dict[str, Any]:
     """Merges a patch into an object's JSON. The patch `null` changes nothing.
 
-    Raises: BadRequest for a malformed patch, and beyond PATCH_BYTES_MAX, DEPTH_MAX or REPEATS_MAX.
+    Raises: BadRequest for a patch that is malformed, too large or nested too deeply, or beyond REPEATS_MAX.
     """
     if not isinstance(patch, dict | None):
         raise BadRequest("a strategic merge patch is an object")
@@ -84,7 +84,8 @@ def _retain_keys(target: dict[str, Any], patch: dict[str, Any], path: str) -> No
 def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: Any, path: str) -> None:
     current = target.get(key)
     if current is None and field is not None and field.schema and field.plain and field.always_written:
-        # Kubernetes' JSON always has this object, even when it is empty.
+        # The field is a struct in Go and not a pointer (`plain`), and Kubernetes' JSON has it even when it
+        # is empty.
         current = {}
     if isinstance(value, dict) and isinstance(current, dict):
         if field is not None and field.replace:

@@ -1,7 +1,8 @@
 """Checks the numbers and strings of a custom object against constraints such as `maximum` and `pattern`.
 
 `validating.py` calls it. A `link` is the value's path, and a "fault" is an error that is not formatted yet.
-The messages are Kubernetes'. Time is charged to the validation's budget in "steps" of about a microsecond.
+The messages are Kubernetes'. In their parts, PATH is a placeholder for the formatted path. Time is charged to
+the validation's budget in "steps" of about a microsecond.
 """
 
 from collections.abc import Iterator
@@ -107,6 +108,7 @@ def number_faults(constraints: Constraints, value: float, link: PathLink) -> Ite
 def _is_multiple(value: float, factor: float) -> bool:
     if type(factor) is int:
         return value % factor == 0
+    # An integer beyond the range of a float cannot be divided. It then counts as no multiple.
     times = value / factor if abs(value) < 1e308 else 1e308
     # The tolerance is Kubernetes': 0.3 is a multiple of 0.1.
     return abs(times) <= EXACT_FLOAT_MAX and abs(times - round(times)) <= 2e-9 * abs(times)

@@ -2,7 +2,8 @@
 
 `CustomSchema.validate` calls it. A `node` is the compiled schema of a value, a `link` is the value's path,
 `old` is its value before the update (or ABSENT), and a "fault" is an error that is not formatted yet. As in
-Kubernetes, the faults of a value that an update leaves unchanged are dropped ("ratcheting").
+Kubernetes, the faults of a value that an update leaves unchanged are dropped ("ratcheting"). In a fault's
+text, PATH is a placeholder for the formatted path.
 
 Time is charged to the validation's budget with `_spend`, in "steps" of about a microsecond. The small numbers
 in those calls approximate the time of each operation.
@@ -165,6 +166,7 @@ class Validator:
                 self._spend(1)
                 self._add(SchemaFault((link, key), REQUIRED))
         if node.is_embedded_resource and link is not None and len(self.embedded_errors) < FAULTS_MAX:
+            # `weight` is about the number of JSON values in the metadata.
             self._spend(20 + 4 * weight(value.get("metadata")))
             for violation in embedded_violations(value)[:FAULTS_MAX]:
                 self.embedded_errors.append(
@@ -240,6 +242,7 @@ class Validator:
         self, size: int, minimum: int | None, maximum: int | None, link: PathLink, noun: str
     ) -> None:
         if minimum is not None and size < minimum:
+            # The message reads "<path> in body should have at least ...".
             self._add(should_fault(link, size, f"have at least {minimum} {noun}"))
         if maximum is not None and size > maximum:
             self._add(

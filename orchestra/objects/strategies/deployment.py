@@ -74,8 +74,9 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec.
     """
 
-    # A name that is not a DNS label causes a warning, because the name is used in these places.
+    # A name that is not a DNS label causes a warning, whose text says where the name is used.
     name_is_used_in = "Pod names and hostnames"
+    # The fields of `metadata` that a REST write of the `status` subresource also updates.
     metadata_writable_via_status = ("annotations", "finalizers", "ownerReferences")
     columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")

@@ -71,6 +71,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
                 port.name = ""
 
     def is_new_generation(self, new: discovery.EndpointSlice, old: discovery.EndpointSlice) -> bool:
+        """A change of the labels also counts as a new generation."""
         return new.metadata.labels != old.metadata.labels
 
     def validate_before_defaults(
@@ -219,6 +220,7 @@ def truncated_list_text(values: Sequence[str]) -> str:
 
 
 def _describe_endpoint(out: Description, endpoint: discovery.Endpoint) -> None:
+    """Writes one endpoint for `describe`. The numbers are indentation levels."""
     conditions = endpoint.conditions
     out.line(f"- Addresses:\t{', '.join(endpoint.addresses) or '<none>'}", 1)
     out.line("Conditions:", 2)

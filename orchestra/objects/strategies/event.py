@@ -49,6 +49,7 @@ class EventStrategy(Strategy[core.Event]):
     name_syntax = "path_segment"
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
+    # `describe` of an Event does not end with a section of Events.
     describes_events = "never"
     docs = DOCS
 

@@ -106,6 +106,7 @@ def cidr_warnings(text: str, path: str) -> Iterator[Violation]:
         advice = f'should be "{block}" or "{single_address}"?'
         yield Violation(path, f'CIDR value "{text}" is ambiguous in this context ({advice})')
     if (mapped := getattr(block.network_address, "ipv4_mapped", None)) is not None:
+        # An IPv4-mapped IPv6 address has 96 bits before the IPv4 address.
         ipv4_block = f"{mapped}/{block.prefixlen - 96}"
         yield Violation(path, f'non-standard CIDR value "{text}" {_SOON_INVALID}: use "{ipv4_block}"')
     elif interface.version == 6 and not is_ambiguous and str(block) != text:

@@ -15,6 +15,8 @@ from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes, User
 AGENT_JOINERS: Final = "system:bootstrappers:agents"
 MASTER_JOINERS: Final = "system:bootstrappers:masters"
 
+# An `Attributes` is the action that a request asks for: its verb, API group, resource and so on. It also
+# serves as the "right" to that action. The resource `members` stands for the masters.
 JOIN_AGENT: Final = Attributes("join", ORCHESTRA_GROUP, "agents")
 JOIN_MASTER: Final = Attributes("join", ORCHESTRA_GROUP, "members")
 # The right to open an agent's session. With a `name`, it is the right to act as that node's agent.
@@ -51,7 +53,7 @@ _OWN_NAME: Final = {
     ("coordination.k8s.io", "leases"): _OWN_OBJECT,
     ("storage.k8s.io", "csinodes"): _OWN_OBJECT,
 }
-# The verbs for a collection whose field selector names the node.
+# The verbs for a collection whose field selector names the node (`Attributes.node`).
 _OWN_SELECTION: Final = {
     ("", "pods"): "list watch",
     ("resource.k8s.io", "resourceslices"): "deletecollection list watch",
@@ -84,6 +86,7 @@ def allows_node_or_join_token(
 
     `is_bound(node, attributes)` returns whether the object is bound to the node, or used by one of its pods.
     """
+    # The node's name, or "" if the user is not a node.
     node = user.node
     # `[:3]` is the verb, the API group and the resource.
     if not node:

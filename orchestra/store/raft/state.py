@@ -2,7 +2,9 @@
 
 A "node" is a member's id, and NO_NODE (0) means none. The "driver" is the code that runs a RaftCore and does
 its I/O; it gets its work in batches called Ready. Times are in ticks, which are calls of `RaftCore.tick`. A
-"mark" is a snapshot's metadata. Section numbers refer to the Raft paper and to Ongaro's thesis.
+"mark" is a snapshot's metadata. "Lease reads" are an optional setting: a leader that has recently heard from
+a majority then serves reads without another round of heartbeats. Section numbers refer to the Raft paper and
+to Ongaro's thesis.
 """
 
 from collections.abc import Sequence

@@ -35,7 +35,8 @@ class Registration:
         self.master = ""
         # The addresses of all masters, as that master has sent them.
         self.masters: tuple[str, ...] = ()
-        # Whether that master implements the RPC `Attend`, which `death_notice.py` explains.
+        # Whether that master implements the RPC `Attend`. With that call, the parent process of the
+        # containers reports that the agent has died but its pods still run (see `death_notice.py`).
         self.supports_attend = False
         # How many sessions masters have accepted. This reveals a new session even if `master` stays the same,
         # as it does when a follower relays the session and the leader changes.

@@ -1,8 +1,9 @@
 """Finds the endpoints to which the ingress proxy (HAProxy) sends the requests for each Service port.
 
 The proxy connects to pods directly, and chooses them as the node's nftables rules for Services do: ready
-endpoints, by topology hints, and not on unreachable nodes. A backend here is a (namespace, Service name,
-port) that a route refers to. `manager.py` calls this module, which does no I/O.
+endpoints, by topology hints, and not on unreachable nodes. A backend here is a `ServicePort` that a route
+refers to: (namespace, Service name, port). Its first two items are a `ServiceKey`. The `catalog` has the
+node's copy of all Services and EndpointSlices. `manager.py` calls this module, which does no I/O.
 """
 
 from collections.abc import Collection, Mapping
@@ -81,6 +82,7 @@ def endpoints(
     on_loopback = ip_address(node_facts.address).is_loopback
     for version in node_facts.versions:
         slices = [each for each in catalog.slices(key) if each.addressType == f"IPv{version}"]
+        # `offline` means that the objects were loaded from this node's disk, so readiness may be outdated.
         listed = endpoints_of(port, slices, node_facts.node, zone=zone, offline=catalog.offline)
         routable = without_endpoints_on(
             routable_endpoints(listed, version, on_loopback=on_loopback), slices, node_facts.unreachable_nodes
@@ -120,7 +122,9 @@ def _external_endpoints(service: core.Service, port: int) -> frozenset[Address]:
     """
     name = service.spec.externalName.removesuffix(".")
     port = next((each.targetPort.intVal for each in service.spec.ports if each.port == port), 0) or port
-    if parse_ip(name) is not None and not routable_endpoints([Endpoint(name, port)], 4, on_loopback=False):
+    if parse_ip(name) is not None and not routable_endpoints(
+        [Endpoint(name, port)], version=4, on_loopback=False
+    ):
         return frozenset()
     return frozenset([(name, port)])
 
@@ -131,8 +135,8 @@ class EndpointCache:
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
         self._node_facts: NodeRoutingFacts | None = None
-        # By Service and port. An ExternalName that points to another Service has an empty entry, for
-        # `forget`.
+        # The endpoints by Service and port. An ExternalName that points to another Service has an empty
+        # entry, so that `forget` reports its change too.
         self._known: dict[ServiceKey, dict[int, frozenset[Address]]] = {}
 
     def forget(self, key: ServiceKey) -> bool:

@@ -8,6 +8,10 @@ Once a pod listens, the agent releases the request: it splices the connection to
 HAProxy, which sends the request to a pod. So the agent needs no HTTP and no TLS, and pods see the proxy's
 usual source address. One `ConnectionGate` for each Service port decides when to release. `sleeping.py`
 creates the holder.
+
+HELD is the name of the folder with the backup sockets, and RELEASED that of the frontend's socket.
+`short_path` yields a path that fits the length limit of Unix sockets. A `ProxySide` is the asyncio protocol
+for one of two spliced connections, and `join` makes it forward its data to the other.
 """
 
 import asyncio
@@ -189,10 +193,12 @@ class _HeldRequest:
         # For an unknown backend key HAProxy answers 503, in the request's own protocol.
         self._release_side.transport.write(_header(self._key if passes else "none"))
         self._release_side.join(self.accepted_side)
+        # `gate.hold` has paused reading.
         self.accepted_side.read_again()
         self.accepted_side.join(self._release_side)
 
     def lost(self, side: ProxySide) -> None:
+        """`ProxySide` calls this when its connection has ended."""
         if side is self.accepted_side:
             self._holder.requests.discard(self)
             if self._task is not None:

@@ -77,12 +77,12 @@ def ports_number(count: int) -> int:
 
 
 def device_key(name: str) -> bytes:
-    """Encodes the name of a device."""
+    """Encodes the name of a device, padded to the kernel's IFNAMSIZ."""
     return name.encode().ljust(16, b"\0")
 
 
 def port_key(port: int) -> bytes:
-    """Encodes a port."""
+    """Encodes a port. nftables pads each part of a concatenated key to four bytes."""
     return port.to_bytes(2, "big") + b"\0\0"
 
 
@@ -183,6 +183,7 @@ def _from_proxy(family: FamilyRanges) -> str:
 def _entry_chains(layout: NetworkLayout) -> str:
     """Returns the chains that decide which checks a packet needs, starting at the netfilter hooks."""
     primary = layout.families[0]
+    # The protocol numbers 6 and 17, here and below, are TCP and UDP.
     dns = f"{family_keyword(primary.version)} daddr {primary.gateway} meta l4proto {{ 6, 17 }} ct status dnat"
     ended = []
     for version in VERSIONS:

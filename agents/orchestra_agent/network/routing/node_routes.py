@@ -110,6 +110,7 @@ class NodeRoutes:
         overrides = dict(self._checks.overrides) if self._checks is not None else None
         async with self._pods.device_lock:
             nodes = self._nodes_to_route()
+            # A pod's number follows from its IP address, and is part of the name of its device.
             pod_numbers = self._pods.linked_pod_numbers(layout)
             try:
                 self.state, device_names = await in_thread(
@@ -128,6 +129,7 @@ class NodeRoutes:
         if not netns.pod_network.is_rootless:
             return list(nodes)
         if netns.pod_network.tunnel_source is None:
+            # The node has no address from which to send tunnelled packets.
             return []
         # Nodes on this machine need no routes. They are left out here, because inside the separate namespace
         # their addresses cannot be told from those of other machines.

@@ -25,6 +25,7 @@ HELD_PER_SERVICE_MAX: Final = 1024
 # Connections are released in batches, because a pod's listen backlog is often only 128.
 _BATCH = 50
 _BATCH_PAUSE_S = 0.01
+# The poll events of a socket that is reset, closed in both directions, or no longer open.
 _GONE: Final = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
@@ -129,8 +130,8 @@ class ConnectionGate:
         self.is_shut = False
         # Whether the proxy must pass new connections to `hold`.
         self.holds = False
-        # The file descriptor of each held connection by its verdict, oldest first. HeldConnections maintains
-        # it.
+        # The file descriptor of each held connection by its verdict, oldest first. Only HeldConnections
+        # changes this dictionary.
         self.waiting: dict[asyncio.Future[bool], int] = {}
         self._held = held
         self._opened = opened
@@ -177,7 +178,7 @@ class ConnectionGate:
 
     def close(self) -> None:
         """Lets all connections pass, because the port was removed or its Service can no longer sleep."""
-        self.update(False, ())
+        self.update(is_asleep=False, endpoints=())
         self.release()
 
     def drop_abandoned(self) -> None:

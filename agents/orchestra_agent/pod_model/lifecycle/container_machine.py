@@ -6,7 +6,8 @@ instructions, which the pod's worker carries out. The table at the end of the fi
 
 A run is one start of a container; each restart is a new run with the next number. A container's `plan` holds
 the settings from its manifest. A pod is in stage DRAINING after its deletion, while its containers keep
-running until no node routes new connections to it.
+running until no node routes new connections to it. A `Moment` is the time by the monotonic and the wall
+clock.
 """
 
 from collections.abc import Callable
@@ -92,11 +93,13 @@ class ContainerMachine:
         container.phase = Phase.STARTING
         container.run_began_ns = now.monotonic_ns
         container.started_ns = 0
-        container.ready = container.startup_passed = container.post_start_done = (
-            container.probe_forces_restart
-        ) = False
+        container.ready = False
+        container.startup_passed = False
+        container.post_start_done = False
+        container.probe_forces_restart = False
         container.probe_results.clear()
         container.image = ""
+        # The image's stop signal is not known until ImagesReady.
         container.image_signal = 0
         if not container.start_blocked:
             # The retry of a blocked start keeps showing why the container waits.
@@ -200,7 +203,13 @@ class ContainerMachine:
             )
             return
         termination = Termination(
-            START_ERROR_CODE, 0, event.reason, event.message, now.wall_ns, now.wall_ns, container.run
+            START_ERROR_CODE,
+            signal=0,
+            reason=event.reason,
+            message=event.message,
+            started_ns=now.wall_ns,
+            finished_ns=now.wall_ns,
+            run=container.run,
         )
         self._end_run(container, termination, now)
 
@@ -252,9 +261,11 @@ class ContainerMachine:
         """Records how a run has ended, and decides whether and when the container restarts."""
         probe_forces_restart = container.probe_forces_restart
         restart_requested = container.restart_requested
-        container.start_blocked = container.probe_forces_restart = container.restart_requested = (
-            container.ready
-        ) = container.startup_passed = False
+        container.start_blocked = False
+        container.probe_forces_restart = False
+        container.restart_requested = False
+        container.ready = False
+        container.startup_passed = False
         if container.termination is not None:
             container.last_termination = container.termination
         container.termination = termination
@@ -291,6 +302,7 @@ class ContainerMachine:
         if not wait_ns:
             self.start(container, now)
             return
+        # The title is `name_namespace(uid)`, as the kubelet names a pod in messages.
         title = self._pod.plan.title
         delay = format_duration(wait_ns)
         container.message = f"back-off {delay} restarting failed container={container.plan.name} pod={title}"

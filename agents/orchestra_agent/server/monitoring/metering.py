@@ -1,7 +1,15 @@
 """Answers a master's `Measure` requests about the resource usage of the node and its pods.
 
 Masters send them for the metrics API, the kubelet's monitoring endpoints and the dashboard. The request's
-`detail` selects what to measure, and the other modules of this package measure it.
+`detail` selects what to measure, and the other modules of this package measure it:
+
+- RATES: the pods' usage over a recent window.
+- HEALTH, TOTALS and COUNTERS: no cumulative counters, those of CPU and memory, or all of them.
+- SUMMARY: the rates and all counters.
+- EXPOSITION: the agent's metrics in Prometheus' text format.
+- READINGS: each pod's usage since the previous such request, for the history that the masters keep.
+
+A request with `sockets_of` instead asks for the listening sockets of the pods with those uids.
 """
 
 import asyncio
@@ -37,6 +45,7 @@ class PodMeter:
     def __init__(self, runtime: Runtime, clock: Clock) -> None:
         self.runtime = runtime
         self._clock = clock
+        # The usage at the end of the last measurement.
         self._last = UsageSnapshot()
         self._history_meter: HistoryMeter | None = None
         self._lock = asyncio.Lock()
@@ -79,6 +88,7 @@ class PodMeter:
             report = wire.UsageReport(id=request.id)
             if request.detail in (metrics.RATES, metrics.SUMMARY):
                 report.pods.extend(await self.measure())
+                # Adds each pod's peak memory usage.
                 add_peaks(report.pods, await self.runtime.cgroup_folders())
             # These modules are imported lazily, to keep an agent small that is never asked for them.
             if request.sockets_of:

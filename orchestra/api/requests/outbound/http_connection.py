@@ -118,6 +118,7 @@ class HttpConnection:
             async for piece in pieces:
                 body += piece
                 if len(body) > _LARGE_BYTES:
+                    # Schedules the release of the memory that this body takes, for a few seconds from now.
                     release_memory_soon()
                     async with large_reads:
                         try:
@@ -164,6 +165,7 @@ class HttpConnection:
         """Prepares for another request, and returns whether the connection can carry one."""
         with suppress(h11.LocalProtocolError):
             self._http.start_next_cycle()
+            # `is_drained` means that no received data is unread.
             return not self.early_bytes and self.tls.is_drained and self.transport.is_drained
         return False
 

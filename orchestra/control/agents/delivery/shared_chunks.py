@@ -37,7 +37,8 @@ class TablePosition(NamedTuple):
     revision: int
     # The XOR of the hashes of all objects. Two masters compute the same value for the same objects.
     digest: int
-    # The state includes every removal of a ready endpoint up to this version of `feeds.drains.Drains`.
+    # The state includes every removal of a ready endpoint up to this version of `feeds.drains.Drains`, which
+    # delays the stop of a deleted pod until all agents have applied its removal.
     drain_version: int
 
 
@@ -50,8 +51,8 @@ class SharedEntry:
     # The change has happened at this revision of the store, or before it.
     revision: int
     is_removal: bool = False
-    # The hash of `update`, which the table sets. It stays 0 for a removal, and for an object without
-    # revisions.
+    # The hash of `update`, which the table sets. It stays 0 for a removal, and for an object that has no
+    # revision in the store.
     digest: int = 0
 
 

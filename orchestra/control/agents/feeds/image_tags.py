@@ -2,6 +2,9 @@
 
 A node that has cached another image under the same tag then pulls it again, instead of running the older
 image. The control plane runs `TagFeed.run` while this master leads.
+
+`Rounds` keeps a table of the objects that every agent needs, and sends the table's changes in batches. An
+`Order` is the protobuf message of one update for an agent.
 """
 
 from orchestra.control.agents.delivery.rounds import Rounds
@@ -22,11 +25,12 @@ class TagFeed:
         """Watches the store until it is cancelled."""
         async for key, record in image_records.follow(self._store, image_records.TAGS):
             if record is None:
-                # A deleted tag is not announced: nodes keep the image that they have under this name.
+                # A deleted tag is not announced, so the update is empty. Nodes keep the image that they have
+                # under this name.
                 self._rounds.remove(key, b"")
                 continue
             tag = agent.ImageTag(name=f"{record.repository}:{record.name}", digest=record.digest)
             order = agent.Order(object=agent.OrderedObject(image_tag=tag))
-            # ALWAYS_NEW: every new session gets the tag. ALL_PODS: the change reaches a node before any later
-            # pod.
+            # ALWAYS_NEW is a revision so high that every agent gets the tag again when it reconnects. With
+            # ALL_PODS, the change reaches a node before any later pod of any namespace.
             self._rounds.put(key, agent.Orders(orders=[order]).SerializeToString(), ALWAYS_NEW, ALL_PODS)

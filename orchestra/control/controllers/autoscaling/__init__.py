@@ -1,5 +1,6 @@
-"""The controller of HorizontalPodAutoscalers. `loader` imports the rest with the cluster's first autoscaler.
+"""The controller of HorizontalPodAutoscalers.
 
-`reconciler` gathers the inputs and `plans` decides. `targets` reads and writes scales, and `adapters` polls
-custom and external metrics.
+`loader` imports the other modules only when the cluster gets its first autoscaler. `reconciler` gathers the
+inputs, and the pure functions in `plans` decide. `targets` reads and writes the `scale` subresource of
+workloads, and `adapters` polls custom and external metrics.
 """

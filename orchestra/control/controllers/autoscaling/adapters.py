@@ -65,6 +65,7 @@ class AdapterPoller:
         self, context: ControllerContext, targets: ScaleTargets, on_reading: Callable[[Key], None]
     ) -> None:
         self.services = context.informers.of(API_SERVICE)
+        # The client for requests to aggregated API servers.
         self._remote = context.objects.remote
         self._clock = context.clock
         self._targets = targets
@@ -128,6 +129,7 @@ class AdapterPoller:
 
     def _url_suffix(self, metric: v2.MetricSpec, metric_query: MetricQuery) -> str:
         """Returns the part of the request's URL that follows the namespace: the path and the query string."""
+        # The field that the metric's type selects: `pods`, `object` or `external`.
         source = source_of(metric)
         selector = str(selector_from(source.metric.selector))
         object_path = tuple[str, ...]()
@@ -154,6 +156,7 @@ class AdapterPoller:
     ) -> list[tuple[str, int]]:
         service = self._service(api)
         root = f"/apis/{service.spec.group}/{service.spec.version}/namespaces/{metric_query.namespace}"
+        # AS_AGGREGATOR has the headers that identify the caller as system:kube-aggregator.
         response = await self._remote.send(
             aggregated_server(service),
             "GET",

@@ -1,7 +1,8 @@
 """The user name under which each controller writes, as admission webhooks and policies see it.
 
 Each controller has the same user as its counterpart in Kubernetes, so that webhooks and policies that exempt
-such users keep working. An `Author` is such a user with its groups. The runner calls `author_of`.
+such users keep working. An `Author` is such a user with its groups. The code that runs the controllers calls
+`author_of`.
 """
 
 from collections.abc import Mapping

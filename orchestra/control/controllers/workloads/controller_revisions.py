@@ -3,6 +3,9 @@
 A ControllerRevision stores one version of a workload's pod template, for rolling updates and `rollout undo`.
 Both controllers call `ensure` at the start of a reconcile, and `truncate` at its end. The decisions are made
 in `plans/controller_revisions.py`.
+
+The "owner" is the workload, and a `Key` is its namespace and name. `Dependents` finds and adopts an owner's
+revisions. `OwnWrites` makes writes, and lets the next reconcile wait until its cache has them.
 """
 
 from collections.abc import Container, Sequence
@@ -63,8 +66,9 @@ class RevisionHistory:
     ) -> None:
         """Deletes old revisions beyond spec.revisionHistoryLimit.
 
-        `history` is the result of `ensure`. `in_use` has the names or hashes of the revisions
-        that must stay, because existing or future pods use them.
+        `history` is the result of `ensure`. `in_use` has the names or hashes of the revisions that must stay,
+        because existing or future pods use them.
         """
         for revision in revisions_to_delete(history, in_use, owner.spec.revisionHistoryLimit):
+            # With `unchanged`, the delete has the revision's resourceVersion as a precondition.
             await unless_gone(self._writes.delete(key_of(owner), revision, unchanged=True))

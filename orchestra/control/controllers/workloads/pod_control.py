@@ -1,7 +1,8 @@
 """Creates, deletes and adopts the pods of a workload, and records an Event for each creation and deletion.
 
 The ReplicaSet, StatefulSet, DaemonSet and Job controllers compute `PodActions` with a pure function, and pass
-them to `PodControl.apply`.
+them to `PodControl.apply`. `Dependents` finds and adopts the pods of each workload (its "owner"). `OwnWrites`
+tracks the controller's writes, so that the next reconcile can wait until its cache has them.
 """
 
 import asyncio
@@ -48,8 +49,9 @@ class PodChanges:
 class PodControl:
     """Performs the pod actions of the workloads of one kind.
 
-    `backoff` is told which pods the controller deletes itself. It is None for Jobs and DaemonSets, which
-    count failed pods in their own way.
+    `backoff` delays the replacement of pods that end soon after their creation, and must not count the pods
+    that the controller deletes itself. It is None for Jobs and DaemonSets, which count failed pods in their
+    own way.
 
     Source: Kubernetes' pkg/controller/controller_utils.go (RealPodControl).
     """
@@ -152,6 +154,7 @@ class PodControl:
             self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
 
     async def _reset_ready(self, owner: WorkloadObject, pod: core.Pod) -> None:
+        """Resets the time of a pod's Ready condition if a master's fast clock has put it in the future."""
         now_ns = self._clock.wall_ns()
 
         def change(live: core.Pod) -> bool:

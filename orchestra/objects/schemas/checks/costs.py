@@ -1,7 +1,8 @@
 """Checks that the CEL rules of a CustomResourceDefinition compile, and are within Kubernetes' cost limits.
 
 `check_schemas` calls it. A rule's estimated cost is multiplied by the number of times that it can run on one
-object. A `node` is the compiled schema of a value. The messages are Kubernetes'.
+object. A `node` is the compiled schema of a value. The messages are Kubernetes'. The `budget` is another
+limit: that on the CPU time of this check itself, in "steps" of about a microsecond.
 """
 
 from typing import Final
@@ -34,7 +35,7 @@ def check_rules(errors: FieldErrors, root: SchemaNode, path: str, budget: Valida
     """Checks all rules of a structural schema."""
     budget.require(steps_to_compile(root))
     check = _RuleChecker(errors, root, budget)
-    check.visit(root, path, 1, "")
+    check.visit(root, path, max_count=1, uncorrelatable_path="")
     total = sum(cost for cost, _ in check.costs)
     if total > SCHEMA_COST_MAX:
         scope = "for entire OpenAPIv3 schema"
@@ -69,9 +70,8 @@ class _RuleChecker:
 
         max_count: how often the node's value can occur in one object. None if an enclosing list or map has no
             size limit.
-        uncorrelatable_path: the path of the outermost enclosing list that is not of the type map, or "".
-        Items
-            of such a list cannot be matched with their old values, so rules in it cannot use `oldSelf`.
+        uncorrelatable_path: the path of the outermost enclosing list that is not of the type map, or "". The
+            items of such a list cannot be matched with their old values, so its rules cannot use `oldSelf`.
         """
         if node is None or not node.has_rules:
             return
@@ -93,6 +93,7 @@ class _RuleChecker:
         self, node: SchemaNode, path: str, max_count: int | None, uncorrelatable_path: str
     ) -> None:
         is_root = node is self._root
+        # The CEL type of the rule's variable `self`.
         of_type = self_type(node, is_root)
         if of_type is None:
             self._errors.forbidden(
@@ -107,7 +108,11 @@ class _RuleChecker:
             self._check_program(compiled.program, compiled.rule.rule, field_path, "rule", max_count)
             if compiled.message is not None:
                 self._check_program(
-                    compiled.message, compiled.rule.message_expression, field_path, "messageExpression", 1
+                    compiled.message,
+                    compiled.rule.message_expression,
+                    field_path,
+                    "messageExpression",
+                    max_count=1,
                 )
             self._check_old_self(compiled, field_path, uncorrelatable_path)
 
@@ -120,6 +125,7 @@ class _RuleChecker:
     def _check_program(
         self, program: cel.Program | str, text: str, path: str, field: str, max_count: int
     ) -> None:
+        """Checks one expression. `program` is the error message if the expression has failed to compile."""
         field_path = f"{path}.{field}"
         if isinstance(program, str):
             self._errors.invalid(field_path, text, program)

@@ -1,7 +1,8 @@
 """Checks single keywords in the OpenAPI schema of a CustomResourceDefinition, with Kubernetes' messages.
 
 These rules apply wherever in the schema a keyword occurs. `structure.py` walks the schema, and calls
-`check_keyword` for each keyword that is set.
+`check_keyword` for each keyword that is set. `Props` is the protobuf message of a schema, JSONSchemaProps.
+The keys of PYTHON_TYPES are the valid values of the keyword `type`.
 """
 
 import math

@@ -4,6 +4,9 @@
 `is_bound` for the Node authorizer. Orchestra's own agents write only through their session (one long gRPC
 stream), which has its own checks in `control/agents`, so this module is loaded on demand. Token requests are
 checked in `api/requests/tokens.py`.
+
+In a `Request`, `obj` is the new object and `old` is the stored one, or None for a create. `existing` is `old`
+where that cannot be None. `same` compares two messages as Kubernetes would.
 """
 
 from collections.abc import Callable, Mapping
@@ -36,7 +39,10 @@ _MASTERS_PREFIX: Final = "orchestra.dev/"
 
 
 def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, attributes: Attributes) -> bool:
-    """Whether the named object is bound to a node, or one of the node's pods uses it."""
+    """Whether the named object is bound to a node, or one of the node's pods uses it.
+
+    `cache` returns the informer of a kind.
+    """
     kind = kinds.BY_PLURAL[attributes.resource]
     namespace = attributes.namespace
     name = attributes.name
@@ -50,7 +56,8 @@ def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, attributes: Attr
         kind = kinds.PERSISTENT_VOLUME_CLAIM
         namespace = volume.spec.claimRef.namespace
         name = volume.spec.claimRef.name
-    # A node writes its mirror pods itself, so their references must not give it access to anything.
+    # A node writes its mirror pods itself, so their references must not give it access to anything. Only a
+    # mirror pod has a `mirrored_hash`.
     pods = cache(kinds.POD).by_index(BY_NODE, node)
     return any(
         pod.metadata.namespace == namespace and not mirrored_hash(pod) and _uses(pod, kind, name)
@@ -222,7 +229,9 @@ def _signing_request_refusal(node: str, request: "certificates.CertificateSignin
     if request.spec.signerName not in _KUBELET_SIGNERS:
         return ""
     try:
-        names = parse_certificate_request(request.spec.request).names
+        common_names = parse_certificate_request(request.spec.request).names
     except ValueError as problem:
         return f"unable to parse csr: it {problem}"
-    return "" if names == (NODE_PREFIX + node,) else f"can only create a node CSR with CN={NODE_PREFIX}{node}"
+    if common_names == (NODE_PREFIX + node,):
+        return ""
+    return f"can only create a node CSR with CN={NODE_PREFIX}{node}"

@@ -105,6 +105,7 @@ class ChangeStream:
         watch: Any = endpoint.watch.Watch
         call: Call = watch(metadata=endpoint.login.metadata_requiring_leader)
         self._call = call
+        # In etcd's API, this key and range end select all keys.
         create = rpc.WatchCreateRequest(
             key=b"\0", range_end=b"\0", start_revision=self._next, prev_kv=True, fragment=True
         )

@@ -31,7 +31,10 @@ class MasterPresence:
         self._has_left = False
 
     async def keep(self, address: str) -> None:
-        """Publishes this master's API address, and renews its lease until `leave` is called."""
+        """Publishes this master's API address, and renews its lease until `leave` is called.
+
+        The lease has the same TTL as that of the leader election.
+        """
         while not self._has_left:
             try:
                 if self._lease:

@@ -8,9 +8,13 @@ The order is that of Kubernetes. The built-in plugins mutate, then the reviewers
 reviewer has changed the object. After validation the built-in plugins check the object, then the reviewers,
 and quotas come last.
 
-A "form" (a `Resource`) is one API group and version of a kind. A request's preconditions are comparisons that
-hold while the cached objects that admission has used are current. The one for STAMP_KEY covers the cached
-webhook and policy configurations.
+A "form" (a `Resource`) is one API group and version of a kind, and `write_options.view` is the form in which
+a request is written. A request's preconditions are comparisons that hold while the cached objects that
+admission has used are current. The one for STAMP_KEY covers the cached webhook and policy configurations:
+each write of a configuration also writes that key.
+
+The store keeps metadata.managedFields in a compressed encoding, which is called "packed". A request's
+`existing` is its `old` object, where that cannot be None.
 """
 
 import asyncio
@@ -171,7 +175,7 @@ class WriteReview:
             request.obj = scaling.with_scale(request.obj, obj, None, request.write_options.view)
         else:
             # As in Kubernetes, no manager owns the fields that a webhook sets, unless the webhook also
-            # patches metadata.managedFields.
+            # patches metadata.managedFields. The comparison uses the unpacked fields, which the webhook saw.
             if (
                 not request.subresource
                 and metadata.managedFields != with_expanded_fields(shown).metadata.managedFields
@@ -225,9 +229,11 @@ class ReviewDispatcher:
         snapshot = self.configurations.current
         if kind in CONFIGURATION_KINDS:
             if not request.subresource:
+                # Adds the write of STAMP_KEY to the request's transaction.
                 request.reservations += STAMP_WRITE
             return None
         request.preconditions[STAMP_KEY] = snapshot.comparisons
+        # `is_reviewed`: the reviewers have already seen this request, or its Binding or Eviction.
         if snapshot.is_empty or request.is_reviewed:
             return None
         author = self._author()
@@ -353,7 +359,10 @@ class ReviewDispatcher:
 def _set_options(
     attributes: Attributes, write_options: WriteOptions, dry_run: bool, options: "meta.DeleteOptions | None"
 ) -> None:
-    """Copies a request's options into its attributes. `options` is None except for a delete."""
+    """Copies a request's options into its attributes. `options` is None except for a delete.
+
+    `write_options.parameters` has the query parameters fieldManager and fieldValidation.
+    """
     attributes.dry_run = dry_run
     attributes.warn = write_options.warn
     if attributes.operation != CONNECT:

@@ -4,6 +4,7 @@ The verbs in `verbs/` call `CustomWriter` for every kind that is not built in. `
 are the `CustomVersion` of the CustomResourceDefinition (CRD) in which a request is made. A `WriteScope` is
 the context in which managed fields are recorded: the field manager, the version, the subresource and the
 time.
+The store keeps managed fields in a compressed encoding, which is called "packed".
 
 Each field manager's entry is in the version that the manager used. Updating the entries may therefore need
 the conversion webhook, which is why it happens here and not in the synchronous steps of the write chain.
@@ -117,6 +118,7 @@ class CustomWriter:
         if is_unconverted:
             new, managers = make(scope, write_options, old)
         else:
+            # `weight_of` estimates the work on an object, in bytes.
             is_long = weight_of(old) > OFFLOAD_THRESHOLD_BYTES or size > OFFLOAD_THRESHOLD_BYTES
             new, managers = await self.run_with_conversions(
                 scope, is_long, lambda scope: make(scope, write_options, old)
@@ -140,6 +142,7 @@ class CustomWriter:
         new = request.obj
         old = request.old
         scope = self._managers.scope(request.kind, request.subresource, request.write_options)
+        # Computes the packed managed fields that the object has after this write.
         pack = partial(recording.pack_after_write, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
             # If the webhook fails, fall back to comparing the fields of other versions by their paths alone.
@@ -214,4 +217,5 @@ class _CachedConversions(CustomVersionForm):
         return self._conversions[key]
 
     def to_stored(self, obj: Any) -> Any:
+        # Labels the object with this version, without converting it.
         return self._form.adopt(obj)

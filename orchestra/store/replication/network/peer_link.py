@@ -2,7 +2,8 @@
 
 It is a gRPC stream of the method Talk that reconnects by itself, and a bounded queue of messages.
 `grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side. An "incarnation" is
-a random id for one run of a member's process.
+a random id for one run of a member's process. A `TlsFor` returns the TLS settings for an address, or None for
+plain text.
 """
 
 import asyncio
@@ -95,8 +96,8 @@ class PeerLink:
     ) -> None:
         """Starts connecting.
 
-        `opened` is called with the peer's id when a stream has opened, and `lost` when an open one has
-        broken.
+        opened: called with the peer's id when a stream has opened.
+        lost: called with the peer's id when an open stream has broken.
         """
         self._tls = tls
         self.peer = peer

@@ -5,7 +5,8 @@ sequence number. Once an entry of a later term is applied, the command has eithe
 permanently lost. Only then is it sent to the new leader. Callers notice only a delay, up to their timeout.
 
 `ReplicatedLog` adds commands to the `ProposalQueue`. The Raft loop, or "driver", calls `ProposalForwarder` to
-move them into the leader's log. An "incarnation" is one run of a member's process.
+move them into the leader's log. A "member" is a master in the Raft group, and an "incarnation" is one run of
+a member's process. A message's `frm` ("from") is the id of the member that sent it.
 """
 
 import asyncio
@@ -58,6 +59,7 @@ class PendingProposal:
     answer: asyncio.Future[CommandResult]
     # The decoded command if the caller had it, which saves decoding it again.
     decoded: Command | None
+    # The event loop's time at which it fails unless it has been applied.
     deadline: float
     # If True, only this member may append it, as the leader of the current term. It is never forwarded.
     once: bool

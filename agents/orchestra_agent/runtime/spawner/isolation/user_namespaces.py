@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 class UserNamespace(Serializable):
     """One pod's user namespace."""
 
-    # The name in the state that is handed over at an upgrade of the spawner (see `state`).
+    # When an upgrade of the spawner hands over its state, `first_id` has the key "first" (see `state`).
     STATE_FIELDS: ClassVar = {"first_id": "first"}
 
     def __init__(self, first_id: int, fd: int, lock: int) -> None:
@@ -44,6 +44,7 @@ class UserNamespace(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
+        """Returns a placeholder, into which the state of an earlier spawner is restored."""
         return cls(0, -1, -1)
 
     @classmethod
@@ -99,8 +100,9 @@ class UserNamespace(Serializable):
     ) -> None:
         """Moves this process into the namespace, and makes the pod own its standard streams. Raises: OSError.
 
-        A process that has built the root file system for another one (see `user_namespace_start`) passes it
-        on here, and exits.
+        has_made_root: this process has built the container's root file system. If it did that for another
+            process (see `user_namespace_start`), it sends its mount namespace through the socket
+            `hand_over_fd` here, and exits.
         """
         for fd in streams:
             if os.isatty(fd):

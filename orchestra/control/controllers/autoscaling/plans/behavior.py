@@ -6,6 +6,13 @@ for.
 Unlike Kubernetes, we also decide at once when CPU usage spikes. Such a decision rests on *brief*
 measurements, which average over less than 10 s and may show only a spike or a pause. The rules here that
 Kubernetes lacks keep brief measurements from adding more pods than a lasting load would.
+
+The history has time series, and `numbers_within` returns a series' values of the last so many seconds:
+
+- `highs` and `lows`: the recommendations that may be the highest of a window, or the lowest.
+- `lasting_lows`: like `lows`, without the dips that brief measurements and new pods have caused.
+- `sustained`: like `highs`, for the argument `sustained` of `apply_behavior`.
+- `changes`: the replicas that the autoscaler has added, and as negative numbers those that it has removed.
 """
 
 import math
@@ -152,6 +159,7 @@ def _stabilized(
 def _up_limit(spec: v2.HorizontalPodAutoscalerSpec, replicas_ago: Callable[[int], int]) -> int:
     """Returns the most replicas that the scale-up policies allow."""
     if not spec.HasField("behavior"):
+        # Kubernetes' limit for an autoscaler without a behavior: double the replicas, or up to 4.
         return max(2 * replicas_ago(SYNC_SECONDS), 4)
     rules = spec.behavior.scaleUp
     if rules.selectPolicy == "Disabled":
