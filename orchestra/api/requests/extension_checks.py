@@ -73,7 +73,7 @@ class ExtensionChecks:
         error = await self._probe(client, self._synthetic_review(hook), seconds) or self._recent_failure(hook)
         # Set if the webhook intercepts the creation of its own pods, which can deadlock.
         own_pods = ""
-        if await webhook_pods.own_pods(self._objects, hook) is not None:
+        if await webhook_pods.self_admitted_pods(self._objects, hook) is not None:
             own_pods = "has to admit its own pods"
             if hook.spec.matchConditions:
                 own_pods += ", unless its matchConditions leave them out"

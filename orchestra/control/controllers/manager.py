@@ -43,7 +43,7 @@ from orchestra.control.controllers.network.kubernetes_service import ApiEndpoint
 from orchestra.control.controllers.network.load_balancers import LoadBalancersReconciler
 from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.control.controllers.network.unenforced_policies import UnenforcedPoliciesReconciler
-from orchestra.control.controllers.node.lifecycle import NodesReconciler
+from orchestra.control.controllers.node.lifecycle import NodeLifecycleReconciler
 from orchestra.control.controllers.policy.admission_policy_status import PolicyStatusReconciler
 from orchestra.control.controllers.policy.disruption import BudgetsReconciler
 from orchestra.control.controllers.policy.flow_control import FlowControlReconciler
@@ -51,7 +51,7 @@ from orchestra.control.controllers.policy.resource_quotas import QuotasReconcile
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.control.controllers.storage import volume_copies
 from orchestra.control.controllers.storage.attributes_classes import AttributesClassesReconciler
-from orchestra.control.controllers.storage.binder import VolumesReconciler
+from orchestra.control.controllers.storage.binder import BinderReconciler
 from orchestra.control.controllers.storage.ephemeral_volumes import EphemeralVolumesReconciler
 from orchestra.control.controllers.storage.storage_classes import StorageClassesReconciler
 from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
@@ -105,7 +105,7 @@ class ControllerGroup:
             objects, informers, liveness, recorder, clock, settings, PodLoads(clock)
         )
         workers = settings.workers
-        self.nodes = NodesReconciler(context)
+        self.nodes = NodeLifecycleReconciler(context)
         self._apis = apis = AggregatedApis(context)
         garbage_collector = GarbageCollector(context, apis)
         self.autoscaling = AutoscalingLoader(context, apis)
@@ -146,7 +146,7 @@ class ControllerGroup:
             Controller("crd-naming", DefinitionsReconciler(context), workers),
             Controller("crd-finalizer", CleanupReconciler(context, garbage_collector.has_work_for), workers),
             Controller("pod-garbage-collector", PodGarbageCollector(context), workers),
-            Controller("persistentvolume", VolumesReconciler(context), workers),
+            Controller("persistentvolume", BinderReconciler(context), workers),
             Controller("ephemeral-volume", EphemeralVolumesReconciler(context), 2),
             Controller("attributes-class", AttributesClassesReconciler(context), 1),
             Controller("disruption", BudgetsReconciler(context), 2),

@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import Final
 
 from orchestra.base.steps import Steps
-from orchestra.control.controllers.node.plans.reboots import evictions
+from orchestra.control.controllers.node.plans.reboots import choose_evictions
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.node_autoscaler.model import ClusterModel, ScalingInput, ScalingPlan
 from orchestra.control.node_autoscaler.shapes import NodeShape, shape_name
@@ -151,7 +151,7 @@ class ScaleDownPlanner:
             return f"pod {name_of(stuck)} no longer fits elsewhere"
         if pods:
             self._is_evicting = True
-            self._plan.evict += evictions(self._workload, pods)[0]
+            self._plan.evict += choose_evictions(self._workload, pods)[0]
         elif age_seconds >= SETTLE_SECONDS and not self._cluster.record(shape).is_backing_off(
             self._cluster.now
         ):

@@ -24,7 +24,7 @@ def _search() -> None:
 def test_a_binding_that_overwrites_another_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     real = claims._reserve
 
-    def reserve(claim: Any, volume: Any) -> volumes.Step:
+    def reserve(claim: Any, volume: Any) -> volumes.BinderStep:
         step = real(claim, volume)
         step.obj.metadata.ClearField("resourceVersion")
         return step
@@ -35,6 +35,6 @@ def test_a_binding_that_overwrites_another_is_found(monkeypatch: pytest.MonkeyPa
 
 
 def test_erasing_for_a_claim_that_is_only_missing_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(volumes, "is_given_up", lambda volume: True)
+    monkeypatch.setattr(volumes, "is_erasing_allowed", lambda volume: True)
     with pytest.raises(Failed, match="deleted unasked"):
         _search()

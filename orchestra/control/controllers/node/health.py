@@ -1,4 +1,9 @@
-"""Which nodes are lost, and whether so many are lost at once that eviction slows down."""
+"""Tracks which nodes are lost, for the node lifecycle and taint eviction controllers.
+
+A node is *lost* when its agent is not connected to the leading master, and no grace period applies. A
+*disruption* is a period in which most nodes (partial) or all nodes (full) are lost. The master or the network
+is then the likely cause, so eviction slows down to one node per interval.
+"""
 
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
@@ -10,17 +15,18 @@ from orchestra.store.informer import Informer
 
 log = get_logger("controllers.node")
 
-# Agents that connect late extend the startup grace of the others up to this many times, and once more for
-# each further number of nodes. Agents that all need everything anew may come at only ten a second.
+# Each newly connected agent restarts the startup grace of the agents that are still missing. In total, the
+# start can move by GRACE_EXTENSIONS_MAX grace periods, plus one for every NODES_PER_EXTENSION nodes. Large
+# clusters need that, because a master may accept only ten agents a second if each needs its full state.
 GRACE_EXTENSIONS_MAX = 5
 NODES_PER_EXTENSION = 50
 
 
 class NodeHealth:
-    """The health of all nodes, by the connections of their agents. The caller reports every change of a node.
+    """The health of all nodes, derived from their agents' connections. The caller reports every change.
 
-    It is in memory only. After a start of the master every node gets the startup grace to connect.
-    Times named *_ns are monotonic.
+    The state is in memory only. After the master has started, every agent has the *startup grace* to connect
+    before its node counts as lost. All times are monotonic.
     """
 
     def __init__(self, context: ControllerContext, nodes: Informer, recorder: Recorder) -> None:
@@ -32,12 +38,13 @@ class NodeHealth:
         self._grace_ns = context.settings.startup_grace_ms * NS_PER_MS
         self._interval_ns = context.settings.disrupted_eviction_interval_ms * NS_PER_MS
         self._started_ns = context.clock.monotonic_ns()
+        # The time from which the eviction intervals of the current disruption are counted.
         self._disrupted_since_ns = 0
         self._lost = LostNodes()
-        # When each Node object appeared: its agent gets the startup grace too.
+        # When each Node object appeared. The agent of a new node gets the startup grace too.
         self._added_ns: dict[str, int] = {}
-        # Nodes that were still lost when a disruption ended, and until when they are not evicted.
-        self._spared_until_ns: dict[str, int] = {}
+        # For each node that was still lost when a disruption ended: the time before which its pods stay.
+        self._no_eviction_until_ns: dict[str, int] = {}
 
     @property
     def lost_count(self) -> int:
@@ -45,66 +52,68 @@ class NodeHealth:
         return len(self._lost)
 
     def lost_names(self) -> list[str]:
-        """The lost nodes, the oldest loss first."""
+        """Returns the names of the lost nodes, in the order in which they were lost."""
         return self._lost.names()
 
-    def added(self, name: str) -> None:
-        """A Node object was created."""
+    def node_added(self, name: str) -> None:
+        """Records that a Node object was created."""
         self._added_ns[name] = self._clock.monotonic_ns()
-        self.changed(name)
+        self.agent_changed(name)
 
-    def removed(self, name: str) -> None:
-        """A Node object was deleted."""
+    def node_removed(self, name: str) -> None:
+        """Records that a Node object was deleted."""
         self._added_ns.pop(name, None)
-        self._spared_until_ns.pop(name, None)
+        self._no_eviction_until_ns.pop(name, None)
         self._lost.discard(name)
 
-    def changed(self, name: str) -> None:
-        """The agent of a node has connected or disconnected, or has announced a shutdown."""
+    def agent_changed(self, name: str) -> None:
+        """Records that the agent of a node has connected, disconnected, or announced a shutdown."""
         if self._nodes.get("", name) is not None:
             self._track(name, self._clock.monotonic_ns())
 
     def agent_state(self, name: str, now_ns: int) -> tuple[AgentState, int | None]:
-        """The state of a node's agent, and a time.
+        """Returns the state of a node's agent, and a time whose meaning depends on that state.
 
-        The time is for LOST: since when; for AWAITED and RESTARTING: until when; for SHUTTING_DOWN: when the
-        critical pods are evicted.
+        For LOST, it is when the node was lost. For AWAITED and RESTARTING, it is the deadline for connecting.
+        For SHUTTING_DOWN, it is when the critical pods are evicted. For CONNECTED, it is None.
         """
-        session = self._liveness.state(name)
-        if session is None:
+        connection = self._liveness.state(name)
+        if connection is None:
             until_ns = self._awaited_until_ns(name, now_ns)
             return (AgentState.AWAITED if now_ns < until_ns else AgentState.LOST), until_ns
-        if session.shutdown is not None:
-            return AgentState.SHUTTING_DOWN, session.shutdown.critical_at_ns
-        suspect_ns = session.suspect_since_ns()
+        if connection.shutdown is not None:
+            return AgentState.SHUTTING_DOWN, connection.shutdown.critical_at_ns
+        suspect_ns = connection.suspect_since_ns()
         if suspect_ns is None:
             return AgentState.CONNECTED, None
         return (AgentState.RESTARTING if now_ns < suspect_ns else AgentState.LOST), suspect_ns
 
     def evict_not_before_ns(self, name: str) -> int:
-        """The earliest time to evict a lost node's pods: later during a disruption, and shortly after one."""
-        spared_ns = self._spared_until_ns.get(name, 0)
+        """Returns the time before which a current or recent disruption keeps a lost node's pods."""
+        spared_ns = self._no_eviction_until_ns.get(name, 0)
         if self.disruption is Disruption.NONE:
             return spared_ns
         eviction_ns = self._lost.eviction_at_ns(name, self._disrupted_since_ns, self._interval_ns) or 0
         return max(eviction_ns, spared_ns)
 
     def update_disruption(self, now_ns: int) -> list[str]:
-        """Recounts the lost nodes. Returns those to reconcile because the disruption has changed."""
-        for name in self._lost.due(now_ns):
+        """Recounts the lost nodes. If the disruption state has changed, returns them for reconciling."""
+        for name in self._lost.pop_overdue(now_ns):
             if self._nodes.get("", name) is not None:
                 self._track(name, now_ns)
         total = len(self._nodes)
         lost = len(self._lost)
-        before, self.disruption = self.disruption, disruption_of(total, lost)
+        before = self.disruption
+        self.disruption = disruption_of(total, lost)
+        # No eviction should be overdue when a disruption begins, or when the first nodes return.
         if before is Disruption.NONE or (before, self.disruption) == (Disruption.FULL, Disruption.PARTIAL):
             self._disrupted_since_ns = now_ns
         if before is self.disruption:
             return []
         names = self._lost.names()
         if self.disruption is Disruption.NONE:
-            # The network may have been at fault, and the agents of these nodes may be connecting.
-            self._spared_until_ns = dict.fromkeys(names, now_ns + self._grace_ns)
+            # The network may have been at fault, so give the agents of the remaining nodes time to reconnect.
+            self._no_eviction_until_ns = dict.fromkeys(names, now_ns + self._grace_ns)
             log.info("enough nodes are back", lost=lost, nodes=total)
             return names
         log.warning("most nodes are lost", state=self.disruption.value, lost=lost, nodes=total)
@@ -113,10 +122,10 @@ class NodeHealth:
         return names
 
     def _awaited_until_ns(self, name: str, now_ns: int) -> int:
-        """The deadline for an agent that has not connected since the master started.
+        """Returns the deadline for an agent that has not connected since the master started.
 
-        The grace begins when agents can connect. It begins again with each new agent, since many at once may
-        keep each other waiting.
+        The grace begins when the master accepts connections. It restarts whenever another agent connects for
+        the first time, because many agents that connect at once delay each other.
         """
         if self._liveness.opened_ns is None:
             return now_ns + self._grace_ns
@@ -133,11 +142,11 @@ class NodeHealth:
         if state is AgentState.LOST and at_ns is not None:
             self._lost.add(name, at_ns)
             return
-        self._spared_until_ns.pop(name, None)
+        self._no_eviction_until_ns.pop(name, None)
         if at_ns is None or state is AgentState.SHUTTING_DOWN:
             self._lost.discard(name)
         else:
-            self._lost.expect(name, at_ns)
+            self._lost.expect_by(name, at_ns)
 
     def _record_disruption(self, lost: list[str], total: int) -> None:
         message = (

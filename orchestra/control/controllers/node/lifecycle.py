@@ -1,6 +1,11 @@
-"""The node lifecycle controller: the conditions and taints of nodes. `taint_eviction` evicts pods.
+"""The node lifecycle controller: maintains the Ready condition and the taints of each node.
 
-It acts as soon as the connection of an agent closes. It writes a Node only when something about it changes.
+Unlike Kubernetes, it does not wait for missed heartbeats: a node is *lost* as soon as its agent's connection
+closes. `plans.lifecycle` decides, and the controller in `taint_eviction` deletes the pods.
+
+While many nodes are lost, they are *cut off*: their pods are removed from all EndpointSlices at once, without
+first writing each pod's status. A *disruption* is a period in which most nodes (partial) or all nodes (full)
+are lost. It slows eviction down.
 """
 
 from functools import partial
@@ -29,10 +34,11 @@ from orchestra.store.informer import BY_NODE
 log = get_logger("controllers.node")
 
 
-class NodesReconciler:
-    """Keeps the Ready condition and the taints of every node, and tells `evictions` whose pods are due.
+class NodeLifecycleReconciler:
+    """Updates nodes, and queues a node in `evictions` when its pods are due. The keys are node names.
 
-    The two have a queue each, so that no lost node waits for its mark behind the evictions of others.
+    The two reconcilers have separate queues, so that tainting a lost node never waits for the evictions from
+    other nodes.
     """
 
     def __init__(self, context: ControllerContext) -> None:
@@ -48,12 +54,12 @@ class NodesReconciler:
         self._pods = context.informers.of(POD)
         self.informers = (self._nodes, self._pods)
         self._health = NodeHealth(context, self._nodes, self._recorder)
-        # When each NoExecute taint was first seen, by node and by (key, value); monotonic.
+        # The monotonic time at which each NoExecute taint was first seen, by node name and by (key, value).
         self._taints_seen_ns: dict[str, dict[tuple[str, str], int]] = {}
-        # The nodes that may have to evict a new pod: those with a NoExecute taint, and those whose agent is
-        # disconnected or shutting down.
+        # A new pod may have to be evicted from the nodes in these two sets. The first has the nodes with a
+        # NoExecute taint, and the second those whose agent is disconnected or whose machine is shutting down.
         self._tainted: set[str] = set()
-        self._ailing: set[str] = set()
+        self._unavailable: set[str] = set()
         self.cut_off = CutOffNodes()
         self.evictions = EvictionsReconciler(
             context, context.recorder("taint-eviction-controller"), self._health, self.cut_off, self._plan
@@ -64,54 +70,58 @@ class NodesReconciler:
 
     @property
     def disruption(self) -> Disruption:
-        """How much of the cluster is lost."""
+        """Whether most or all nodes are lost."""
         return self._health.disruption
 
     def all_keys(self) -> list[str]:
-        """Every node."""
+        """Returns the names of all nodes."""
         return list(self._nodes.names())
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is not None:
             self.queue.add(new.metadata.name)
-            is_tainted = any(taint.effect == lifecycle.NO_EXECUTE for taint in new.spec.taints[:])
-            (self._tainted.add if is_tainted else self._tainted.discard)(new.metadata.name)
+            if any(taint.effect == lifecycle.NO_EXECUTE for taint in new.spec.taints[:]):
+                self._tainted.add(new.metadata.name)
+            else:
+                self._tainted.discard(new.metadata.name)
             if old is None:
-                self._health.added(new.metadata.name)
+                self._health.node_added(new.metadata.name)
         elif old is not None:
             name = old.metadata.name
             self._taints_seen_ns.pop(name, None)
             self._tainted.discard(name)
-            self._ailing.discard(name)
+            self._unavailable.discard(name)
             self.cut_off.discard(name)
             self._liveness.forget(name)
-            self._health.removed(name)
-            # With one node less the disruption may be another one.
+            self._health.node_removed(name)
+            # The share of lost nodes has changed, and a reconcile recomputes the disruption state.
             self.queue.add(name)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Queues the node of a pod if it is lost, tainted or shutting down: it may have to evict the pod."""
-        if new is not None and (self._tainted or self._ailing):
+        """Queues a pod's node if that node is lost, tainted or shutting down, so that the pod is evicted."""
+        if new is not None and (self._tainted or self._unavailable):
             name = new.spec.nodeName
-            if name in self._tainted or name in self._ailing:
+            if name in self._tainted or name in self._unavailable:
                 self.queue.add(name)
 
     def _liveness_changed(self, node: str) -> None:
-        session = self._liveness.state(node)
-        is_ailing = session is not None and (not session.connected or session.shutdown is not None)
-        (self._ailing.add if is_ailing else self._ailing.discard)(node)
+        connection = self._liveness.state(node)
+        if connection is not None and (not connection.connected or connection.shutdown is not None):
+            self._unavailable.add(node)
+        else:
+            self._unavailable.discard(node)
         self.queue.add(node)
-        self._health.changed(node)
+        self._health.agent_changed(node)
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Updates the node's condition and taints, and queues its evictions once their time has come."""
-        await self._cut_off_lost()
+        await self._cut_off_lost_nodes()
         await self._writes.wait_until_cached(key, self._nodes, self._pods)
         if (planned := self._plan(key)) is None:
             return DONE
         observed, plan = planned
         if not observed.is_cut_off:
-            # Pods come first, so that Services stop using them as soon as possible.
+            # Pods are marked as not ready first, so that Services stop using them as soon as possible.
             await run_in_batches(
                 [partial(self.evictions.make_unready, self._writes, pod) for pod in plan.unready]
             )
@@ -123,18 +133,22 @@ class NodesReconciler:
             self.evictions.queue.add(key)
         return requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns())
 
-    async def _cut_off_lost(self) -> None:
-        """Cuts many lost nodes off before any is written, so that a Service drops all their pods together."""
+    async def _cut_off_lost_nodes(self) -> None:
+        """If many nodes are lost, cuts all of them off before any is written.
+
+        Each Service then drops the pods of all these nodes together.
+        """
         health = self._health
         is_due = health.lost_count >= self._settings.many_lost_nodes and health.lost_count > len(self.cut_off)
         if is_due and health.disruption is not Disruption.FULL:
             for name in health.lost_names():
                 if name not in self.cut_off:
+                    # Planning a lost node adds it to `cut_off`.
                     self._plan(name)
                     await yield_if_due()
 
     def _plan(self, key: str) -> tuple[NodeObserved, NodePlan] | None:
-        """Brings the disruption up to date, and plans a node by it. Returns None if there is no such node."""
+        """Updates the disruption state and `cut_off`, and plans a node. Returns None if the node is gone."""
         now_ns = self._clock.monotonic_ns()
         for name in self._health.update_disruption(now_ns):
             self.queue.add(name)
@@ -161,18 +175,20 @@ class NodesReconciler:
             awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,
             evict_not_before_ns=not_before_ns,
             taints_seen_ns=self._update_taints_seen(node, now_ns),
-            shutdown=self._shutdown(key),
+            shutdown=self._shutdown_deadlines(key),
             is_cut_off=key in self.cut_off,
         )
         return observed, lifecycle.plan(observed, now_ns, self._clock.wall_ns())
 
-    def _shutdown(self, name: str) -> ShutdownDeadlines | None:
-        """The deadlines of a node that is shutting down; None if there is no other node for its pods."""
-        own = self._liveness.state(name)
-        if own is None or own.shutdown is None:
+    def _shutdown_deadlines(self, name: str) -> ShutdownDeadlines | None:
+        """Returns the deadlines of a node that is shutting down, if another node can take its pods."""
+        connection_state = self._liveness.state(name)
+        if connection_state is None or connection_state.shutdown is None:
             return None
-        others = any(each.connected and each.shutdown is None for each in self._liveness.nodes().values())
-        return own.shutdown if others else None
+        has_other_node = any(
+            each.connected and each.shutdown is None for each in self._liveness.nodes().values()
+        )
+        return connection_state.shutdown if has_other_node else None
 
     def _update_taints_seen(self, node: core.Node, now_ns: int) -> dict[tuple[str, str], int]:
         before = self._taints_seen_ns.get(node.metadata.name, {})
@@ -184,23 +200,23 @@ class NodesReconciler:
         self._taints_seen_ns[node.metadata.name] = seen
         return seen
 
-    async def _write_condition(self, key: str, node: core.Node, written: core.NodeCondition) -> None:
+    async def _write_condition(self, key: str, node: core.Node, condition: core.NodeCondition) -> None:
         before = lifecycle.ready_condition(node)
 
         def change(live: core.Node) -> bool:
             for found in live.status.conditions:
-                if found.type == written.type:
-                    found.CopyFrom(written)
+                if found.type == condition.type:
+                    found.CopyFrom(condition)
                     return True
-            live.status.conditions.append(written)
+            live.status.conditions.append(condition)
             return True
 
         if await unless_gone(self._writes.mutate(key, node, change, subresource="status")) is None:
             return
-        if before is None or before.status != written.status:
-            ready = written.status == "True"
+        if before is None or before.status != condition.status:
+            ready = condition.status == "True"
             if not ready:
-                log.warning("node is not ready", node=key, reason=written.reason)
+                log.warning("node is not ready", node=key, reason=condition.reason)
             reason = "NodeReady" if ready else "NodeNotReady"
             self._recorder.record(node, "Normal", reason, f"Node {key} status is now: {reason}")
 

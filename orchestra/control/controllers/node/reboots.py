@@ -1,4 +1,9 @@
-"""The reboot controller: drains a node, has its agent reboot it, and waits until its pods are back."""
+"""The reboot controller: drains a node, has its agent reboot the machine, and waits until its pods are back.
+
+This is an Orchestra feature (docs/maintenance.md). A user requests a reboot, or a node reports that it needs
+one and is rebooted automatically during a maintenance window. The progress is a `Reboot` record in an
+annotation of the Node. `plans.reboots` decides each step.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
@@ -16,7 +21,7 @@ from orchestra.control.controllers.framework.contract import (
     key_of,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options, unless_gone
-from orchestra.control.controllers.node.plans.reboots import Cluster, Step, plan
+from orchestra.control.controllers.node.plans.reboots import RebootObserved, RebootStep, plan
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import (
     DAEMON_SET,
@@ -35,45 +40,55 @@ from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER, BY_NODE
 from orchestra.store.objects.verbs.evicting import BY_API
 
-# One key for all nodes, because only one reboots at a time.
+# The only queue key, because only one node reboots at a time.
 _ALL: Final[Key] = ("", "")
+# The index of workloads by their uid.
 _BY_UID: Final = "reboot-uid"
-_CAUSE: Final = replace(BY_API, message="the node reboots")
-# The controller polls, because no event announces that a master is back or that a reboot window opens.
-_BUSY_NS: Final = NS_PER_SECOND
-_WINDOW_NS: Final = 30 * NS_PER_SECOND
+# Pods are evicted as through the eviction API, but with this message in their DisruptionTarget condition.
+_EVICTION_CAUSE: Final = replace(BY_API, message="the node reboots")
+# The controller polls, because no event announces that a master is back or that a maintenance window opens.
+# The first interval applies while a reboot is requested or in progress, the second otherwise.
+_ACTIVE_POLL_NS: Final = NS_PER_SECOND
+_IDLE_POLL_NS: Final = 30 * NS_PER_SECOND
+# The shortest time between two reconciles.
 _COOLDOWN_NS: Final = 50_000_000
 
 
 class RebootsReconciler:
-    """Carries out the steps of `plans/reboots.py`.
+    """Carries out the steps that `plans.reboots` returns.
 
-    `masters` returns how many masters run, and the addresses of those that do not. `order` tells a node's
-    agent to reboot, if it is connected. `is_automatic` tells whether nodes may reboot without a request at a
-    given time, in seconds since the epoch.
+    Args:
+        context: the controllers' shared dependencies.
+        master_liveness: returns how many masters are running, and the addresses of those that are not.
+        send_reboot: commands a node's agent to reboot the machine, if that agent is connected.
+        is_in_window: returns whether automatic reboots are allowed at a time, in seconds since the epoch.
     """
 
     def __init__(
         self,
         context: ControllerContext,
-        masters: Callable[[], Awaitable[tuple[int, Sequence[str]]]],
-        order: Callable[[str, Reboot], None],
-        is_automatic: Callable[[int], bool],
+        master_liveness: Callable[[], Awaitable[tuple[int, Sequence[str]]]],
+        send_reboot: Callable[[str, Reboot], None],
+        is_in_window: Callable[[int], bool],
     ) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("reboot-controller")
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        self._masters = masters
-        self._order = order
-        self._is_automatic = is_automatic
-        of = context.informers.of
-        self._nodes = of(NODE)
-        self._pods = of(POD)
-        self._daemon_sets = of(DAEMON_SET)
-        self._volumes = of(PERSISTENT_VOLUME)
-        self._owners = (of(REPLICA_SET), of(REPLICATION_CONTROLLER), of(STATEFUL_SET))
+        self._master_liveness = master_liveness
+        self._send_reboot = send_reboot
+        self._is_in_window = is_in_window
+        informers = context.informers
+        self._nodes = informers.of(NODE)
+        self._pods = informers.of(POD)
+        self._daemon_sets = informers.of(DAEMON_SET)
+        self._volumes = informers.of(PERSISTENT_VOLUME)
+        self._owners = (
+            informers.of(REPLICA_SET),
+            informers.of(REPLICATION_CONTROLLER),
+            informers.of(STATEFUL_SET),
+        )
         for informer in (self._daemon_sets, *self._owners):
             informer.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
         self._nodes.subscribe(self._node_changed, replays=False)
@@ -84,35 +99,36 @@ class RebootsReconciler:
         return [_ALL]
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        if new is not None and _is_concerned(new):
+        if new is not None and _has_pending_reboot(new):
             self.queue.add(_ALL)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Takes the plan's next steps."""
         await self._writes.wait_until_cached(key, self._nodes, self._pods)
-        if not any([_is_concerned(node) async for node in self._nodes.iterate()]):
+        if not any([_has_pending_reboot(node) async for node in self._nodes.iterate()]):
             return DONE
-        # A write with an unknown outcome may have begun a reboot, or evicted a pod.
+        # An earlier write with an unknown outcome may have begun a reboot or evicted a pod. So confirm with
+        # the store that this master still leads, and wait until the caches show everything that is stored.
         await self._objects.check_guards()
         for informer in (self._nodes, self._pods):
             await informer.wait_revision(self._objects.store.revision)
-        running, away = await self._masters()
-        steps = plan(self._cluster(running, away))
+        running, masters_down = await self._master_liveness()
+        steps = plan(self._observe(running, masters_down))
         for step in steps:
-            await self._take(step)
-        return ReconcileResult(_BUSY_NS if steps else _WINDOW_NS, _COOLDOWN_NS)
+            await self._carry_out(step)
+        return ReconcileResult(_ACTIVE_POLL_NS if steps else _IDLE_POLL_NS, _COOLDOWN_NS)
 
-    def _cluster(self, masters: int, away: Sequence[str]) -> Cluster:
+    def _observe(self, masters: int, masters_down: Sequence[str]) -> RebootObserved:
         now = self._clock.wall_ns() // NS_PER_SECOND
-        return Cluster(
+        return RebootObserved(
             now,
             self._nodes.list(),
             lambda node: self._pods.by_index(BY_NODE, node),
             cache(self._workload),
             lambda uid: bool(self._daemon_sets.by_index(_BY_UID, uid)),
             masters,
-            away,
-            self._is_automatic(now),
+            masters_down,
+            self._is_in_window(now),
             self._volumes.list,
         )
 
@@ -122,7 +138,8 @@ class RebootsReconciler:
                 return Workload(owner, self._pods.by_index(BY_CONTROLLER, uid))
         return None
 
-    async def _take(self, step: Step) -> None:
+    async def _carry_out(self, step: RebootStep) -> None:
+        """Evicts the pods, stores the record in the Node, and sends the reboot command if it is due."""
         reboot = step.reboot
         before = reboot_of(step.node)
         for pod in step.evict:
@@ -133,17 +150,19 @@ class RebootsReconciler:
             write_reboot(changed, reboot)
             await self._writes.update(_ALL, changed)
         if before is None or before.stage != reboot.stage:
-            said = ": ".join(filter(None, (reboot.stage, reboot.message)))
+            message = ": ".join(filter(None, (reboot.stage, reboot.message)))
             self._recorder.record(
-                step.node, "Warning" if reboot.stage == FAILED else "Normal", "Reboot", said
+                step.node, "Warning" if reboot.stage == FAILED else "Normal", "Reboot", message
             )
-        if step.orders:
-            self._order(name_of(step.node), reboot)
+        if step.send_command:
+            self._send_reboot(name_of(step.node), reboot)
 
     async def _evict(self, pod: core.Pod) -> str:
         """Evicts a pod. Returns the reason if a disruption budget refuses, and otherwise ""."""
         try:
-            evicted = await unless_gone(self._objects.evict(*key_of(pod), delete_options(pod), _CAUSE))
+            evicted = await unless_gone(
+                self._objects.evict(*key_of(pod), delete_options(pod), _EVICTION_CAUSE)
+            )
         except TooManyRequests as error:
             return error.message
         if evicted is not None:
@@ -152,6 +171,7 @@ class RebootsReconciler:
         return ""
 
 
-def _is_concerned(node: core.Node) -> bool:
+def _has_pending_reboot(node: core.Node) -> bool:
+    """Whether a node reports that it needs a reboot, or has a reboot that has not ended."""
     reboot = reboot_of(node)
     return needs_reboot(node) or (reboot is not None and reboot.stage not in ENDED)

@@ -1,4 +1,11 @@
-"""The eviction controller: deletes the pods of nodes that are lost, tainted or shutting down."""
+"""The taint eviction controller: deletes the pods of nodes that are lost, tainted or shutting down.
+
+A node is *lost* while its agent is disconnected. While many nodes are lost, they are also *cut off*: their
+pods have been removed from all EndpointSlices already. For such a node, writes are saved: there is one event
+for the node instead of one for each pod, and only the pods that stay are marked as not ready.
+
+The node lifecycle controller (`lifecycle`) creates this reconciler, and queues the nodes.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -21,7 +28,7 @@ from orchestra.control.controllers.framework.writes import (
 from orchestra.control.controllers.node.health import NodeHealth
 from orchestra.control.controllers.node.plans.lifecycle import AgentState, Eviction, NodeObserved, NodePlan
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
-from orchestra.control.controllers.node.webhook_pods import irreplaceable
+from orchestra.control.controllers.node.webhook_pods import irreplaceable_pod_uids
 from orchestra.control.controllers.plans.pods import condition
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.readiness import NODE_NOT_READY
@@ -29,15 +36,15 @@ from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra.store.events import Recorder
 
-# A pod that is kept for the sake of its webhook is looked at again after this time.
-_KEPT_NS = 2 * NS_PER_SECOND
-_EVICTED = "TaintManagerEviction"
+# How often to check again a pod that is kept because its own admission webhook would block its replacement.
+_WEBHOOK_POD_RECHECK_NS = 2 * NS_PER_SECOND
+_EVICTION_REASON = "TaintManagerEviction"
 
 
 class EvictionsReconciler:
-    """Evicts the pods whose time has come. The node controller queues its keys, which are names of nodes.
+    """Evicts the pods that are due. The keys are node names.
 
-    `plan` plans a node anew, because a disruption may have begun while it was in the queue.
+    `plan` plans a node again, because eviction may have been slowed down while the key was in the queue.
     """
 
     def __init__(
@@ -59,32 +66,40 @@ class EvictionsReconciler:
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
 
     def all_keys(self) -> list[str]:
-        """Returns no key: the node controller looks at every node when it starts."""
+        """Returns no keys, because the node lifecycle controller checks every node when it starts."""
         return []
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Evicts a node's pods that are due. If it is cut off, those that stay become unready afterwards."""
+        """Evicts a node's pods that are due. If the node is cut off, then marks the others as not ready."""
         await self._writes.wait_until_cached(key, *self.informers)
         if (planned := self._plan(key)) is None:
             return DONE
         observed, plan = planned
         if plan.condition is not None or plan.taints is not None:
-            # No replacement may go to this node. The node controller marks it, and then queues it again.
+            # The node must be tainted first, or a replacement pod could be scheduled to it. The node
+            # lifecycle controller does that, and then queues the node again.
             return DONE
-        kept: set[str] = set()
+        kept_uids: set[str] = set()
         if plan.evict and observed.agent is AgentState.LOST:
-            # Such a pod starts again if its node comes back. Its deletion would lock the cluster for good.
-            kept = await irreplaceable(self._objects, [each.pod for each in plan.evict], self._cut_off)
-        due = [each for each in plan.evict if each.pod.metadata.uid not in kept]
+            # Keep the last pods of a webhook that has to admit their replacements. Deleting them would block
+            # those replacements permanently, whereas a kept pod runs again if its node returns.
+            kept_uids = await irreplaceable_pod_uids(
+                self._objects, [each.pod for each in plan.evict], self._cut_off
+            )
+        due = [each for each in plan.evict if each.pod.metadata.uid not in kept_uids]
         count = sum(await run_in_batches([partial(self._evict, observed, each) for each in due]))
         if observed.is_cut_off:
             if count:
-                message = f"Marking for deletion {count} Pod{'s' * (count > 1)} of node {key}"
-                self._recorder.record(observed.node, "Normal", _EVICTED, message)
-            staying = (*plan.unready, *(each.pod for each in plan.evict if each.pod.metadata.uid in kept))
+                noun = "Pods" if count > 1 else "Pod"
+                message = f"Marking for deletion {count} {noun} of node {key}"
+                self._recorder.record(observed.node, "Normal", _EVICTION_REASON, message)
+            staying = (
+                *plan.unready,
+                *(each.pod for each in plan.evict if each.pod.metadata.uid in kept_uids),
+            )
             await run_in_batches([partial(self.make_unready, self._writes, pod) for pod in staying])
         return earliest_requeue(
-            ReconcileResult(_KEPT_NS) if kept else DONE,
+            ReconcileResult(_WEBHOOK_POD_RECHECK_NS) if kept_uids else DONE,
             requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns()),
         )
 
@@ -108,7 +123,7 @@ class EvictionsReconciler:
         await unless_gone(writes.mutate(node, pod, change, subresource="status"))
 
     async def _evict(self, observed: NodeObserved, eviction: Eviction) -> bool:
-        """Deletes a pod, and returns whether it was still there."""
+        """Deletes a pod. Returns False if it was already gone."""
         pod = eviction.pod
         node = observed.node.metadata.name
         grace_s = 0 if eviction.force else eviction.grace_s
@@ -119,5 +134,5 @@ class EvictionsReconciler:
             return False
         if not observed.is_cut_off:
             message = f"Marking for deletion Pod {pod.metadata.namespace}/{pod.metadata.name}"
-            self._recorder.record(pod, "Normal", _EVICTED, message)
+            self._recorder.record(pod, "Normal", _EVICTION_REASON, message)
         return True

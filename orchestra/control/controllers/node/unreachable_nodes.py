@@ -1,16 +1,19 @@
-"""The lost nodes whose pods Services drop at once, before the pods themselves say that they are unready."""
+"""The set of lost nodes whose pods are removed from all Services at once.
+
+Normally, the pods of a node whose agent has disconnected are marked as not ready one by one, and the
+EndpointSlices follow. When many nodes are lost together, writing thousands of pods would take many seconds
+and delay their replacements. The node lifecycle controller then *cuts off* these nodes by adding them to this
+set, and the EndpointSlice controller treats their pods as not ready, whatever the pods' statuses are.
+"""
 
 from collections.abc import Callable
 
 
 class CutOffNodes:
-    """A set of nodes that the node controller fills while many are lost, and that the slices follow.
-
-    It is in memory only: to write thousands of pods would take many seconds, and delay their replacements.
-    """
+    """The names of the nodes that are cut off. The set is in the leading master's memory only."""
 
     def __init__(self) -> None:
-        # It is called with each node that is added or discarded.
+        # The EndpointSlice controller sets this. It is called with each node that is added or discarded.
         self.on_change: Callable[[str], None] = lambda node: None
         # The monotonic time of the latest loss among the nodes that were added.
         self.last_loss_ns = 0
@@ -23,14 +26,14 @@ class CutOffNodes:
         return node in self._names
 
     def add(self, node: str, lost_at_ns: int) -> None:
-        """Cuts a lost node off."""
+        """Cuts off a node that was lost at the given monotonic time."""
         if node not in self._names:
             self._names.add(node)
             self.last_loss_ns = max(self.last_loss_ns, lost_at_ns)
             self.on_change(node)
 
     def discard(self, node: str) -> None:
-        """Lets the pods of a node speak for themselves again."""
+        """Removes a node, so that the readiness of its pods depends on their statuses again."""
         if node in self._names:
             self._names.remove(node)
             self.on_change(node)

@@ -1,4 +1,9 @@
-"""Finds the pods of webhooks that have to admit their own pods. Once all are gone, none can be created."""
+"""Finds the pods that serve an admission webhook which has to admit these same pods.
+
+If such a webhook fails closed and all its pods are deleted, no replacement can ever be created. So the taint
+eviction controller keeps the last of them on a lost node. The API's checks of extension servers
+(`api.requests.extension_checks`) use this module to recognize such a webhook.
+"""
 
 from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
@@ -13,46 +18,55 @@ from orchestra.pb import core
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.webhooks.hooks import Hook, WebhookIndex
 
+# The most pods of one webhook that are examined.
 _PODS_MAX: Final = 64
 
 
-async def own_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.Pod] | None:
-    """Returns the pods of a webhook whose failure would block their creation, and None for any other.
+async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.Pod] | None:
+    """Returns the pods that serve a webhook, if its failure would block their creation. Otherwise None.
 
-    It does not look at matchConditions.
+    The webhook's matchConditions are ignored.
     """
-    form = Resource(POD)
-    named = hook.spec.clientConfig.service
+    pod_resource = Resource(POD)
+    reference = hook.spec.clientConfig.service
     is_for_pods = any(
-        it.matches_form(form) and it.matches_operation("CREATE", POD.plural, "") for it in hook.rules
+        rule.matches_form(pod_resource) and rule.matches_operation("CREATE", POD.plural, "")
+        for rule in hook.rules
     )
-    if hook.fails_open or not named.name or not is_for_pods:
+    if hook.fails_open or not reference.name or not is_for_pods:
         return None
     with suppress(NotFound):
-        namespace = await objects.get(NAMESPACE, "", named.namespace)
-        if hook.selectors.namespaces.matches(namespace.metadata.labels) and (
-            selector := (await objects.get(SERVICE, named.namespace, named.name)).spec.selector
-        ):
-            found = await objects.list(
-                POD, named.namespace, labels=selector_from_map(selector), limit=_PODS_MAX
-            )
-            labels: Sequence[Mapping[str, str]] = [it.metadata.labels for it in found.items] or [selector]
-            if all(map(hook.selectors.objects.matches, labels)):
-                return found.items
+        namespace = await objects.get(NAMESPACE, "", reference.namespace)
+        if not hook.selectors.namespaces.matches(namespace.metadata.labels):
+            return None
+        service = await objects.get(SERVICE, reference.namespace, reference.name)
+        selector = service.spec.selector
+        if not selector:
+            return None
+        page = await objects.list(
+            POD, reference.namespace, labels=selector_from_map(selector), limit=_PODS_MAX
+        )
+        # If there is no pod now, assume that a future one has exactly the labels of the Service's selector.
+        labels: Sequence[Mapping[str, str]] = [pod.metadata.labels for pod in page.items] or [selector]
+        if all(map(hook.selectors.objects.matches, labels)):
+            return page.items
     return None
 
 
-async def irreplaceable(objects: ObjectStore, pods: Sequence[core.Pod], cut_off: Container[str]) -> set[str]:
-    """Returns the uids of a lost node's pods that cannot be replaced, because their own webhook is down.
+async def irreplaceable_pod_uids(
+    objects: ObjectStore, pods: Sequence[core.Pod], cut_off_nodes: Container[str]
+) -> set[str]:
+    """Returns the uids of those `pods` whose replacements their own webhook would block, because it is down.
 
-    The pods on the nodes `cut_off` count as unready.
+    `pods` are about to be evicted from a lost node. `cut_off_nodes` names further lost nodes, whose pods
+    count as not ready even though their statuses may not show that yet.
     """
     namespaces = {pod.metadata.namespace for pod in pods}
-    found = set[str]()
+    uids = set[str]()
     for hook in (await objects.review_dispatcher.configurations.refresh()).memoized(WebhookIndex).all:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:
-            own = await own_pods(objects, hook) or ()
-            staying = [pod for pod in own if not pod.metadata.HasField("deletionTimestamp")]
-            if not any(is_ready(pod) and pod.spec.nodeName not in cut_off for pod in staying):
-                found.update(pod.metadata.uid for pod in staying)
-    return found & {pod.metadata.uid for pod in pods}
+            webhook_pods = await self_admitted_pods(objects, hook) or ()
+            staying = [pod for pod in webhook_pods if not pod.metadata.HasField("deletionTimestamp")]
+            if not any(is_ready(pod) and pod.spec.nodeName not in cut_off_nodes for pod in staying):
+                uids.update(pod.metadata.uid for pod in staying)
+    return uids & {pod.metadata.uid for pod in pods}

@@ -1,4 +1,8 @@
-"""Lets a deleted VolumeAttributesClass go once no claim and no volume names it."""
+"""The VolumeAttributesClass protection controller, as in Kubernetes.
+
+It removes the protection finalizer of a deleted class once no PersistentVolumeClaim and no PersistentVolume
+refers to the class.
+"""
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
@@ -16,12 +20,13 @@ from orchestra.store.informer import latest
 
 
 class AttributesClassesReconciler:
-    """Its keys are the names of the classes."""
+    """Finishes the deletion of unused VolumeAttributesClasses. The keys are the names of the classes."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._classes = context.informers.of(VOLUME_ATTRIBUTES_CLASS)
+        # The informers of the two kinds that can refer to a class.
         self._users = (context.informers.of(PERSISTENT_VOLUME_CLAIM), context.informers.of(PERSISTENT_VOLUME))
         self.informers = (self._classes, *self._users)
         self._classes.subscribe(self._class_changed)
@@ -29,7 +34,7 @@ class AttributesClassesReconciler:
             users.subscribe(self._user_changed)
 
     def all_keys(self) -> list[str]:
-        """Every class."""
+        """Returns the names of all classes."""
         return [each.metadata.name for each in self._classes.list()]
 
     def _class_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -44,15 +49,18 @@ class AttributesClassesReconciler:
             self.queue.add(old.spec.volumeAttributesClassName)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Takes the finalizer from a deleted class that is not in use."""
+        """Removes the finalizer from a deleted class that is not in use."""
         await self._writes.wait_until_cached(key, self._classes)
-        found = self._classes.get("", key)
-        if found is None or not found.metadata.HasField("deletionTimestamp"):
+        attributes_class = self._classes.get("", key)
+        if attributes_class is None or not attributes_class.metadata.HasField("deletionTimestamp"):
             return DONE
         for users in self._users:
-            await users.wait_revision(int(found.metadata.resourceVersion))
+            # The cache must show every claim and volume that was written before the class was deleted.
+            await users.wait_revision(int(attributes_class.metadata.resourceVersion))
             if any(each.spec.volumeAttributesClassName == key for each in users.list()):
                 return DONE
-        if ATTRIBUTES_PROTECTION in found.metadata.finalizers:
-            await unless_gone(self._writes.update(key, without_finalizer(found, ATTRIBUTES_PROTECTION)))
+        if ATTRIBUTES_PROTECTION in attributes_class.metadata.finalizers:
+            await unless_gone(
+                self._writes.update(key, without_finalizer(attributes_class, ATTRIBUTES_PROTECTION))
+            )
         return DONE

@@ -1,4 +1,12 @@
-"""The binder: gives claims their volumes, and reclaims the volumes of deleted claims."""
+"""The PersistentVolume controller: binds claims to volumes, provisions volumes, and reclaims them.
+
+It also maintains the protection finalizers of both kinds. Unlike in Kubernetes, it provisions the volumes of
+Orchestra's own StorageClasses itself; these are directories on a node. `plans.claims` and `plans.volumes`
+decide each step, and this module collects their inputs and makes the writes.
+
+In the caches' indexes, `UNBOUND` is the key of the claims that name no volume and of the volumes that name no
+claim.
+"""
 
 from collections.abc import Iterable
 
@@ -13,8 +21,8 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.plans.pods import is_finished
-from orchestra.control.controllers.storage.plans.claims import Surroundings, plan_claim
-from orchestra.control.controllers.storage.plans.volumes import Step, plan_volume
+from orchestra.control.controllers.storage.plans.claims import ClaimObserved, plan_claim
+from orchestra.control.controllers.storage.plans.volumes import BinderStep, plan_volume
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
     NODE,
@@ -30,7 +38,7 @@ from orchestra.store.informer import latest
 from orchestra.store.volume_caches import VolumeCaches
 
 
-class VolumesReconciler:
+class BinderReconciler:
     """Carries out the plans for claims and for volumes.
 
     Both share one queue: a key with a namespace is that of a claim, and a key without is that of a volume.
@@ -48,58 +56,61 @@ class VolumesReconciler:
         caches.pods.subscribe(self._pod_changed)
         caches.claims.subscribe(self._claim_changed)
         caches.volumes.subscribe(self._volume_changed)
-        caches.classes.subscribe(lambda old, new: self._add(caches.claims.list()))
+        caches.classes.subscribe(lambda old, new: self._enqueue(caches.claims.list()))
         self._nodes.subscribe(self._node_changed)
 
     def all_keys(self) -> list[Key]:
-        """Every claim and every volume."""
+        """Returns the keys of all claims and all volumes."""
         return [*map(key_of, self._caches.claims.list()), *map(key_of, self._caches.volumes.list())]
 
-    def _add(self, objects: Iterable[ApiObject]) -> None:
+    def _enqueue(self, objects: Iterable[ApiObject]) -> None:
         for obj in objects:
             self.queue.add(key_of(obj))
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        # A claim is reconciled when it is created, with the pods that have named it before.
+        # Without claims there is nothing to queue. A claim that is created later is reconciled then, and
+        # finds the pods that already refer to it.
         if not self._caches.claims:
             return
         if old is None and new is not None:
             for name in volumes.claim_names(new):
                 self.queue.add((new.metadata.namespace, name))
-        elif _may_open_claims(old) == _may_open_claims(new):
+        elif _may_mount_volumes(old) == _may_mount_volumes(new):
             return
-        for key in sorted(_open_claims(old) ^ _open_claims(new)):
+        # Queue the claims that the pod has begun or ceased to use.
+        for key in sorted(_claims_in_use(old) ^ _claims_in_use(new)):
             self.queue.add(key)
 
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
         claim = latest(old, new)
-        self._add([claim, *self._caches.volumes_for(claim_key(claim))])
+        self._enqueue([claim, *self._caches.volumes_for(claim_key(claim))])
 
     def _volume_changed(
         self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
     ) -> None:
         volume = latest(old, new)
-        self._add([volume, *self._caches.claims_for(volume.metadata.name)])
+        self._enqueue([volume, *self._caches.claims_for(volume.metadata.name)])
         if volume.spec.claimRef.name:
             self.queue.add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
         elif new is not None:
-            self._add(self._caches.claims_for(UNBOUND))
+            self._enqueue(self._caches.claims_for(UNBOUND))
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            self._add(
+            self._enqueue(
                 [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
             )
         elif old is None or old.metadata.labels != new.metadata.labels:
-            self._add(self._caches.claims_for(UNBOUND))
+            self._enqueue(self._caches.claims_for(UNBOUND))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Takes one step, and queues the key again if the step wrote something."""
         caches = self._caches
         await self._writes.wait_until_cached(key, caches.claims, caches.volumes)
-        if key[0]:
+        namespace, _ = key
+        if namespace:
             claim = caches.claims.get(*key)
             if claim is None:
                 return DONE
@@ -111,44 +122,47 @@ class VolumesReconciler:
                 return DONE
             obj = volume
             step = await self._plan_volume(volume)
-        if step.verb == "create":
-            await self._writes.create(key, step.obj)
-        elif step.verb == "delete":
-            await self._writes.delete(key, step.obj, unchanged=True)
-        elif step.verb:
-            await self._writes.update(key, step.obj, "status" if step.verb == "status" else "")
+        if step.obj is not None:
+            if step.verb == "create":
+                await self._writes.create(key, step.obj)
+            elif step.verb == "delete":
+                await self._writes.delete(key, step.obj, unchanged=True)
+            else:
+                await self._writes.update(key, step.obj, "status" if step.verb == "status" else "")
         if step.event is not None:
             self._recorder.record(obj, *step.event)
-        return ReconcileResult(0) if step.verb else DONE
+        return ReconcileResult(requeue_after_ns=0) if step.verb else DONE
 
-    async def _plan_claim(self, claim: storage.PersistentVolumeClaim) -> Step:
+    async def _plan_claim(self, claim: storage.PersistentVolumeClaim) -> BinderStep:
         caches = self._caches
         name = claim.spec.volumeName
         if claim.metadata.HasField("deletionTimestamp"):
-            # The caches must show every pod that was bound, and every volume that was made, before the
-            # deletion.
+            # The caches must show every pod that was scheduled, and every volume that was provisioned, before
+            # the claim was deleted.
             for informer in (caches.pods, caches.volumes):
                 await informer.wait_revision(int(claim.metadata.resourceVersion))
         named = caches.volume_of(claim)
         if name and named is None:
-            named = await self._stored(PERSISTENT_VOLUME, "", name)
+            named = await self._read_from_store(PERSISTENT_VOLUME, "", name)
         pods = caches.pods_using(claim_key(claim))
-        users = [pod for pod in pods if _open_claims(pod)]
-        # A pod that names its node never passes the scheduler.
+        users = [pod for pod in pods if _claims_in_use(pod)]
+        # A pod with a preset nodeName bypasses the scheduler, so its claim gets no selected-node annotation.
         node = users[0].spec.nodeName if users else claim.metadata.annotations.get(volumes.SELECTED_NODE, "")
-        around = Surroundings(
-            named,
-            caches.volumes_for(claim_key(claim)),
-            () if name else caches.volumes_for(UNBOUND),
-            caches.class_of(claim),
-            # A claim that is older than the default class stays as it is until a pod needs it.
-            default_class(caches.classes.list()) if pods else "",
-            self._nodes.get("", node),
-            [pod.metadata.name for pod in users],
+        observed = ClaimObserved(
+            named_volume=named,
+            reserved=caches.volumes_for(claim_key(claim)),
+            free=() if name else caches.volumes_for(UNBOUND),
+            storage_class=caches.class_of(claim),
+            # A claim that was created before there was a default class gets it only when a pod needs the
+            # claim.
+            default_class=default_class(caches.classes.list()) if pods else "",
+            node=self._nodes.get("", node),
+            users=[pod.metadata.name for pod in users],
         )
-        return plan_claim(claim, around)
+        return plan_claim(claim, observed)
 
-    async def _plan_volume(self, volume: storage.PersistentVolume) -> Step:
+    async def _plan_volume(self, volume: storage.PersistentVolume) -> BinderStep:
+        # The nodes that have the volume's data or a copy of it, and whose Node objects still exist.
         nodes = [node for node in volumes.holders(volume) if self._nodes.get("", node) is not None]
         return plan_volume(volume, await self._claim_of(volume.spec.claimRef), nodes, self._clock.wall_ns())
 
@@ -157,23 +171,23 @@ class VolumesReconciler:
             return None
         claim = self._caches.claims.get(reference.namespace, reference.name)
         if claim is None or claim.metadata.uid != reference.uid:
-            claim = await self._stored(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
+            claim = await self._read_from_store(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
         return claim if claim is not None and claim.metadata.uid == reference.uid else None
 
-    async def _stored(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
-        """Asks the store before an object counts as gone: the cache may lag behind."""
+    async def _read_from_store(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
+        """Reads an object from the store, or returns None. A stale cache cannot prove that it is gone."""
         try:
             return await self._objects.get(kind, namespace, name)
         except NotFound:
             return None
 
 
-def _may_open_claims(pod: core.Pod | None) -> bool:
+def _may_mount_volumes(pod: core.Pod | None) -> bool:
     return pod is not None and bool(pod.spec.nodeName) and not is_finished(pod)
 
 
-def _open_claims(pod: core.Pod | None) -> set[Key]:
-    """The claims whose volumes a pod may have open."""
-    if pod is None or not _may_open_claims(pod):
+def _claims_in_use(pod: core.Pod | None) -> set[Key]:
+    """Returns the keys of the claims whose volumes the pod may have mounted."""
+    if pod is None or not _may_mount_volumes(pod):
         return set()
     return {(pod.metadata.namespace, name) for name in volumes.claim_names(pod)}

@@ -1,4 +1,7 @@
-"""Creates the claims of pods' ephemeral volumes. Each belongs to its pod, and is deleted with it."""
+"""The ephemeral volume controller: creates the PersistentVolumeClaims of generic ephemeral volumes.
+
+Each claim is owned by its pod, so the garbage collector deletes it with the pod.
+"""
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
@@ -20,7 +23,7 @@ from orchestra.store.volume_caches import VolumeCaches
 
 
 class EphemeralVolumesReconciler:
-    """Creates the missing claims of each pod's ephemeral volumes. Its keys are those of pods."""
+    """Creates the missing claims of each pod's ephemeral volumes. The keys identify pods."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -28,25 +31,28 @@ class EphemeralVolumesReconciler:
         self._recorder = context.recorder("ephemeral_volume")
         self._caches = caches = VolumeCaches(context.informers)
         self.informers = (caches.pods, caches.claims)
+        # With NO_PART, the handler asks for additions and deletions only, and not for updates of a pod.
         caches.pods.subscribe(self._pod_changed, parts=NO_PART)
         caches.claims.subscribe(self._claim_changed)
 
     def all_keys(self) -> list[Key]:
-        """The pods that lack a claim."""
-        return [key_of(pod) for pod in self._caches.pods.list() if self._lacking(pod)]
+        """Returns the keys of the pods that lack a claim."""
+        return [key_of(pod) for pod in self._caches.pods.list() if self._volumes_without_claim(pod)]
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         # A pod's volumes never change.
-        if old is None and new is not None and self._lacking(new):
+        if old is None and new is not None and self._volumes_without_claim(new):
             self.queue.add(key_of(new))
 
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
-        for pod in self._caches.pods_using(claim_key(old)) if old is not None and new is None else ():
-            self._pod_changed(None, pod)
+        if old is not None and new is None:
+            for pod in self._caches.pods_using(claim_key(old)):
+                self._pod_changed(None, pod)
 
-    def _lacking(self, pod: core.Pod) -> list[core.Volume]:
+    def _volumes_without_claim(self, pod: core.Pod) -> list[core.Volume]:
+        """Returns the ephemeral volumes whose claims are missing. Inactive pods and mirror pods need none."""
         return [
             volume
             for volume in pod.spec.volumes[:]
@@ -61,9 +67,9 @@ class EphemeralVolumesReconciler:
         pod = self._caches.pods.get(*key)
         if pod is None:
             return DONE
-        for volume in self._lacking(pod):
+        for volume in self._volumes_without_claim(pod):
             try:
-                await self._objects.create(_claim(pod, volume))
+                await self._objects.create(_build_claim(pod, volume))
             except AlreadyExists:
                 continue
             except (Forbidden, Invalid) as error:
@@ -74,10 +80,10 @@ class EphemeralVolumesReconciler:
         return DONE
 
 
-def _claim(pod: core.Pod, volume: core.Volume) -> storage.PersistentVolumeClaim:
+def _build_claim(pod: core.Pod, volume: core.Volume) -> storage.PersistentVolumeClaim:
     template = volume.volumeSource.ephemeral.volumeClaimTemplate
     owner = controller_reference(pod)
-    # The claim outlasts its pod, so a deletion in the foreground must not wait for it.
+    # The claim is protected while its pod exists, so a foreground deletion of the pod must not wait for it.
     owner.ClearField("blockOwnerDeletion")
     metadata = meta.ObjectMeta(
         name=claim_name(pod, volume),

@@ -1,4 +1,7 @@
-"""Creates the built-in StorageClasses, and creates them again when they are deleted. Changes to them stay."""
+"""Creates the built-in StorageClasses `local` and `replicated`, and recreates them if they are deleted.
+
+A class that exists is never changed, so a user's edits stay.
+"""
 
 import contextlib
 from collections.abc import Mapping
@@ -31,7 +34,7 @@ class StorageClassesReconciler:
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:
-        """The built-in classes."""
+        """Returns the names of the built-in classes."""
         return list(BUILT_IN)
 
     def _changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
@@ -39,10 +42,10 @@ class StorageClassesReconciler:
             self.queue.add(old.metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Creates a class if it is missing. `local` is the default unless another one is."""
+        """Creates a class if it is missing. `local` becomes the default class unless there is one already."""
         if self._classes.get("", key) is not None:
             return DONE
-        made = storage.StorageClass(
+        storage_class = storage.StorageClass(
             metadata=meta.ObjectMeta(name=key),
             provisioner=volumes.PROVISIONER,
             parameters=BUILT_IN[key],
@@ -50,7 +53,7 @@ class StorageClassesReconciler:
             allowVolumeExpansion=True,
         )
         if key == volumes.LOCAL_CLASS and not default_class(self._classes.list()):
-            made.metadata.annotations[volumes.DEFAULT_CLASS] = "true"
+            storage_class.metadata.annotations[volumes.DEFAULT_CLASS] = "true"
         with contextlib.suppress(AlreadyExists):
-            await self._objects.create(made)
+            await self._objects.create(storage_class)
         return DONE

@@ -1,4 +1,13 @@
-"""The controller of volumes' copies: moves, snapshots, restores, replicas and failovers."""
+"""The volume copy controller: moves, snapshots, restores, replicates and fails over volumes.
+
+Orchestra's own volumes are directories on one node, which agents copy between nodes (docs/volume-copies.md).
+The annotation `COPIES` of the PersistentVolume holds its *record*: the snapshots, the replica, and the *task*
+in progress, such as a move. `plans.copies.planner` returns the next step, and this module carries it out: it
+writes the record, deletes pods, or has agents run copy commands.
+
+For a replicated volume, it also maintains two *status annotations*: how current the replica is, and why the
+volume cannot fail over.
+"""
 
 from collections.abc import Awaitable, Callable
 from typing import Final
@@ -19,15 +28,15 @@ from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.storage.plans.copies import failovers, move_groups, replicas
 from orchestra.control.controllers.storage.plans.copies.model import (
     Commands,
-    Run,
-    Seen,
-    Stop,
-    Trouble,
+    DeletePods,
+    JobFailures,
+    RunJob,
+    VolumeObserved,
     Wait,
     Write,
 )
 from orchestra.control.controllers.storage.plans.copies.planner import plan
-from orchestra.control.controllers.storage.volume_copy_inputs import Memory, VolumeSights, WhyUnplaced
+from orchestra.control.controllers.storage.volume_copy_inputs import VolumeMemory, VolumeObserver, WhyUnplaced
 from orchestra.objects import volumes
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
@@ -39,18 +48,21 @@ from orchestra.store.informer import latest
 
 log = get_logger("controllers.copies")
 
-# A worker is busy for as long as a copy takes. Replicas leave most workers to tasks and failovers.
+# A worker is busy for as long as a copy takes. Periodic replication occupies only a few workers at once,
+# which leaves most of them to users' tasks and to failovers.
 WORKERS: Final = 24
-# A volume's standing has a key of its own, with this suffix, because it must not wait for a copy.
-_STANDING_KEY: Final = "/standing"
+# The status annotations are reconciled under a separate queue key, the volume's name with this suffix,
+# because they must not wait until a copy has finished.
+_STATUS_KEY_SUFFIX: Final = "/status"
+# How often a volume that cannot fail over from its disconnected node is checked again.
 _RECHECK_NS: Final = 5 * NS_PER_SECOND
 
-# A function that has agents run commands. It raises BadRequest with an agent's own error, or another
-# ApiError.
+# A function that has agents run commands. It raises BadRequest if an agent reports an error itself, and
+# another ApiError for any other failure, such as a lost connection.
 RunCommands = Callable[[Commands], Awaitable[CopyResult]]
 
 
-def _basis(volume: storage.PersistentVolume | None) -> object:
+def _step_precondition(volume: storage.PersistentVolume | None) -> object:
     """Returns the parts of a volume that a planned step depends on. If they change, the step is void."""
     if volume is None or volumes.is_marked_for_erasure(volume):
         return None
@@ -58,13 +70,16 @@ def _basis(volume: storage.PersistentVolume | None) -> object:
     return volume.metadata.uid, volumes.node_of(volume), annotations.get(COPIES), volumes.HOLD in annotations
 
 
-def _placing(node: core.Node) -> object:
-    """Returns the parts of a Node that decide whether pods fit it."""
+def _scheduling_inputs(node: core.Node) -> object:
+    """Returns the parts of a Node that decide whether pods can be scheduled to it."""
     return node.spec, node.metadata.labels, node.status.allocatable, is_ready(node)
 
 
 class VolumeCopiesReconciler:
-    """Carries out plans/copies. Its keys are the names of volumes."""
+    """Carries out the planned steps of each volume. The keys are volume names, with or without the suffix.
+
+    `why_unplaced` returns the scheduler's reason why some pods do not fit on a node.
+    """
 
     def __init__(
         self, context: ControllerContext, run_commands: RunCommands, why_unplaced: WhyUnplaced
@@ -74,167 +89,187 @@ class VolumeCopiesReconciler:
         self._run_commands = run_commands
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._recorder = context.recorder("volume-copies")
-        self._sights = VolumeSights(context, why_unplaced)
-        self._memories = self._sights.memories
-        self.informers = (*self._sights.caches.informers, self._sights.nodes)
+        self._observer = VolumeObserver(context, why_unplaced)
+        self._memories = self._observer.memories
+        self.informers = (*self._observer.caches.informers, self._observer.nodes)
         self._pods, _, self._volumes, classes, nodes = self.informers
         self._volumes.subscribe(self._volume_changed)
         self._pods.subscribe(self._pod_changed)
         classes.subscribe(self._class_changed)
         nodes.subscribe(self._node_changed)
-        context.liveness.subscribe(lambda node: self._wake(*self._memories))
+        context.liveness.subscribe(lambda node: self._notify(*self._memories))
 
     def all_keys(self) -> list[str]:
-        """Every volume."""
+        """Returns the names of all volumes."""
         return [volume.metadata.name for volume in self._volumes.list()]
 
-    def _wake(self, *names: str) -> None:
+    def _notify(self, *names: str) -> None:
+        """Queues volumes, and makes their running copies check whether they are still valid."""
         for name in names:
             self.queue.add(name)
             if memory := self._memories.get(name):
-                self.queue.add(name + _STANDING_KEY)
+                self.queue.add(name + _STATUS_KEY_SUFFIX)
                 memory.changed.set()
 
     def _volume_changed(
         self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
     ) -> None:
-        self._wake(latest(old, new).metadata.name)
+        self._notify(latest(old, new).metadata.name)
         if old is not None and COPIES in latest(old, new).metadata.annotations:
-            others = (*self._sights.linked(old)[1], *(self._sights.linked(new)[1] if new else ()))
-            self._wake(*(each.metadata.name for each in others))
+            # The plans of the volumes that share pods with this one depend on its record.
+            for volume in (old, new):
+                if volume is not None:
+                    _, others = self._observer.group_members(volume)
+                    self._notify(*(each.metadata.name for each in others))
 
     def _class_changed(self, old: object, new: object) -> None:
-        self._wake(*self.all_keys())
+        self._notify(*self.all_keys())
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        if old is None or new is None or _placing(old) != _placing(new):
-            self._wake(*self._memories)
+        if old is None or new is None or _scheduling_inputs(old) != _scheduling_inputs(new):
+            self._notify(*self._memories)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if not self._memories or not (pod := new or old):
+        if not self._memories:
             return
-        has_ended = old is not None and old.spec.nodeName and not is_finished(old)
-        has_ended = has_ended and (new is None or is_finished(new))
-        for volume in self._sights.volumes_of(pod, volumes.claim_names(pod)):
+        pod = latest(old, new)
+        was_running = old is not None and bool(old.spec.nodeName) and not is_finished(old)
+        has_ended = was_running and (new is None or is_finished(new))
+        for volume in self._observer.volumes_of(pod, volumes.claim_names(pod)):
             if memory := self._memories.get(volume.metadata.name):
                 if has_ended and pod.spec.nodeName == volumes.node_of(volume):
-                    memory.ended_ns = self._context.clock.monotonic_ns()
-                self._wake(volume.metadata.name)
+                    memory.pod_ended_ns = self._context.clock.monotonic_ns()
+                self._notify(volume.metadata.name)
 
-    async def _stand(self, key: str, seen: Seen) -> ReconcileResult:
-        """Writes the volume's standing, and why it does not fail over."""
-        why = failovers.why_none(seen) if seen.is_replicated else ""
-        wanted = {REPLICA_STATE: replicas.standing(seen), NO_FAILOVER: why}
-        stored = seen.volume.metadata.annotations
+    async def _reconcile_status(self, key: str, observed: VolumeObserved) -> ReconcileResult:
+        """Writes the two status annotations if they have changed."""
+        why = failovers.why_no_failover(observed) if observed.is_replicated else ""
+        wanted = {REPLICA_STATE: replicas.replica_state(observed), NO_FAILOVER: why}
+        stored = observed.volume.metadata.annotations
 
         def change(live: storage.PersistentVolume) -> None:
             for name, value in wanted.items():
                 live.metadata.annotations.pop(name, None)
                 if value:
                     live.metadata.annotations[name] = value
+            # Increment the volume's version annotation, which orders its states even across a store restore.
             advance(live)
 
         if any(stored.get(name, "") != value for name, value in wanted.items()):
-            volume = await self._writes.mutate(key, seen.volume, change)
+            volume = await self._writes.mutate(key, observed.volume, change)
             if why and why != stored.get(NO_FAILOVER):
-                about = self._sights.claim(volume) or volume
-                self._recorder.record(about, "Warning", "NoFailover", f"The volume cannot fail over: {why}")
-        if not why or seen.is_up(seen.node):
+                subject = self._observer.claim(volume) or volume
+                self._recorder.record(subject, "Warning", "NoFailover", f"The volume cannot fail over: {why}")
+        if not why or observed.is_connected(observed.node):
             return DONE
-        # No event says that other pods have made room on a node.
-        self.queue.add(seen.volume.metadata.name)
+        # Poll, because no handler notices when other pods have made room on a node.
+        self.queue.add(observed.volume.metadata.name)
         return ReconcileResult(_RECHECK_NS)
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Takes one step, which may be a long copy."""
         await self._writes.wait_until_cached(key, self._volumes, self._pods)
-        name = key.removesuffix(_STANDING_KEY)
-        seen = self._sights.see(self._volumes.get("", name))
-        if seen is None or not (
-            seen.is_replicated or COPIES in seen.volume.metadata.annotations or move_groups.joined(seen)
+        name = key.removesuffix(_STATUS_KEY_SUFFIX)
+        observed = self._observer.observe(self._volumes.get("", name))
+        if observed is None or not (
+            observed.is_replicated
+            or COPIES in observed.volume.metadata.annotations
+            or move_groups.task_to_join(observed)
         ):
+            # The volume has no copies, no task, and is not part of another volume's move.
             self._memories.pop(name, None)
             return DONE
         if key != name:
-            return await self._stand(key, seen)
+            return await self._reconcile_status(key, observed)
         if name not in self._memories:
-            self._memories[name] = Memory()
-            self.queue.add(name + _STANDING_KEY)
-        step = plan(seen)
+            self._memories[name] = VolumeMemory()
+            self.queue.add(name + _STATUS_KEY_SUFFIX)
+        step = plan(observed)
         if isinstance(step, Wait):
-            return requeue_at(step.until_ns, seen.now_ns)
-        for pod in step.pods if isinstance(step, Stop | Run) else ():
-            if await unless_gone(self._writes.delete(key, pod)):
-                self._recorder.record(pod, "Normal", "VolumeHeld", f"Deleted to move or restore volume {key}")
+            return requeue_at(step.until_ns, observed.now_ns)
+        if isinstance(step, DeletePods | RunJob):
+            for pod in step.pods:
+                if await unless_gone(self._writes.delete(key, pod)):
+                    message = f"Deleted to move or restore volume {key}"
+                    self._recorder.record(pod, "Normal", "VolumeHeld", message)
         if isinstance(step, Write):
-            await self._write(seen, step)
-        elif isinstance(step, Run):
+            await self._write(observed, step)
+        elif isinstance(step, RunJob):
             results: list[CopyResult] = []
             memory = self._memories[key]
-            await self._run(seen, step, memory, results)
+            await self._run(observed, step, memory, results)
             if len(results) == len(step.commands):
-                await self._write(seen, step.then(results[-1]))
-                memory.troubles.pop(step.job, None)
+                await self._write(observed, step.on_success(results[-1]))
+                memory.failures.pop(step.job, None)
                 if step.job == replicas.JOB:
-                    memory.copied_ns = self._context.clock.monotonic_ns()
-                    memory.begun_ns = seen.now_ns
-                    memory.full.discard(step.nodes[-1])
-                    self._wake(key)
-        return ReconcileResult(0)
+                    memory.replicated_ns = self._context.clock.monotonic_ns()
+                    memory.replication_begun_ns = observed.now_ns
+                    memory.full_nodes.discard(step.nodes[-1])
+                    self._notify(key)
+        return ReconcileResult(requeue_after_ns=0)
 
-    async def _run(self, seen: Seen, run: Run, memory: Memory, results: list[CopyResult]) -> None:
+    async def _run(
+        self, observed: VolumeObserved, run: RunJob, memory: VolumeMemory, results: list[CopyResult]
+    ) -> None:
         """Runs a step's commands, and appends their results to `results`.
 
         It ends early when a command fails, the volume's record changes, or a node is lost.
         """
-        name = seen.volume.metadata.name
+        name = observed.volume.metadata.name
 
         async def work() -> None:
             for commands in run.commands:
                 results.append(await self._run_commands(commands))
 
-        async def outdated() -> None:
-            while seen.is_up(*run.nodes) and _basis(self._volumes.get("", name)) == _basis(seen.volume):
+        async def until_outdated() -> None:
+            while observed.is_connected(*run.nodes) and _step_precondition(
+                self._volumes.get("", name)
+            ) == _step_precondition(observed.volume):
                 memory.changed.clear()
                 await memory.changed.wait()
 
-        self._sights.replicating += run.job == replicas.JOB
+        is_replication = run.job == replicas.JOB
+        if is_replication:
+            self._observer.running_replications += 1
         try:
-            await first_of(work(), outdated())
+            await first_of(work(), until_outdated())
         except ApiError as error:
             log.warning("a step with a volume's copies has failed", volume=name, job=run.job, why=error)
-            before = memory.troubles.get(run.job, Trouble("", 0, 0, 0))
-            refusals, now_ns = (
-                before.refusals + isinstance(error, BadRequest),
-                self._context.clock.monotonic_ns(),
+            before = memory.failures.get(run.job, JobFailures("", 0, 0, 0))
+            agent_errors = before.agent_errors + 1 if isinstance(error, BadRequest) else before.agent_errors
+            now_ns = self._context.clock.monotonic_ns()
+            memory.failures[run.job] = JobFailures(
+                error.message[:1000], now_ns, before.tries + 1, agent_errors
             )
-            memory.troubles[run.job] = Trouble(error.message[:1000], now_ns, before.tries + 1, refusals)
-            if run.job == replicas.JOB and NO_ROOM in error.message:
-                memory.full.add(run.nodes[-1])
+            if is_replication and NO_ROOM in error.message:
+                # The last node of a copy is its receiver.
+                memory.full_nodes.add(run.nodes[-1])
         finally:
-            self._sights.replicating -= run.job == replicas.JOB
+            if is_replication:
+                self._observer.running_replications -= 1
 
-    async def _write(self, seen: Seen, write: Write) -> None:
-        name = seen.volume.metadata.name
-        before = seen.copies()
+    async def _write(self, observed: VolumeObserved, write: Write) -> None:
+        """Stores a changed record, and records its events. Raises: Conflict if the volume has changed."""
+        name = observed.volume.metadata.name
+        before = observed.copies()
         if write.copies == before:
             return
 
         def change(live: storage.PersistentVolume) -> None:
-            if _basis(live) != _basis(seen.volume):
+            if _step_precondition(live) != _step_precondition(observed.volume):
                 raise Conflict(f'the copies of persistentvolume "{name}" have changed since they were read')
             write.apply(live)
 
         if before.task and before.task.stage == INSTALLING:
-            # The volume gets other data, of which the replica is no copy.
-            self._memories.setdefault(name, Memory()).ended_ns = seen.now_ns
-        volume = await self._writes.mutate(name, seen.volume, change)
-        memory = self._memories.setdefault(name, Memory())
+            # The task replaces the volume's data, so the replica is outdated, just as when a pod has ended.
+            self._memories.setdefault(name, VolumeMemory()).pod_ended_ns = observed.now_ns
+        volume = await self._writes.mutate(name, observed.volume, change)
+        memory = self._memories.setdefault(name, VolumeMemory())
         if before.task and not write.copies.task:
-            memory.troubles = {}
-            memory.copied_ns = None
+            memory.failures = {}
+            memory.replicated_ns = None
         if before.replica_node != write.copies.replica_node:
-            memory.troubles.pop(replicas.JOB, None)
+            memory.failures.pop(replicas.JOB, None)
         for event in write.events:
             log.info(event.message, volume=name)
-            self._recorder.record(self._sights.claim(volume) or volume, *event)
+            self._recorder.record(self._observer.claim(volume) or volume, *event)

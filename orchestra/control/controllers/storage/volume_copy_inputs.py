@@ -1,4 +1,9 @@
-"""Collects what the plans for a volume's copies need to know, from the caches and the leader's memory."""
+"""Collects the input of the plans in `plans.copies`, for the volume copy controller (`volume_copies`).
+
+The input for one volume is a `VolumeObserved`. It comes from the informers' caches, from the states of the
+agents' connections, and from what the controller remembers. It includes the volume's *colocation group*: the
+pods and the other volumes that must be on the same node, because those pods use several claims.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -11,7 +16,11 @@ from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.plans.pods import is_finished
-from orchestra.control.controllers.storage.plans.copies.model import Company, Seen, Trouble
+from orchestra.control.controllers.storage.plans.copies.model import (
+    ColocationGroup,
+    JobFailures,
+    VolumeObserved,
+)
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE
 from orchestra.objects.volumes.copies import MOVE, read_copies
@@ -19,22 +28,31 @@ from orchestra.pb import core, storage
 from orchestra.store.informer import BY_NODE
 from orchestra.store.volume_caches import VolumeCaches
 
-REPLICAS_AT_ONCE: Final = 4
+# The most volumes that are copied to their replicas at the same time.
+CONCURRENT_REPLICATIONS_MAX: Final = 4
+# The index of volumes by the ids of their current and their last task. Volumes that move together share an
+# id.
 _BY_TASK: Final = "volume-task"
 
-# The scheduler's reason for not putting some pods on a node that has some others, or "".
+# A function of the pods to place, a node, and the pods that are on that node already. It returns the
+# scheduler's reason why the pods do not fit, or "" if they do.
 WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 
 
 @dataclass(slots=True)
-class Memory:
-    """What a leader remembers of a volume beyond the store, as `Seen` has it. A new one starts without it."""
+class VolumeMemory:
+    """What the controller remembers about a volume. It is lost when another master becomes the leader."""
 
-    troubles: dict[str, Trouble] = field(default_factory=dict)
-    copied_ns: int | None = None
-    begun_ns: int | None = None
-    ended_ns: int | None = None
-    full: set[str] = field(default_factory=set)
+    # The consecutive failures of each job, such as a task or the replication, by the job's name.
+    failures: dict[str, JobFailures] = field(default_factory=dict)
+    # The monotonic times at which the last successful replication finished and began.
+    replicated_ns: int | None = None
+    replication_begun_ns: int | None = None
+    # The monotonic time at which a pod of the volume last ended, or the volume's data was replaced.
+    pod_ended_ns: int | None = None
+    # The nodes that had no disk space for the replica.
+    full_nodes: set[str] = field(default_factory=set)
+    # Set when something has changed that may invalidate a running copy.
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -46,8 +64,8 @@ def _task_ids(volume: storage.PersistentVolume) -> list[str]:
     return sorted({each.id for each in (copies.task, copies.ended) if each})
 
 
-class VolumeSights:
-    """Makes the `Seen` of any volume. The controller keeps `memories` and `replicating` up to date."""
+class VolumeObserver:
+    """Builds the `VolumeObserved` of any volume."""
 
     def __init__(self, context: ControllerContext, why_unplaced: WhyUnplaced) -> None:
         self._context = context
@@ -56,28 +74,33 @@ class VolumeSights:
         self.caches = VolumeCaches(context.informers)
         self.nodes = context.informers.of(NODE)
         self.caches.volumes.add_index(_BY_TASK, _task_ids)
-        self.memories: dict[str, Memory] = {}
-        self.replicating = 0
+        # The controller maintains these two: its memory by volume name, and the number of running
+        # replications.
+        self.memories: dict[str, VolumeMemory] = {}
+        self.running_replications = 0
 
     def claim(self, volume: storage.PersistentVolume) -> storage.PersistentVolumeClaim | None:
-        """The claim that is bound to a volume."""
+        """Returns the claim that is bound to a volume, if any."""
         claim = self.caches.claims.get(volume.spec.claimRef.namespace, volume.spec.claimRef.name)
         return claim if claim is not None and volumes.are_bound(claim, volume) else None
 
     def volumes_of(self, pod: core.Pod, names: Sequence[str]) -> list[storage.PersistentVolume]:
-        """The volumes that are bound to these claims of a pod."""
+        """Returns the volumes of the claims with these names in the pod's namespace."""
         claims = (self.caches.claims.get(pod.metadata.namespace, name) for name in names)
-        return [volume for claim in claims if claim and (volume := self.caches.volume_of(claim)) is not None]
+        found = (self.caches.volume_of(claim) for claim in claims if claim is not None)
+        return [volume for volume in found if volume is not None]
 
     def _pods(self, volume: storage.PersistentVolume) -> list[core.Pod]:
         ref = volume.spec.claimRef
         pods = self.caches.pods_using(f"{ref.namespace}/{ref.name}") if self.claim(volume) else ()
         return [pod for pod in pods if not is_finished(pod)]
 
-    def _lost_ns(self, node: str) -> int | None:
+    def _lost_since_ns(self, node: str) -> int | None:
+        """Returns the monotonic time since which a node's agent has been disconnected, or None."""
         state = self._context.liveness.state(node)
         if state is not None:
             return state.suspect_since_ns()
+        # The agent has not connected to this master yet. Count from when it first could have.
         opened_ns = self._context.liveness.opened_ns
         return self._context.clock.monotonic_ns() if opened_ns is None else max(self._began_ns, opened_ns)
 
@@ -85,62 +108,67 @@ class VolumeSights:
         state = self._context.liveness.state(node)
         return state is not None and state.is_leaving
 
-    def see(self, volume: storage.PersistentVolume | None) -> Seen | None:
-        """Returns None for a volume that can have no copies."""
+    def observe(self, volume: storage.PersistentVolume | None) -> VolumeObserved | None:
+        """Returns None unless Orchestra has provisioned the volume on a node and it is not being erased."""
         if volume is None or not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
             return None
         found = self.caches.classes.get("", volume.spec.storageClassName)
-        memory = self.memories.get(volume.metadata.name) or Memory()
+        memory = self.memories.get(volume.metadata.name) or VolumeMemory()
         clock = self._context.clock
         liveness = self._context.liveness
-        return Seen(
+        return VolumeObserved(
             volume,
             self._pods(volume),
             self.nodes.list,
-            self._lost_ns,
+            self._lost_since_ns,
             {} if found is None else found.parameters,
             now_ns=clock.monotonic_ns(),
-            time=clock.wall_ns() // NS_PER_SECOND,
+            wall_seconds=clock.wall_ns() // NS_PER_SECOND,
             lease_ns=self._context.lease_ns,
-            troubles=memory.troubles,
-            copied_ns=memory.copied_ns,
-            is_busy=self.replicating >= REPLICAS_AT_ONCE,
-            begun_ns=memory.begun_ns,
-            ended_ns=memory.ended_ns,
-            full=memory.full,
+            failures=memory.failures,
+            replicated_ns=memory.replicated_ns,
+            is_replication_limit_reached=self.running_replications >= CONCURRENT_REPLICATIONS_MAX,
+            replication_begun_ns=memory.replication_begun_ns,
+            pod_ended_ns=memory.pod_ended_ns,
+            full_nodes=memory.full_nodes,
             is_leaving=self._is_leaving,
-            is_unaccounted=liveness.after_planned_stop and liveness.state(volumes.node_of(volume)) is None,
-            find_company=cache(partial(self._company, volume)),
+            is_absent_after_planned_stop=liveness.after_planned_stop
+            and liveness.state(volumes.node_of(volume)) is None,
+            find_group=cache(partial(self._group, volume)),
             why_unplaced=lambda pods, node: self._why_unplaced(
                 pods, node, self.caches.pods.by_index(BY_NODE, node.metadata.name)
             ),
         )
 
-    def linked(
+    def group_members(
         self, first: storage.PersistentVolume
     ) -> tuple[list[core.Pod], list[storage.PersistentVolume]]:
-        """Returns the pods and the other volumes of a volume's company."""
+        """Returns the pods and the other volumes of a volume's colocation group."""
         found = {first.metadata.name: first}
         pods = {}
-        # While a move holds the volumes, there may be no pod that links them.
-        if _task_ids(first) and (task := read_copies(first).task) and task.verb == MOVE:
+        # `_task_ids` is empty for a damaged record, on which `read_copies` would raise.
+        task = read_copies(first).task if _task_ids(first) else None
+        if task and task.verb == MOVE:
+            # During a move the pods are deleted, so only the task's id may still link the volumes.
             found |= {each.metadata.name: each for each in self.caches.volumes.by_index(_BY_TASK, task.id)}
-        waiting = list(found.values())
-        while waiting:
-            for pod in self._pods(waiting.pop()):
+        unvisited = list(found.values())
+        while unvisited:
+            for pod in self._pods(unvisited.pop()):
                 if pod.metadata.uid in pods:
                     continue
                 pods[pod.metadata.uid] = pod
-                # The replacement of a pod gets new ephemeral volumes.
+                # Ephemeral volumes are left out, because the replacement of a pod gets new ones.
                 names = [each.volumeSource.persistentVolumeClaim.claimName for each in pod.spec.volumes]
                 for volume in self.volumes_of(pod, list(filter(None, names))):
-                    # A declared volume that several nodes reach does not tie its pods to each other.
+                    # A volume that a user has created, such as an NFS share, has no node of its own. It does
+                    # not force its other pods onto this node, so the search does not continue from it.
                     if volume.metadata.name not in found and volumes.node_of(volume):
-                        waiting.append(volume)
+                        unvisited.append(volume)
                     found.setdefault(volume.metadata.name, volume)
         return list(pods.values()), [found[name] for name in sorted(found) if name != first.metadata.name]
 
-    def _company(self, volume: storage.PersistentVolume) -> Company:
-        pods, others = self.linked(volume)
+    def _group(self, volume: storage.PersistentVolume) -> ColocationGroup:
+        pods, others = self.group_members(volume)
         declared = [each for each in others if not volumes.node_of(each)]
-        return Company(pods, [seen for each in others if (seen := self.see(each))], declared)
+        members = (self.observe(each) for each in others)
+        return ColocationGroup(pods, [member for member in members if member is not None], declared)

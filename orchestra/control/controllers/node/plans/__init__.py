@@ -1,1 +1,1 @@
-"""The decisions of the node controllers: conditions, taints, evictions and the steps of a reboot. Pure."""
+"""Pure functions, without I/O, for the node controllers: conditions, taints, evictions and reboot steps."""

@@ -1,19 +1,26 @@
-"""The plan of a node: its Ready condition, its taints, and which of its pods to evict.
+"""Decides a node's Ready condition, its taints, and which of its pods to evict.
 
-A node is lost as soon as the connection of its agent closes. Its Ready condition becomes Unknown, it gets the
-taint unreachable, and its pods become unready. After a short grace they are evicted, so that they are
-replaced elsewhere.
+These are pure functions, which the node lifecycle and taint eviction controllers call.
 
-When most nodes are lost at once, the master or the network is probably at fault. As in the zones of
-Kubernetes, 55 % of all nodes or more are a partial disruption, and all nodes a full one. Kubernetes makes an
-exception for up to two lost nodes; here there is none, so that two of three nodes are a disruption, and the
-only node of a cluster too. During a disruption one node is evicted at a time. During a full one pods stay
-ready as well. After it the nodes that are still lost get some time to return.
+A node is *lost* as soon as the connection of its agent closes. Its Ready condition becomes Unknown, it gets
+the `unreachable` taint, and its pods become unready. After a short grace period they are evicted, so that
+they are replaced elsewhere.
 
-While many nodes are lost, they are cut off: their pods leave all Services without being written. A pod that
-is about to be removed then does not become unready first, which halves the writes before its replacement.
+When most nodes are lost at once, the master or the network is probably at fault. As for Kubernetes' zones,
+the loss of at least 55 % of all nodes is a partial *disruption*, and the loss of all nodes is a full one.
+Unlike in Kubernetes, small numbers are no exception: losing two of three nodes, or a cluster's only node, is
+a disruption too. During a disruption, the pods of only one node are evicted at a time. During a full
+disruption, pods also stay ready. Afterwards, the nodes that are still lost get some time to return.
 
-Times named *_ns are monotonic unless they are wall time.
+While many nodes are lost, they are *cut off*: their pods are removed from all EndpointSlices without a write
+to the pods. A pod that is about to be deleted is then not marked as unready first, which halves the writes
+before its replacement.
+
+Pods that must never run twice are fenced (`objects.pods.fencing`). A pod that *needs a lease* is stopped by
+its own agent when the agent's lease expires, and is evicted only after that. A *pinned* pod has its data on
+its node, and is never evicted from a lost node.
+
+All times are monotonic, except for `wall_ns`.
 Source: Kubernetes' pkg/controller/nodelifecycle and tainteviction.
 """
 
@@ -32,9 +39,9 @@ from orchestra.pb import core
 NOT_READY_TAINT = default_tolerations.NOT_READY_TAINT
 UNREACHABLE_TAINT = default_tolerations.UNREACHABLE_TAINT
 UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
-# The reason of the condition Ready while a node's agent restarts.
+# The reason of the Ready condition while a node's agent restarts.
 RESTARTING = "AgentRestarting"
-# The taint of each condition that agents report.
+# The taint that corresponds to each node condition that agents report.
 PRESSURE_TAINTS: Mapping[str, str] = {
     "MemoryPressure": "node.kubernetes.io/memory-pressure",
     "DiskPressure": "node.kubernetes.io/disk-pressure",
@@ -47,13 +54,16 @@ NO_SCHEDULE = "NoSchedule"
 NO_EXECUTE = "NoExecute"
 
 READY = "Ready"
-_MOST_PERCENT = 55
-# A pod on a node that is cut off is not made unready if it is removed within this time.
-_SOON_NS = 2 * NS_PER_SECOND
-# Losses of this share of all nodes may be the beginning of a disruption, since they are noticed one by one.
+# The share of lost nodes at which a partial disruption begins.
+_DISRUPTION_PERCENT = 55
+# A pod on a node that is cut off is not marked as unready if it will be removed within this time.
+_IMMINENT_REMOVAL_NS = 2 * NS_PER_SECOND
+# Lost nodes are noticed one by one, so the loss of this share of all nodes (a *wave*) may be the beginning of
+# a disruption.
 _WAVE_PERCENT = 20
-# Evictions then wait until no node has been lost for the first time span, but no longer than the second.
+# During a wave, evictions wait until no further node has been lost for this long.
 _WAVE_QUIET_NS = NS_PER_SECOND
+# But they wait at most this long after the loss of their own node.
 _WAVE_LIMIT_NS = 10 * NS_PER_SECOND
 
 
@@ -63,9 +73,9 @@ class AgentState(Enum):
     CONNECTED = "connected"
     # Connected, and its machine is shutting down.
     SHUTTING_DOWN = "shutting-down"
-    # Not connected since this master started, and its startup grace is not over.
+    # Not connected since this master started, but its grace period for connecting is not over.
     AWAITED = "awaited"
-    # Disconnected with a promise to be back, and its time is not over.
+    # Disconnected for an announced restart, whose deadline has not passed.
     RESTARTING = "restarting"
     LOST = "lost"
 
@@ -80,92 +90,104 @@ class Disruption(Enum):
 
 @dataclass(frozen=True, slots=True)
 class NodeObserved:
-    """A node, the state of its agent, and its pods.
-
-    lost_at_ns: since when the agent is LOST. awaited_until_ns: when another state than LOST and CONNECTED
-    ends. evict_not_before_ns: until when the node keeps its pods because of a disruption. lease_ns: the lease
-    of the node's agent. taints_seen_ns: when each NoExecute taint (key, value) was first seen, for
-    tolerationSeconds. shutdown: of a node that is SHUTTING_DOWN; None if no other node can take its pods.
-    """
+    """The inputs of a plan: a node, the state of its agent, and its pods."""
 
     node: core.Node
     agent: AgentState
+    # May be empty if `needs_pods` is False.
     pods: Sequence[core.Pod]
+    # How long a lost node keeps its pods at least.
     eviction_grace_ns: int
     disruption: Disruption = Disruption.NONE
+    # When the node was lost. Meaningful only in the state LOST.
     lost_at_ns: int = 0
+    # The next deadline of the state AWAITED, RESTARTING or SHUTTING_DOWN. None in the other states.
     awaited_until_ns: int | None = None
+    # The time before which a lost node keeps its pods because of a disruption or a wave.
     evict_not_before_ns: int = 0
+    # The duration of the agent's lease.
     lease_ns: int = LEASE_MS * NS_PER_MS
+    # When each NoExecute taint was first seen, by (key, value). tolerationSeconds count from that time.
     taints_seen_ns: Mapping[tuple[str, str], int] | None = None
+    # The deadlines in the state SHUTTING_DOWN. None if no other node can take the pods.
     shutdown: ShutdownDeadlines | None = None
-    # Whether Services have dropped the node's pods already.
+    # Whether the node's pods have already been removed from all EndpointSlices.
     is_cut_off: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Eviction:
-    """A pod to delete. force: at once, since its agent is lost. grace_s: None for the pod's own."""
+    """A pod to delete."""
 
     pod: core.Pod
+    # Whether to delete it without a grace period, because no agent is there to confirm its termination.
     force: bool
+    # The grace period in seconds, or None for the pod's own.
     grace_s: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class NodePlan:
-    """The actions for one node. condition and taints are None if they stay.
+    """The actions for one node."""
 
-    unready: pods whose Ready condition becomes False. requeue_at_ns: when to reconcile the node again.
-    """
-
+    # The new Ready condition, or None if it stays as it is.
     condition: core.NodeCondition | None = None
+    # All taints that the node should have, or None if they stay as they are.
     taints: tuple[core.Taint, ...] | None = None
+    # The pods whose Ready condition becomes False.
     unready: tuple[core.Pod, ...] = ()
     evict: tuple[Eviction, ...] = ()
+    # When to reconcile the node again, even if nothing changes.
     requeue_at_ns: int | None = None
 
 
 def disruption_of(total: int, lost: int) -> Disruption:
-    """The disruption while `lost` of `total` nodes are lost."""
+    """Returns the disruption state while `lost` of `total` nodes are lost."""
     if lost == 0 or total == 0:
         return Disruption.NONE
     if lost >= total:
         return Disruption.FULL
-    return Disruption.PARTIAL if lost * 100 >= total * _MOST_PERCENT else Disruption.NONE
+    return Disruption.PARTIAL if lost * 100 >= total * _DISRUPTION_PERCENT else Disruption.NONE
 
 
 def wave_ends_ns(total: int, lost: int, lost_at_ns: int, last_loss_ns: int) -> int:
-    """Returns until when one of many lost nodes keeps its pods, because a disruption may be under way."""
+    """Returns the time until which a lost node keeps its pods during a wave, or 0 if there is no wave.
+
+    `lost_at_ns` is when this node was lost, and `last_loss_ns` is the latest loss of any node.
+    """
     if lost * 100 < total * _WAVE_PERCENT:
         return 0
     return min(last_loss_ns + _WAVE_QUIET_NS, lost_at_ns + _WAVE_LIMIT_NS)
 
 
 def ready_condition(node: core.Node) -> core.NodeCondition | None:
-    """The node's Ready condition, None if it has none."""
+    """Returns the node's Ready condition, or None if it has none."""
     return next((found for found in node.status.conditions if found.type == READY), None)
 
 
 def needs_pods(node: core.Node, agent: AgentState) -> bool:
-    """Whether the plan depends on the node's pods. A new leader plans every node, and must not decode all."""
+    """Whether the plan depends on the node's pods.
+
+    A new leading master plans every node. With this check, it need not decode every cached pod for that.
+    """
     is_tainted = any(taint.effect == NO_EXECUTE for taint in node.spec.taints)
     return is_tainted or agent in (AgentState.LOST, AgentState.SHUTTING_DOWN)
 
 
 def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
-    """Plans the actions for one node. now_ns: monotonic; wall_ns: for times in the Node."""
+    """Plans the actions for one node. `wall_ns` is used only for the timestamps that are written."""
     evict, evict_at = _evictions(observed, now_ns)
-    waits = [at for at in (evict_at, observed.awaited_until_ns) if at is not None and at > now_ns]
+    deadlines_ns = [at for at in (evict_at, observed.awaited_until_ns) if at is not None and at > now_ns]
     return NodePlan(
         condition=_condition(observed, wall_ns),
         taints=_taints(observed, wall_ns),
         unready=_unready(observed, now_ns),
         evict=evict,
-        requeue_at_ns=min(waits, default=None),
+        requeue_at_ns=min(deadlines_ns, default=None),
     )
 
 
+# The status, reason and message of the Ready condition in each state.
 _CONDITIONS: Mapping[AgentState, tuple[str, str, str]] = {
     AgentState.CONNECTED: ("True", "AgentReady", "the agent's session is open"),
     AgentState.SHUTTING_DOWN: ("False", "NodeShutdown", "the machine is shutting down"),
@@ -230,13 +252,13 @@ def _taints(observed: NodeObserved, wall_ns: int) -> tuple[core.Taint, ...] | No
 def _unready(observed: NodeObserved, now_ns: int) -> tuple[core.Pod, ...]:
     if observed.agent is not AgentState.LOST or observed.disruption is Disruption.FULL:
         return ()
-    leaving = _evictions(observed, now_ns + _SOON_NS)[0] if observed.is_cut_off else ()
+    leaving = _evictions(observed, now_ns + _IMMINENT_REMOVAL_NS)[0] if observed.is_cut_off else ()
     removed = {each.pod.metadata.uid for each in leaving if each.force and not each.pod.metadata.finalizers}
     return tuple(pod for pod in observed.pods if pod.metadata.uid not in removed and is_ready(pod))
 
 
 def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...], int | None]:
-    """The pods to evict now, and when the next one is due."""
+    """Returns the evictions that are due now, and the time at which the next one is due, if any."""
     if observed.agent is AgentState.SHUTTING_DOWN:
         if observed.shutdown is None:
             return (), None
@@ -254,13 +276,16 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         seen[UNREACHABLE_TAINT, ""] = observed.lost_at_ns
     if not taints:
         return (), None
-    floor_ns = observed.lost_at_ns + observed.eviction_grace_ns if lost else 0
+    not_before_ns = 0
     if lost:
-        floor_ns = max(floor_ns, observed.evict_not_before_ns)
+        not_before_ns = max(observed.lost_at_ns + observed.eviction_grace_ns, observed.evict_not_before_ns)
     due: list[Eviction] = []
     next_ns: int | None = None
     for pod in observed.pods:
-        if is_pinned(pod) if lost else is_deleting(pod):
+        if lost and is_pinned(pod):
+            continue
+        if not lost and is_deleting(pod):
+            # Its agent will finish the deletion.
             continue
         # Tolerations do not keep a pod that is being deleted.
         until_ns: int | None = 0
@@ -270,11 +295,12 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
             )
         if until_ns is None:
             continue
-        at_ns = max(until_ns, floor_ns)
+        at_ns = max(until_ns, not_before_ns)
         if lost and needs_lease(pod):
             at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))
         if at_ns <= now_ns:
-            # A leased pod is marked first: an agent that returns at this moment must not start it again.
+            # A pod that needs a lease is first deleted gracefully, and is removed by a later plan. So an
+            # agent that reconnects at this moment sees the deletion, and does not start the pod again.
             due.append(Eviction(pod, force=lost and (is_deleting(pod) or not needs_lease(pod))))
         elif next_ns is None or at_ns < next_ns:
             next_ns = at_ns
@@ -293,16 +319,19 @@ def tolerates(toleration: core.Toleration, taint: core.Taint) -> bool:
 
 
 def tolerated_until_ns(
-    of_pod: Iterable[core.Toleration],
+    pod_tolerations: Iterable[core.Toleration],
     taints: Sequence[core.Taint],
     seen_ns: Mapping[tuple[str, str], int],
     now_ns: int,
 ) -> int | None:
-    """Until when a pod tolerates the taints: 0 if not at all, None without limit."""
-    known = list(of_pod)
+    """Returns the time until which a pod tolerates all the taints: 0 if not at all, and None if forever.
+
+    `seen_ns` has the time at which each taint was first seen, by its key and value.
+    """
+    tolerations = list(pod_tolerations)
     until: int | None = None
     for taint in taints:
-        covering = [toleration for toleration in known if tolerates(toleration, taint)]
+        covering = [toleration for toleration in tolerations if tolerates(toleration, taint)]
         if not covering:
             return 0
         limits = [t.tolerationSeconds for t in covering if t.HasField("tolerationSeconds")]

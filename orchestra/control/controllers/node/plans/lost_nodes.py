@@ -1,6 +1,7 @@
-"""The set of lost nodes, updated with each change so that counting them needs no pass over all nodes.
+"""The ordered set of lost nodes, that is, nodes whose agents are disconnected from the leading master.
 
-Times named *_ns are monotonic.
+`node.health` updates it with each change, so that counting the lost nodes needs no pass over all nodes. All
+times are monotonic.
 """
 
 from bisect import bisect_left, insort
@@ -8,56 +9,59 @@ from heapq import heappop, heappush
 
 
 class LostNodes:
-    """The lost nodes in the order of their loss, and nodes that are lost unless their agent connects in time.
+    """The lost nodes in the order of their loss, and the deadlines of agents that are expected to connect.
 
-    Bound: one entry for each node, and one for each call of expect() whose time is not over.
+    Its memory is bounded by one entry for each node, and one for each deadline that has not passed.
     """
 
     def __init__(self) -> None:
-        self._at: dict[str, int] = {}
+        # When each lost node was lost, by its name.
+        self._lost_at_ns: dict[str, int] = {}
+        # The same entries as (time, name), sorted.
         self._order: list[tuple[int, str]] = []
-        self._waits: list[tuple[int, str]] = []
+        # A heap of (deadline, name). An entry stays until its deadline, even if the agent has connected.
+        self._deadlines: list[tuple[int, str]] = []
 
     def __len__(self) -> int:
-        return len(self._at)
+        return len(self._lost_at_ns)
 
     def names(self) -> list[str]:
-        """The names of the lost nodes, the oldest loss first."""
+        """Returns the names of the lost nodes, the earliest loss first."""
         return [name for _, name in self._order]
 
     def add(self, name: str, at_ns: int) -> None:
-        """The node is lost since at_ns."""
-        if self._at.get(name) == at_ns:
+        """Records that a node has been lost since `at_ns`."""
+        if self._lost_at_ns.get(name) == at_ns:
             return
         self.discard(name)
-        self._at[name] = at_ns
+        self._lost_at_ns[name] = at_ns
         insort(self._order, (at_ns, name))
 
     def discard(self, name: str) -> None:
-        """The node is not lost, or was deleted."""
-        at_ns = self._at.pop(name, None)
+        """Records that a node is not lost, or was deleted."""
+        at_ns = self._lost_at_ns.pop(name, None)
         if at_ns is not None:
             del self._order[bisect_left(self._order, (at_ns, name))]
 
-    def expect(self, name: str, until_ns: int) -> None:
-        """The node's agent has until until_ns to connect. due() returns the node after that."""
+    def expect_by(self, name: str, until_ns: int) -> None:
+        """Records that a node is not lost yet, but that its agent has to connect before `until_ns`."""
         self.discard(name)
-        heappush(self._waits, (until_ns, name))
+        heappush(self._deadlines, (until_ns, name))
 
-    def due(self, now_ns: int) -> list[str]:
-        """The nodes whose until_ns has passed, once for each call of expect()."""
+    def pop_overdue(self, now_ns: int) -> list[str]:
+        """Removes the deadlines that have passed, and returns their nodes for the caller to check again."""
         names = []
-        while self._waits and self._waits[0][0] <= now_ns:
-            names.append(heappop(self._waits)[1])
+        while self._deadlines and self._deadlines[0][0] <= now_ns:
+            names.append(heappop(self._deadlines)[1])
         return names
 
     def eviction_at_ns(self, name: str, since_ns: int, interval_ns: int) -> int | None:
-        """When a lost node may be evicted during a disruption, None if it is not lost.
+        """Returns when a lost node's pods may be evicted while most nodes are lost. None if it is not lost.
 
-        One node is evicted per interval, the oldest loss first. The first one waits too, since all may
-        return.
+        Starting at `since_ns`, the pods of one node are evicted per interval, the earliest loss first. The
+        first node waits for a whole interval too, because all nodes may return.
         """
-        at_ns = self._at.get(name)
+        at_ns = self._lost_at_ns.get(name)
         if at_ns is None:
             return None
         return since_ns + (bisect_left(self._order, (at_ns, name)) + 1) * interval_ns

@@ -1,4 +1,14 @@
-"""Plans the reboots of nodes, one at a time: which node is next, and the next step of the current one."""
+"""Plans the reboots of nodes, one at a time: which node is next, and the next step of the current reboot.
+
+These are pure functions, which the reboot controller (`node.reboots`) calls. A `Reboot` is a record in an
+annotation of the Node. It passes through these stages:
+
+- Waiting: requested, but another reboot or an obstacle delays it.
+- Draining: the node is cordoned, and its pods are evicted.
+- Rebooting: the agent is commanded to reboot the machine, until the node is ready with a new boot id.
+- Returning: the node is uncordoned, and the plan waits until as many pods and masters run as before.
+- Done, Failed or Cancelled. A failed reboot blocks all others until a user repeats or cancels it.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -17,86 +27,98 @@ from orchestra.objects.volumes.failover_readiness import awaited_copies, claim_o
 from orchestra.objects.workloads.replacements import Workload, is_daemon, owner_of
 from orchestra.pb import core, storage
 
-# A stage that takes longer has failed.
+# A reboot fails if one of its stages takes longer than this.
 STAGE_SECONDS: Final = 30 * 60
-# A reboot goes on without a last copy that takes longer. The volume's pods then wait for their node.
+# After its pods have stopped, a replicated volume is copied to its replica one last time. A drain waits for
+# that until this long after its start. Without that copy, the volume's pods wait until their node is back.
 LAST_COPY_SECONDS: Final = 20 * 60
-# Statuses from before the boot may still say ready, until the agent's first reports are written.
+# The shortest duration of the stage Returning. Until the agent's first reports after the boot are written,
+# pod statuses from before the boot may still show Ready.
 SETTLE_SECONDS: Final = 3
-# A machine that asks for a reboot after every boot must not reboot in a loop.
+# The shortest time before another automatic reboot, so that a machine which always reports that it needs a
+# reboot is not rebooted in a loop.
 AUTOMATIC_PAUSE_SECONDS: Final = 6 * 3600
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class RebootObserved:
     """The state of the cluster that the plan reads."""
 
     # The time, in seconds since the epoch.
     now: int
     nodes: Sequence[core.Node]
+    # Returns the pods on the node with a given name.
     pods_on: Callable[[str], Sequence[core.Pod]]
-    # Finds a workload by its uid.
+    # Returns a ReplicaSet, ReplicationController or StatefulSet with its pods, by its uid.
     workload: Callable[[str], Workload | None]
-    # Tells whether a uid is that of a DaemonSet.
+    # Returns whether a uid is that of an existing DaemonSet.
     is_daemon_set: Callable[[str], bool]
-    # How many masters run.
+    # How many masters are running.
     masters: int
+    # The addresses of the masters that are not running.
     masters_away: Sequence[str] = ()
     # Whether nodes that need a reboot may get one at this time without a user's request.
-    is_automatic: bool = False
+    allows_automatic_reboots: bool = False
+    # Returns all PersistentVolumes.
     volumes: Callable[[], Sequence[storage.PersistentVolume]] = tuple
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class RebootStep:
     """What to do next about the reboot of one node."""
 
     node: core.Node
-    # The record of the reboot that the Node is to have.
+    # The record of the reboot that the Node should have.
     reboot: Reboot
     evict: Sequence[core.Pod] = ()
-    # Whether to order the node's agent to reboot the machine.
-    orders: bool = False
+    # Whether to command the node's agent to reboot the machine.
+    send_command: bool = False
 
 
-def plan(cluster: Cluster) -> list[Step]:
+def plan(cluster: RebootObserved) -> list[RebootStep]:
     """Returns the next steps, or none if no reboot is wanted."""
     found = [(node, reboot_of(node)) for node in sorted(cluster.nodes, key=name_of)]
     for node, reboot in found:
         if reboot and reboot.stage in stages.UNDER_WAY:
             return [_advance(cluster, node, reboot)]
     failed = next((name_of(node) for node, each in found if each and each.stage == stages.FAILED), "")
-    halt = failed and f"the reboot of {failed} has failed: repeat or cancel it"
+    halt_reason = f"the reboot of {failed} has failed: repeat or cancel it" if failed else ""
     steps = []
     for node, reboot in found:
         if reboot and reboot.stage == stages.WAITING:
-            if not (why := halt or _obstacle(cluster, node, reboot)):
+            why = halt_reason or _obstacle(cluster, node, reboot)
+            if not why:
                 return [_begin(cluster, node, reboot)]
-            steps.append(Step(node, replace(reboot, message=why)))
-    if cluster.is_automatic and not halt:
-        unasked = Reboot(f"auto-{cluster.now}", automatic=True)
+            steps.append(RebootStep(node, replace(reboot, message=why)))
+    if cluster.allows_automatic_reboots and not halt_reason:
+        automatic_reboot = Reboot(f"auto-{cluster.now}", automatic=True)
         for node, last in found:
-            if _is_due(node, last, cluster.now) and not _obstacle(cluster, node, unasked):
-                return [_begin(cluster, node, unasked)]
+            if _is_automatic_reboot_due(node, last, cluster.now) and not _obstacle(
+                cluster, node, automatic_reboot
+            ):
+                return [_begin(cluster, node, automatic_reboot)]
     return steps
 
 
-def _is_due(node: core.Node, last: Reboot | None, now: int) -> bool:
-    has_rested = last is None or now - last.since >= AUTOMATIC_PAUSE_SECONDS
-    return has_rested and needs_reboot(node) and not node.spec.unschedulable
+def _is_automatic_reboot_due(node: core.Node, last: Reboot | None, now: int) -> bool:
+    is_pause_over = last is None or now - last.since >= AUTOMATIC_PAUSE_SECONDS
+    return is_pause_over and needs_reboot(node) and not node.spec.unschedulable
 
 
-def _uid(pod: core.Pod) -> str:
+def _controller_uid(pod: core.Pod) -> str:
+    """Returns the uid of the pod's controller, or "" if it has none."""
     owner = owner_of(pod)
     return owner.uid if owner else ""
 
 
-def _movable(cluster: Cluster, node: core.Node) -> list[core.Pod]:
+def _pods_to_drain(cluster: RebootObserved, node: core.Node) -> list[core.Pod]:
+    """Returns the pods that a drain evicts: all but finished pods, DaemonSet pods and mirror pods."""
     pods = cluster.pods_on(name_of(node))
     return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or mirrored_hash(pod))]
 
 
-def _absence(cluster: Cluster, node: core.Node, reboot: Reboot) -> str:
+def _why_unavailable(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
+    """Returns a message if a master is down or the node is not ready, and otherwise ""."""
     if cluster.masters_away:
         return f"the master at {cluster.masters_away[0]} is away"
     if cluster.masters < reboot.masters:
@@ -104,22 +126,28 @@ def _absence(cluster: Cluster, node: core.Node, reboot: Reboot) -> str:
     return "" if is_ready(node) else "the node is not ready"
 
 
-def _obstacle(cluster: Cluster, node: core.Node, reboot: Reboot) -> str:
-    for pod in () if reboot.force else _movable(cluster, node):
-        if not _uid(pod) and not is_deleting(pod):
-            return f"pod {name_of(pod)} has no controller, and would be lost (use --force to override)"
-    return why_cannot_reboot(node) or _absence(cluster, node, reboot)
+def _obstacle(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
+    """Returns why the node must not be drained or rebooted now, or "" if it may be."""
+    if not reboot.force:
+        for pod in _pods_to_drain(cluster, node):
+            if not _controller_uid(pod) and not is_deleting(pod):
+                return f"pod {name_of(pod)} has no controller, and would be lost (use --force to override)"
+    return why_cannot_reboot(node) or _why_unavailable(cluster, node, reboot)
 
 
-def _ready_daemons(cluster: Cluster, node: core.Node) -> set[str]:
-    return {_uid(pod) for pod in cluster.pods_on(name_of(node)) if is_daemon(pod) and is_healthy(pod)}
+def _ready_daemons(cluster: RebootObserved, node: core.Node) -> set[str]:
+    """Returns the uids of the DaemonSets that have a healthy pod on the node."""
+    return {
+        _controller_uid(pod) for pod in cluster.pods_on(name_of(node)) if is_daemon(pod) and is_healthy(pod)
+    }
 
 
-def _begin(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
+def _begin(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
+    """Starts the drain, and records the numbers of ready pods and masters that have to return afterwards."""
     ready = dict.fromkeys(sorted(_ready_daemons(cluster, node)), 1)
-    for pod in _movable(cluster, node):
-        if workload := cluster.workload(_uid(pod)):
-            ready[_uid(pod)] = len(workload.ready)
+    for pod in _pods_to_drain(cluster, node):
+        if workload := cluster.workload(_controller_uid(pod)):
+            ready[_controller_uid(pod)] = len(workload.ready)
     begun = replace(
         reboot.at(stages.DRAINING, cluster.now),
         cordoned=not node.spec.unschedulable,
@@ -127,81 +155,99 @@ def _begin(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
         masters=cluster.masters,
         ready=ready,
     )
-    return Step(node, begun)
+    return RebootStep(node, begun)
 
 
-def _advance(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
-    decide = {stages.DRAINING: _drain, stages.REBOOTING: _reboot, stages.RETURNING: _return}[reboot.stage]
+def _advance(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
+    decide = {
+        stages.DRAINING: _plan_draining,
+        stages.REBOOTING: _plan_rebooting,
+        stages.RETURNING: _plan_returning,
+    }[reboot.stage]
     step = decide(cluster, node, reboot)
     if step.reboot.stage == reboot.stage and cluster.now - reboot.since > STAGE_SECONDS:
         why = f"gave up after {STAGE_SECONDS // 60} minutes: {reboot.message or step.reboot.message}"
-        return Step(node, reboot.at(stages.FAILED, cluster.now, why))
+        return RebootStep(node, reboot.at(stages.FAILED, cluster.now, why))
     return step
 
 
-def _lacking(cluster: Cluster, reboot: Reboot) -> list[Workload]:
+def _degraded_workloads(cluster: RebootObserved, reboot: Reboot) -> list[Workload]:
+    """Returns the workloads that have fewer ready pods than before the drain."""
     workloads = ((cluster.workload(uid), before) for uid, before in reboot.ready.items())
     return [workload for workload, before in workloads if workload and workload.has_fewer_ready_pods(before)]
 
 
-def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
+def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
     if not node.spec.unschedulable:
-        return Step(node, reboot.at(stages.CANCELLED, cluster.now, "the node was uncordoned"))
-    if reboot.automatic and not cluster.is_automatic:
-        return Step(node, reboot.at(stages.CANCELLED, cluster.now, "the window has closed"))
+        return RebootStep(node, reboot.at(stages.CANCELLED, cluster.now, "the node was uncordoned"))
+    if reboot.automatic and not cluster.allows_automatic_reboots:
+        return RebootStep(node, reboot.at(stages.CANCELLED, cluster.now, "the window has closed"))
     if why := _obstacle(cluster, node, reboot):
-        return Step(node, replace(reboot, message=why))
-    # A pod that was created after the cordon ignores it, and would come back after each eviction.
-    pods = [p for p in _movable(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1]
-    evict, waits = evictions(cluster.workload, pods)
-    waits += [workload.pending_message for workload in _lacking(cluster, reboot) if workload.pending_message]
-    if pods or waits:
-        return Step(node, replace(reboot, message=waits[0] if waits else "its pods are stopping"), evict)
-    owed = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
-    if owed and cluster.now - reboot.since < LAST_COPY_SECONDS:
-        return Step(node, replace(reboot, message=f"claim {'/'.join(claim_of(owed[0]))} gets its last copy"))
-    return Step(node, reboot.at(stages.REBOOTING, cluster.now))
+        return RebootStep(node, replace(reboot, message=why))
+    # A pod that was created after the cordon tolerates it, so a replacement would return after each eviction.
+    pods = [
+        p for p in _pods_to_drain(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1
+    ]
+    evict, wait_reasons = choose_evictions(cluster.workload, pods)
+    wait_reasons += [
+        workload.pending_message
+        for workload in _degraded_workloads(cluster, reboot)
+        if workload.pending_message
+    ]
+    if pods or wait_reasons:
+        return RebootStep(
+            node, replace(reboot, message=wait_reasons[0] if wait_reasons else "its pods are stopping"), evict
+        )
+    uncopied = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
+    if uncopied and cluster.now - reboot.since < LAST_COPY_SECONDS:
+        return RebootStep(
+            node, replace(reboot, message=f"claim {'/'.join(claim_of(uncopied[0]))} gets its last copy")
+        )
+    return RebootStep(node, reboot.at(stages.REBOOTING, cluster.now))
 
 
-def evictions(
+def choose_evictions(
     workload_of: Callable[[str], Workload | None], pods: Sequence[core.Pod]
 ) -> tuple[list[core.Pod], list[str]]:
     """Returns the pods to evict now, and the reasons why others have to wait.
 
-    At most one healthy pod of each workload is chosen, so that its ready pods are counted again before the
-    next eviction.
+    At most one healthy pod of each workload is chosen, so that the workload's ready pods are counted again
+    before its next eviction. The node autoscaler drains nodes with this function too.
     """
+    # By the uid of the workload for its healthy pods, and by the pod's own uid for any other pod.
     chosen: dict[str, core.Pod] = {}
-    waits = []
+    wait_reasons = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
-        workload = workload_of(_uid(pod))
-        if workload and (why := workload.why_not_to_evict(pod)):
-            waits.append(f"pod {name_of(pod)} has to wait: {why}")
+        workload = workload_of(_controller_uid(pod))
+        why = workload.why_not_to_evict(pod) if workload else ""
+        if why:
+            wait_reasons.append(f"pod {name_of(pod)} has to wait: {why}")
         elif not is_deleting(pod):
-            chosen.setdefault(_uid(pod) if workload and is_healthy(pod) else pod.metadata.uid, pod)
-    return list(chosen.values()), waits
+            chosen.setdefault(_controller_uid(pod) if workload and is_healthy(pod) else pod.metadata.uid, pod)
+    return list(chosen.values()), wait_reasons
 
 
-def _reboot(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
+def _plan_rebooting(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
     if node.status.nodeInfo.bootID != reboot.boot_id:
         if is_ready(node):
-            return Step(node, reboot.at(stages.RETURNING, cluster.now))
+            return RebootStep(node, reboot.at(stages.RETURNING, cluster.now))
     elif why := reboot_failure(node, reboot.id) or why_cannot_reboot(node):
-        return Step(node, reboot.at(stages.FAILED, cluster.now, why))
+        return RebootStep(node, reboot.at(stages.FAILED, cluster.now, why))
     waiting = replace(reboot, message="the machine is not back yet")
-    return Step(node, waiting, orders=not _absence(cluster, node, reboot))
+    return RebootStep(node, waiting, send_command=not _why_unavailable(cluster, node, reboot))
 
 
-def _return(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
-    waits = [_absence(cluster, node, reboot)]
-    # Pods that are tied to the node cannot return while a person's cordon stays.
-    waits += [
-        w.pending_message or ("" if node.spec.unschedulable else w.unschedulable_message)
-        for w in _lacking(cluster, reboot)
-    ]
+def _plan_returning(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
+    wait_reasons = [_why_unavailable(cluster, node, reboot)]
+    for workload in _degraded_workloads(cluster, reboot):
+        if workload.pending_message:
+            wait_reasons.append(workload.pending_message)
+        elif not node.spec.unschedulable:
+            # Otherwise a user has cordoned the node, and pods that can run only there are not waited for.
+            wait_reasons.append(workload.unschedulable_message)
     if any(map(cluster.is_daemon_set, reboot.ready.keys() - _ready_daemons(cluster, node))):
-        waits.append("the pod of a DaemonSet is not ready yet")
-    why = next(filter(None, waits), "")
+        wait_reasons.append("the pod of a DaemonSet is not ready yet")
+    why = next(filter(None, wait_reasons), "")
     if why or abs(cluster.now - reboot.since) < SETTLE_SECONDS:
-        return Step(node, replace(reboot, message=why))
-    return Step(node, reboot.at(stages.DONE, cluster.now))
+        return RebootStep(node, replace(reboot, message=why))
+    return RebootStep(node, reboot.at(stages.DONE, cluster.now))

@@ -1,1 +1,1 @@
-"""The decisions of the storage controllers: the next step of a claim, a volume, or its copies. Pure."""
+"""Pure functions, without I/O, that decide the next step of a claim, a volume, or a volume's copies."""

@@ -1,8 +1,10 @@
 """Plans the next step of a PersistentVolumeClaim: binding it, resizing it, or finishing its deletion.
 
-Binding takes two writes, and each fails if its object has changed since it was read. First the volume names
-the claim's uid, then the claim names the volume. A claim's volumeName is set once, and pods use only pairs
-that name each other.
+These are pure functions, which the PersistentVolume controller (`storage.binder`) calls.
+
+Binding takes two writes, and each fails if its object has changed since it was read. First the volume is
+*reserved*: its claimRef gets the claim's uid. Then the claim's volumeName is set, which happens only once.
+Pods use only a claim and a volume that refer to each other.
 """
 
 from collections.abc import Sequence
@@ -12,9 +14,9 @@ from orchestra.base.records import dataclass
 from orchestra.control.controllers.storage.plans.volumes import (
     BOUND_BY_CONTROLLER,
     CLAIM_DELETED,
+    BinderStep,
     Event,
-    Step,
-    consent,
+    claim_deleted_value,
     with_annotation,
     with_finalizer,
     without_annotations,
@@ -30,121 +32,130 @@ Volume: TypeAlias = storage.PersistentVolume
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class ClaimObserved:
     """The other objects that the plan for a claim depends on."""
 
-    # The volume that the claim names.
-    named: Volume | None = None
-    # The volumes whose claimRef names the claim.
+    # The volume in the claim's volumeName, if it exists.
+    named_volume: Volume | None = None
+    # The volumes whose claimRef has the claim's namespace and name.
     reserved: Sequence[Volume] = ()
-    # The volumes that name no claim.
+    # The volumes without a claimRef.
     free: Sequence[Volume] = ()
     storage_class: storage.StorageClass | None = None
+    # The name of the class to give to a claim that specifies none, or "".
     default_class: str = ""
-    # The node on which the claim's first pod is to run.
+    # The node on which the claim's first pod will run, if that is known yet.
     node: core.Node | None = None
-    # The names of the pods that may have the claim's volume open.
+    # The names of the pods that may have the claim's volume mounted.
     users: Sequence[str] = ()
 
 
-def plan_claim(claim: Claim, around: Surroundings) -> Step:
+def plan_claim(claim: Claim, observed: ClaimObserved) -> BinderStep:
     """Returns the claim's next step, which is at most one write."""
     if claim.metadata.HasField("deletionTimestamp"):
-        return _end(claim, around)
+        return _plan_deletion(claim, observed)
     if not claim.spec.volumeName:
-        return _find(claim, around)
-    volume = around.named
+        return _plan_binding(claim, observed)
+    volume = observed.named_volume
     if volume is not None and volumes.are_bound(claim, volume):
-        return _keep(claim, volume, around.storage_class)
+        return _plan_bound(claim, volume, observed.storage_class)
     why = "does not exist" if volume is None else matching.mismatch(claim, volume)
     if volume is not None and not why:
         return _reserve(claim, volume)
     message = f'persistentvolume "{claim.spec.volumeName}" {why}'
     if claim.status.phase != "Bound":
-        return Step(event=("Warning", "FailedBinding", message))
+        return BinderStep(event=("Warning", "FailedBinding", message))
     lost = copy_of(claim)
     lost.status.phase = "Lost"
-    return Step("status", lost, ("Warning", "ClaimLost", message))
+    return BinderStep("status", lost, ("Warning", "ClaimLost", message))
 
 
-def _end(claim: Claim, around: Surroundings) -> Step:
+def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
     if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
-        return Step()
-    if around.users:
-        return Step(event=("Normal", "InUse", f"the claim stays until the pod {min(around.users)} is gone"))
-    for volume in around.reserved:
-        is_told = volume.metadata.annotations.get(CLAIM_DELETED) == consent(volume)
-        if volume.spec.claimRef.uid == claim.metadata.uid and not is_told:
-            return Step("update", with_annotation(volume, CLAIM_DELETED, consent(volume)))
-    return Step("update", without_finalizer(claim, volumes.CLAIM_PROTECTION))
+        return BinderStep()
+    if observed.users:
+        return BinderStep(
+            event=("Normal", "InUse", f"the claim stays until the pod {min(observed.users)} is gone")
+        )
+    # Record the deletion on the volume before the claim disappears. Only that record allows erasing the data.
+    for volume in observed.reserved:
+        is_recorded = volume.metadata.annotations.get(CLAIM_DELETED) == claim_deleted_value(volume)
+        if volume.spec.claimRef.uid == claim.metadata.uid and not is_recorded:
+            return BinderStep("update", with_annotation(volume, CLAIM_DELETED, claim_deleted_value(volume)))
+    return BinderStep("update", without_finalizer(claim, volumes.CLAIM_PROTECTION))
 
 
-def _find(claim: Claim, around: Surroundings) -> Step:
+def _plan_binding(claim: Claim, observed: ClaimObserved) -> BinderStep:
     changed = with_finalizer(claim, volumes.CLAIM_PROTECTION)
-    for volume in around.reserved:
+    for volume in observed.reserved:
         if volume.spec.claimRef.uid == claim.metadata.uid:
             changed.spec.volumeName = volume.metadata.name
-            return Step("update", changed)
-    if offered := _offered(claim, around):
-        return _reserve(claim, offered[0])
-    if matching.lacks_class(claim) and around.default_class:
-        changed.spec.storageClassName = around.default_class
-        return Step("update", changed)
-    return _provision(claim, around)
+            return BinderStep("update", changed)
+    if candidates := _candidates(claim, observed):
+        return _reserve(claim, candidates[0])
+    if matching.lacks_class(claim) and observed.default_class:
+        changed.spec.storageClassName = observed.default_class
+        return BinderStep("update", changed)
+    return _provision(claim, observed)
 
 
-def _offered(claim: Claim, around: Surroundings) -> list[Volume]:
-    if reserved := matching.suitable_volumes(claim, around.reserved):
+def _candidates(claim: Claim, observed: ClaimObserved) -> list[Volume]:
+    """Returns the existing volumes that the claim may be bound to, the best first."""
+    if reserved := matching.suitable_volumes(claim, observed.reserved):
         return reserved
-    if not matching.waits_for_pod(around.storage_class):
-        return matching.suitable_volumes(claim, around.free)
-    if around.node is None:
+    if not matching.waits_for_pod(observed.storage_class):
+        return matching.suitable_volumes(claim, observed.free)
+    if observed.node is None:
         return []
-    node = around.node.metadata
-    return matching.suitable_volumes(claim, (v for v in around.free if matching.is_reachable(v, node)))
+    node = observed.node.metadata
+    return matching.suitable_volumes(claim, (v for v in observed.free if matching.is_reachable(v, node)))
 
 
-def _provision(claim: Claim, around: Surroundings) -> Step:
-    storage_class = around.storage_class
-    node = around.node
+def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
+    """Returns the step for a claim that no existing volume fits: provision one, or report why not."""
+    storage_class = observed.storage_class
+    node = observed.node
     name = volumes.class_of(claim)
     if storage_class is None:
         why = f'storageclass "{name}" does not exist' if name else "the claim has no class"
     elif node is None and matching.waits_for_pod(storage_class):
-        return Step(event=("Normal", "WaitForFirstConsumer", "the claim gets its volume when a pod uses it"))
+        return BinderStep(
+            event=("Normal", "WaitForFirstConsumer", "the claim gets its volume when a pod uses it")
+        )
     elif volumes.is_external(storage_class):
         return _ask_provisioner(claim, storage_class)
     else:
         why = matching.why_not_provisioned(claim, storage_class)
         if not why and node is not None and matching.is_in_topology(storage_class, node.metadata.labels):
             if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
-                # The finalizer comes before the volume, so that no deletion of the claim goes unrecorded.
-                return Step("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
+                # The finalizer is added before the volume is created, so that the claim cannot be deleted
+                # without a record on the volume.
+                return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
             volume = _new_volume(claim, storage_class, node.metadata.name)
             message = f"made the volume {volume.metadata.name} on node {node.metadata.name}"
-            return Step("create", volume, ("Normal", "ProvisioningSucceeded", message))
+            return BinderStep("create", volume, ("Normal", "ProvisioningSucceeded", message))
     why = why or "the allowedTopologies of its class exclude its pod's node"
     event: Event = "Warning", "FailedBinding", f"no persistentvolume suits the claim, and {why}"
     if volumes.SELECTED_NODE in claim.metadata.annotations:
         # Without the annotation, the scheduler chooses a node again.
-        return Step("update", without_annotations(claim, volumes.SELECTED_NODE), event)
-    return Step(event=event)
+        return BinderStep("update", without_annotations(claim, volumes.SELECTED_NODE), event)
+    return BinderStep(event=event)
 
 
-def _ask_provisioner(claim: Claim, storage_class: storage.StorageClass) -> Step:
-    """Marks a claim as external provisioners expect it. Such a program then makes a volume that names it."""
+def _ask_provisioner(claim: Claim, storage_class: storage.StorageClass) -> BinderStep:
+    """Annotates a claim for an external provisioner, which then creates a volume that is reserved for it."""
     changed = with_finalizer(claim, volumes.CLAIM_PROTECTION)
     changed.metadata.annotations.update(
         dict.fromkeys(volumes.PROVISIONER_ANNOTATIONS, storage_class.provisioner)
     )
     if changed != claim:
-        return Step("update", changed)
+        return BinderStep("update", changed)
     message = f"the claim {matching.waiting_for_provisioner_message(storage_class)}"
-    return Step(event=("Normal", "ExternalProvisioning", message))
+    return BinderStep(event=("Normal", "ExternalProvisioning", message))
 
 
 def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> Volume:
-    """Builds the volume for a claim. It is named after the claim's uid, so a retry makes no second one."""
+    """Builds the volume for a claim. It is named after the claim's uid, so a retry creates no second one."""
     volume = Volume()
     name = volume.metadata.name = f"pvc-{claim.metadata.uid}"
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
@@ -162,27 +173,28 @@ def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) ->
 
 
 def _reference(claim: Claim) -> core.ObjectReference:
-    found = claim.metadata
+    metadata = claim.metadata
     return core.ObjectReference(
         apiVersion="v1",
         kind="PersistentVolumeClaim",
-        namespace=found.namespace,
-        name=found.name,
-        uid=found.uid,
+        namespace=metadata.namespace,
+        name=metadata.name,
+        uid=metadata.uid,
     )
 
 
-def _reserve(claim: Claim, volume: Volume) -> Step:
+def _reserve(claim: Claim, volume: Volume) -> BinderStep:
     changed = with_finalizer(volume, volumes.VOLUME_PROTECTION)
     if not volume.spec.claimRef.name:
         changed.metadata.annotations[BOUND_BY_CONTROLLER] = "yes"
     changed.spec.claimRef.CopyFrom(_reference(claim))
-    return Step("update", changed)
+    return BinderStep("update", changed)
 
 
-def _keep(claim: Claim, volume: Volume, storage_class: storage.StorageClass | None) -> Step:
+def _plan_bound(claim: Claim, volume: Volume, storage_class: storage.StorageClass | None) -> BinderStep:
+    """Returns the step for a bound claim: grow its volume if requested, and keep its status current."""
     if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
-        return Step("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
+        return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
     requests = claim.spec.resources.requests
     may_grow = (
         volumes.is_provisioned(volume) and storage_class is not None and storage_class.allowVolumeExpansion
@@ -190,28 +202,30 @@ def _keep(claim: Claim, volume: Volume, storage_class: storage.StorageClass | No
     if may_grow and volumes.storage_bytes(requests) > volumes.storage_bytes(volume.spec.capacity):
         grown = copy_of(volume)
         grown.spec.capacity["storage"].CopyFrom(requests["storage"])
-        return Step(
+        return BinderStep(
             "update", grown, ("Normal", "Resizing", f"the volume grows to {requests['storage'].string}")
         )
     changed = copy_of(claim)
     _set_bound(changed, volume)
-    return Step() if changed == claim else Step("status", changed)
+    return BinderStep() if changed == claim else BinderStep("status", changed)
 
 
 def _set_bound(claim: Claim, volume: Volume) -> None:
-    """Sets the status of a bound claim. It shows a new size only once the volume's node has provided it."""
+    """Sets the status of a bound claim. A new size appears only once the volume's node has applied it."""
     status = claim.status
     size = volume.spec.capacity["storage"]
     if status.phase != "Bound" and volume.spec.volumeAttributesClassName:
-        # After the binding, only a driver's resizer changes it.
+        # After the binding, only a CSI driver's resizer changes this field.
         status.currentVolumeAttributesClassName = volume.spec.volumeAttributesClassName
     status.phase = "Bound"
     status.accessModes[:] = volume.spec.accessModes
+    # The annotation PROVIDED has the size that the node's agent has applied. Only Orchestra's volumes have
+    # it.
     if not status.capacity or volume.metadata.annotations.get(volumes.PROVIDED, size.string) == size.string:
         status.capacity["storage"].CopyFrom(size)
     resizing = next((each for each in status.conditions if each.type == "Resizing"), None)
-    grows = volumes.storage_bytes(claim.spec.resources.requests) > volumes.storage_bytes(status.capacity)
-    if grows and resizing is None:
+    is_growing = volumes.storage_bytes(claim.spec.resources.requests) > volumes.storage_bytes(status.capacity)
+    if is_growing and resizing is None:
         status.conditions.add(type="Resizing", status="True")
-    elif resizing is not None and not grows:
+    elif resizing is not None and not is_growing:
         status.conditions.remove(resizing)

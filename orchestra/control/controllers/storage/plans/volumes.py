@@ -1,20 +1,26 @@
-"""The next step of a PersistentVolume: its phase, and what becomes of its data.
+"""Plans the next step of a PersistentVolume: its phase, its finalizer, and whether its data is erased.
 
-A missing claim is no reason to erase: the store may be an older one, or made from saved manifests. Data is
-erased only if the volume has a record of its claim's deletion, or is being deleted itself.
+These are pure functions, which the PersistentVolume controller (`storage.binder`) calls.
+
+A missing claim is not enough to erase a volume's data, because the store may have been restored from an older
+backup or from saved manifests. Data is erased only if the volume has a record of its claim's deletion, or is
+being deleted itself.
+
+To erase a volume, the plan sets the annotation `ERASE`. The volume's *holders* are the nodes that have its
+data or a copy of it. Each holder that has erased its files is added to the annotation `ERASED_ON`.
 """
 
 from collections.abc import Collection
-from typing import Any, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from orchestra.base.records import dataclass
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import ObjectT
+from orchestra.objects.kinds import ApiObject, ObjectT
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import storage
 
-# These are annotations of a volume. The value of CLAIM_DELETED is what `consent` returns.
+# These are annotations of a volume. The value of CLAIM_DELETED is what `claim_deleted_value` returns.
 CLAIM_DELETED: Final = "orchestra.dev/claim-deleted"
 BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
 
@@ -23,29 +29,31 @@ Event: TypeAlias = tuple[Literal["Normal", "Warning"], str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class BinderStep:
     """At most one write and one event. The write fails if `obj` has changed since it was read."""
 
+    # "status" is an update of the status subresource, and "" means no write.
     verb: Literal["", "create", "update", "status", "delete"] = ""
-    obj: Any = None
+    # The claim or the volume to write, or None if there is no write.
+    obj: ApiObject | None = None
     event: Event | None = None
 
 
-def consent(volume: storage.PersistentVolume) -> str:
+def claim_deleted_value(volume: storage.PersistentVolume) -> str:
     """Returns the value of CLAIM_DELETED that allows the volume's data to be erased.
 
-    It contains the uids of the volume and its claim, so it is void on a copy of the volume or for another
-    claim.
+    It contains the uids of the volume and of its claim. So it has no effect on a volume that is recreated
+    from a saved manifest, or that is bound to another claim.
     """
     return f"{volume.metadata.uid}/{volume.spec.claimRef.uid}"
 
 
-def is_given_up(volume: storage.PersistentVolume) -> bool:
-    """Whether somebody has deleted the volume or its claim."""
+def is_erasing_allowed(volume: storage.PersistentVolume) -> bool:
+    """Whether a user has deleted the volume, or the volume has a record of its claim's deletion."""
     metadata = volume.metadata
-    return metadata.HasField("deletionTimestamp") or metadata.annotations.get(CLAIM_DELETED) == consent(
-        volume
-    )
+    return metadata.HasField("deletionTimestamp") or metadata.annotations.get(
+        CLAIM_DELETED
+    ) == claim_deleted_value(volume)
 
 
 def plan_volume(
@@ -53,40 +61,45 @@ def plan_volume(
     claim: storage.PersistentVolumeClaim | None,
     nodes: Collection[str],
     now_ns: int,
-) -> Step:
+) -> BinderStep:
     """Returns the volume's next step, which is at most one write.
 
-    `claim` is the claim with the uid in claimRef. `nodes` are the holders of the volume that still have a
-    Node.
+    `claim` is the claim with the uid in claimRef, or None if there is none. `nodes` are the volume's holders
+    whose Node objects still exist. `now_ns` is wall time.
     """
     metadata = volume.metadata
-    is_ours = volumes.is_provisioned(volume)
+    is_provisioned = volumes.is_provisioned(volume)
     is_deleted = metadata.HasField("deletionTimestamp")
     is_protected = volumes.VOLUME_PROTECTION in metadata.finalizers
-    erases = is_ours and volume.spec.persistentVolumeReclaimPolicy == "Delete"
-    if claim is None and erases and is_given_up(volume):
+    has_delete_policy = is_provisioned and volume.spec.persistentVolumeReclaimPolicy == "Delete"
+    if claim is None and has_delete_policy and is_erasing_allowed(volume):
         return _erase(volume, nodes, now_ns)
     if volumes.ERASE in metadata.annotations:
-        return Step("update", without_annotations(volume, volumes.ERASE, volumes.ERASED_ON))
-    if (is_ours or claim is not None) and not (is_protected or is_deleted):
-        return Step("update", with_finalizer(volume, volumes.VOLUME_PROTECTION))
+        # The erasing is called off, for example because the reclaim policy has changed.
+        return BinderStep("update", without_annotations(volume, volumes.ERASE, volumes.ERASED_ON))
+    if (is_provisioned or claim is not None) and not (is_protected or is_deleted):
+        return BinderStep("update", with_finalizer(volume, volumes.VOLUME_PROTECTION))
     if claim is not None:
-        is_surplus = claim.spec.volumeName not in ("", metadata.name)
-        return _unreserve(volume) if is_surplus else _phase(volume, "Bound", "", now_ns)
+        is_claim_bound_elsewhere = claim.spec.volumeName not in ("", metadata.name)
+        return _unreserve(volume) if is_claim_bound_elsewhere else _set_phase(volume, "Bound", "", now_ns)
     if is_deleted:
-        event: Event = "Normal", "DataKept", f"the volume is deleted, and its data stays{_place(volume)}"
+        event: Event = (
+            "Normal",
+            "DataKept",
+            f"the volume is deleted, and its data stays{_location_phrase(volume)}",
+        )
         return (
-            Step("update", without_finalizer(volume, volumes.VOLUME_PROTECTION), event)
+            BinderStep("update", without_finalizer(volume, volumes.VOLUME_PROTECTION), event)
             if is_protected
-            else Step()
+            else BinderStep()
         )
     if not volume.spec.claimRef.uid:
-        return _phase(volume, "Available", "", now_ns)
-    return _phase(volume, "Released", _why_kept(volume), now_ns)
+        return _set_phase(volume, "Available", "", now_ns)
+    return _set_phase(volume, "Released", _why_kept(volume), now_ns)
 
 
 def _why_kept(volume: storage.PersistentVolume) -> str:
-    kept = f"the claim is gone, and the data stays{_place(volume)}"
+    kept = f"the claim is gone, and the data stays{_location_phrase(volume)}"
     if volume.spec.persistentVolumeReclaimPolicy == "Retain":
         return kept
     if volumes.is_provisioned(volume) and volume.spec.persistentVolumeReclaimPolicy == "Delete":
@@ -94,54 +107,61 @@ def _why_kept(volume: storage.PersistentVolume) -> str:
     return f"{kept}: Orchestra erases only volumes that it has made, with the policy Delete"
 
 
-def _place(volume: storage.PersistentVolume) -> str:
+def _location_phrase(volume: storage.PersistentVolume) -> str:
+    """Returns the end of a sentence with the location of the data, or "" for a user's own volume."""
     node = volumes.node_of(volume)
     return f" in {volumes.home_of(volume)} on node {node}" if node else ""
 
 
-def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int) -> Step:
+def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int) -> BinderStep:
+    """Requests the erasing, waits for the holders, then deletes the volume and removes its finalizer."""
     metadata = volume.metadata
     is_deleted = metadata.HasField("deletionTimestamp")
     if not volumes.is_marked_for_erasure(volume):
-        asked = with_annotation(without_annotations(volume, volumes.ERASED_ON), volumes.ERASE, metadata.uid)
+        marked = with_annotation(without_annotations(volume, volumes.ERASED_ON), volumes.ERASE, metadata.uid)
         cause = (
             "the volume"
             if is_deleted
             else f"the claim {volume.spec.claimRef.namespace}/{volume.spec.claimRef.name}"
         )
-        return Step(
-            "update", asked, ("Normal", "Erasing", f"erasing the data{_place(volume)}: {cause} was deleted")
+        return BinderStep(
+            "update",
+            marked,
+            ("Normal", "Erasing", f"erasing the data{_location_phrase(volume)}: {cause} was deleted"),
         )
-    left = sorted(set(volumes.holders(volume)) - volumes.listed_nodes(volume, volumes.ERASED_ON))
-    # A deleted Node may register again. Deleting the volume ends the wait for it.
-    if any(node in nodes or not is_deleted for node in left):
-        return _phase(volume, "Released", f"waiting for {', '.join(left)} to erase the data", now_ns)
+    pending_nodes = sorted(set(volumes.holders(volume)) - volumes.listed_nodes(volume, volumes.ERASED_ON))
+    # A holder whose Node was deleted may register again, so it is waited for, unless a user deletes the
+    # volume.
+    if any(node in nodes or not is_deleted for node in pending_nodes):
+        return _set_phase(
+            volume, "Released", f"waiting for {', '.join(pending_nodes)} to erase the data", now_ns
+        )
     if not is_deleted:
-        return Step("delete", volume)
+        return BinderStep("delete", volume)
     if volumes.VOLUME_PROTECTION not in metadata.finalizers:
-        return Step()
-    event: Event = "Normal", "VolumeDeleted", f"erased the data{_place(volume)}"
-    if left:
+        return BinderStep()
+    event: Event = "Normal", "VolumeDeleted", f"erased the data{_location_phrase(volume)}"
+    if pending_nodes:
         event = (
             "Warning",
             "DataKept",
-            f"{volumes.home_of(volume)} stays on {', '.join(left)}: no such node exists",
+            f"{volumes.home_of(volume)} stays on {', '.join(pending_nodes)}: no such node exists",
         )
-    return Step("update", without_finalizer(volume, volumes.VOLUME_PROTECTION), event)
+    return BinderStep("update", without_finalizer(volume, volumes.VOLUME_PROTECTION), event)
 
 
-def _unreserve(volume: storage.PersistentVolume) -> Step:
-    """Frees a volume whose claim is bound to another one. A reservation that a user has made stays."""
+def _unreserve(volume: storage.PersistentVolume) -> BinderStep:
+    """Frees a volume whose claim is bound to another volume. A claimRef that a user wrote keeps its name."""
     changed = without_annotations(volume, BOUND_BY_CONTROLLER)
     changed.spec.claimRef.ClearField("uid")
     if BOUND_BY_CONTROLLER in volume.metadata.annotations:
         changed.spec.ClearField("claimRef")
-    return Step("update", changed)
+    return BinderStep("update", changed)
 
 
-def _phase(volume: storage.PersistentVolume, phase: str, message: str, now_ns: int) -> Step:
+def _set_phase(volume: storage.PersistentVolume, phase: str, message: str, now_ns: int) -> BinderStep:
     if volume.status.phase == phase and message in ("", volume.status.message):
-        return Step()
+        return BinderStep()
     changed = copy_of(volume)
     if volume.status.phase != phase:
         changed.status.lastPhaseTransitionTime.CopyFrom(time_from_ns(now_ns))
@@ -150,11 +170,11 @@ def _phase(volume: storage.PersistentVolume, phase: str, message: str, now_ns: i
     elif volume.status.phase == "Released":
         changed.status.ClearField("message")
     changed.status.phase = phase
-    return Step("status", changed, ("Normal", phase, message) if message else None)
+    return BinderStep("status", changed, ("Normal", phase, message) if message else None)
 
 
 def with_finalizer(obj: ObjectT, finalizer: str) -> ObjectT:
-    """A copy that has the finalizer."""
+    """Returns a copy of the object that has the finalizer."""
     changed = copy_of(obj)
     if finalizer not in obj.metadata.finalizers:
         changed.metadata.finalizers.append(finalizer)
@@ -162,21 +182,21 @@ def with_finalizer(obj: ObjectT, finalizer: str) -> ObjectT:
 
 
 def without_finalizer(obj: ObjectT, finalizer: str) -> ObjectT:
-    """A copy that lacks the finalizer, which the object has."""
+    """Returns a copy of the object without the finalizer, which the object must have."""
     changed = copy_of(obj)
     changed.metadata.finalizers.remove(finalizer)
     return changed
 
 
 def with_annotation(obj: ObjectT, key: str, value: str) -> ObjectT:
-    """A copy that has the annotation."""
+    """Returns a copy of the object that has the annotation."""
     changed = copy_of(obj)
     changed.metadata.annotations[key] = value
     return changed
 
 
 def without_annotations(obj: ObjectT, *keys: str) -> ObjectT:
-    """A copy that lacks the annotations."""
+    """Returns a copy of the object without these annotations."""
     changed = copy_of(obj)
     for key in keys:
         changed.metadata.annotations.pop(key, None)

@@ -1,5 +1,6 @@
-"""The plans for the copies of a volume: moves, snapshots, restores, replicas and failovers. Pure.
+"""Pure functions that plan the copying of volumes between nodes (docs/volume-copies.md).
 
-Start with `planner`, which asks the other modules for a step in order of priority. `model` defines the input
-and the steps.
+They cover moves, snapshots, restores, replicas and failovers, for the controller in `storage.volume_copies`.
+`model` defines the input, the steps and the terms. `planner` asks the other modules for a step, in order of
+priority.
 """

@@ -1,77 +1,99 @@
-"""Plans chores: the clean-up that a node still owes after a task, and does once it is connected.
+"""Plans the clean-up of a volume's outdated data on nodes. `planner` calls these pure functions.
 
-Every deletion of a copy happens here.
+A *chore* (`Cleanup`) is an entry in the volume's record of copies, and stands for clean-up that a node still
+has to do after a move, a restore or a similar task. It is carried out once that node is connected. A chore
+either removes the folders in `remove`, or renames the node's outdated data to the snapshot or replica in
+`keep`. If it has both, `keep` describes data that an interrupted task may have set aside, and is recorded if
+it exists.
+
+On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replica or an incoming copy. Every
+deletion of a copy is planned here.
 """
 
 from functools import partial
 
 from orchestra.control.controllers.plans.pods import is_deleting
-from orchestra.control.controllers.storage.plans.copies.model import Event, Run, Seen, Step, Wait, Write
+from orchestra.control.controllers.storage.plans.copies.model import (
+    CopyStep,
+    RunJob,
+    VolumeEvent,
+    VolumeObserved,
+    Wait,
+    Write,
+)
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, SET_ASIDE, Cleanup
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 
 def job_of(node: str) -> str:
-    """Returns the key under which `Seen.troubles` holds the failures of a node's chores."""
+    """Returns the job name under which the failures of a node's chores are counted."""
     return f"chore/{node}"
 
 
-def plan(seen: Seen) -> Step:
+def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the step for the first chore that can be done now, or how long to wait."""
-    times = []
-    for chore in seen.copies().chores:
-        step = seen.when_due(_run(seen, chore))
+    wake_times_ns = []
+    for chore in observed.copies().chores:
+        step = observed.run_or_wait(_job_for(observed, chore))
         if not isinstance(step, Wait):
             return step
         if step.until_ns is not None:
-            times.append(step.until_ns)
-    return Wait(min(times, default=None))
+            wake_times_ns.append(step.until_ns)
+    return Wait(min(wake_times_ns, default=None))
 
 
-def needed(seen: Seen, chore: Cleanup) -> list[str]:
-    """The nodes that must be connected for a chore."""
-    return _run(seen, chore).nodes
+def required_nodes(observed: VolumeObserved, chore: Cleanup) -> list[str]:
+    """Returns the nodes that must be connected for a chore."""
+    return _job_for(observed, chore).nodes
 
 
-def _run(seen: Seen, chore: Cleanup) -> Run:
-    is_elsewhere = chore.node != seen.node
+def _job_for(observed: VolumeObserved, chore: Cleanup) -> RunJob:
+    is_elsewhere = chore.node != observed.node
     verb = CopyCommand.RETIRE if chore.keep and not chore.remove else CopyCommand.REMOVE
     commands = [
-        seen.on(chore.node, verb, folders=chore.remove, target=chore.keep.folder if chore.keep else "")
+        observed.command(
+            chore.node, verb, folders=chore.remove, target=chore.keep.folder if chore.keep else ""
+        )
     ]
     if is_elsewhere and {DATA_FOLDER, COPY_FOLDER} & set(chore.remove):
-        # First check the data on the volume's own node: if that has lost its disk, this copy is all that is
-        # left.
-        commands.insert(0, seen.on(seen.node, CopyCommand.CHECK))
-    # A scheduler that had not seen the hold yet may have bound a pod to the old node, where it would never
-    # start.
-    stranded = [pod for pod in seen.pods if pod.spec.nodeName == chore.node and not is_deleting(pod)]
-    return Run(job_of(chore.node), commands, partial(_done, seen, chore), stranded if is_elsewhere else ())
+        # First check that the volume's own node has the data. If that node has lost its disk, the copy that
+        # is about to be removed is the only one left.
+        commands.insert(0, observed.command(observed.node, CopyCommand.CHECK))
+    # A scheduler that had not yet seen the volume's move may have bound a pod to the old node, where it would
+    # never start. Such pods are deleted.
+    stranded = [pod for pod in observed.pods if pod.spec.nodeName == chore.node and not is_deleting(pod)]
+    return RunJob(
+        job_of(chore.node), commands, partial(_record_done, observed, chore), stranded if is_elsewhere else ()
+    )
 
 
-def _done(seen: Seen, chore: Cleanup, result: CopyResult) -> Write:
-    copies = seen.copies()
+def _record_done(observed: VolumeObserved, chore: Cleanup, result: CopyResult) -> Write:
+    """Removes a finished chore from the record. `result.kept` is whether `chore.keep` exists."""
+    copies = observed.copies()
     copies.chores.remove(chore)
     if chore.keep is None or chore.remove:
         if chore.keep and result.kept:
             copies.snapshots.append(chore.keep)
-        deleted = Event("Normal", "CopyDeleted", f"Deleted {chore.what} on node {chore.node}")
-        # A repeated command finds nothing, so only the tidying after a move may go without an event.
-        is_tidying = chore.node == seen.node and chore.remove == [COPY_FOLDER]
-        return Write(copies, [] if is_tidying and not result.removed else [deleted])
+        deleted = VolumeEvent("Normal", "CopyDeleted", f"Deleted {chore.what} on node {chore.node}")
+        # The routine clean-up after a move gets an event only if it removed something. Any other chore always
+        # gets one, because an empty result may just mean that its command was repeated.
+        is_routine = chore.node == observed.node and chore.remove == [COPY_FOLDER]
+        return Write(copies, [] if is_routine and not result.removed else [deleted])
     if not result.kept and chore.keep.name.startswith(SET_ASIDE):
+        # This chore was a precaution after a restore of the store, and the node may have had no data.
         return Write(copies)
     if not result.kept:
         return Write(
-            copies, [Event("Warning", "DataMissing", f"Node {chore.node} does not have {chore.what}")]
+            copies, [VolumeEvent("Warning", "DataMissing", f"Node {chore.node} does not have {chore.what}")]
         )
     if chore.keep.name == REPLICA and copies.replica is None:
         copies.replica = chore.keep
         return Write(copies)
     if chore.keep.name == REPLICA:
+        # The volume has got another replica meanwhile.
         copies.chores.append(Cleanup(chore.node, chore.what, [COPY_FOLDER]))
         return Write(copies)
     copies.snapshots.append(chore.keep)
     message = f"Node {chore.node} keeps {chore.what} as snapshot {chore.keep.name}"
-    return Write(copies, [Event("Warning", "DataKeptAside", message)])
+    return Write(copies, [VolumeEvent("Warning", "DataKeptAside", message)])

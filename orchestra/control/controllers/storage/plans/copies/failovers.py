@@ -1,7 +1,17 @@
-"""Switches the volumes of a pod to their replicas when their node is lost.
+"""Plans the failover of a replicated volume to its replica when its node is lost.
 
-A failover loses the latest writes. So it happens only after a crash or a last copy, only if a pod waits, and
-only to a node on which that pod can run with all its claims.
+`planner` calls these pure functions. A node is *lost* while its agent is disconnected. A failover discards
+the writes since the last replication, so it happens only if all of these hold:
+
+- The node has crashed, or a *last copy* was made after the pods had stopped gracefully. While that copy is
+  still `OWED`, there is no failover. The state `WHOLE` means that the replica has all the data.
+- A pod is waiting for the volume.
+- The pod can run on the new node with all its claims. So the volume's whole *colocation group*, which is all
+  volumes that share pods with it, goes to one node.
+
+A failover is a *task* in the volume's record of copies, which starts directly in the last stage:
+*installing*, in which the replica becomes the volume's data. During that stage the volume is *on hold*, so
+that no pod starts with it. A *chore* is clean-up that a node does later.
 """
 
 from dataclasses import replace
@@ -9,8 +19,15 @@ from functools import partial
 from typing import Final
 
 from orchestra.control.controllers.storage.plans.copies import tasks
-from orchestra.control.controllers.storage.plans.copies.model import Event, Run, Seen, Step, Wait, Write
-from orchestra.control.controllers.storage.plans.copies.replicas import standing
+from orchestra.control.controllers.storage.plans.copies.model import (
+    CopyStep,
+    RunJob,
+    VolumeEvent,
+    VolumeObserved,
+    Wait,
+    Write,
+)
+from orchestra.control.controllers.storage.plans.copies.replicas import replica_state
 from orchestra.objects.times import format_seconds
 from orchestra.objects.volumes import HOLD
 from orchestra.objects.volumes import copies as record
@@ -18,114 +35,149 @@ from orchestra.objects.volumes.copies import COPY_FOLDER, Cleanup, Copies, Task
 from orchestra.objects.volumes.failover_readiness import OWED, WHOLE, claim_of
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
+# The job name under which the failures of copying a replica to another node are counted.
 _JOB: Final = "relocation"
 
 
-def plan(seen: Seen) -> Step:
+def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the next step towards a failover, if one is due."""
-    lost_ns = seen.lost_ns(seen.node)
-    if lost_ns is None or not _is_wanted(seen):
+    lost_ns = observed.lost_since_ns(observed.node)
+    if lost_ns is None or not _needs_failover(observed):
         return Wait()
-    node, _ = _target(seen)
+    node, _ = _target(observed)
     if not node:
         return Wait()
-    left = _left_behind(seen)
-    if seen.now_ns < (dead_ns := max(each.dead_ns(lost_ns) for each in left)):
+    members = _members_on_same_node(observed)
+    dead_ns = max(each.dead_at_ns(lost_ns) for each in members)
+    if observed.now_ns < dead_ns:
         return Wait(dead_ns)
-    copies = seen.copies()
+    copies = observed.copies()
     assert copies.replica is not None
     if copies.replica.node != node:
-        return _relocate(seen, copies, node)
-    if any(_replica_node(each) != node for each in left):
+        return _relocate_replica(observed, copies, node)
+    if any(_replica_node(each) != node for each in members):
+        # Wait until the replicas of the other volumes have reached that node too.
         return Wait()
-    # The old task ends in the write that begins the failover, so that the hold is not lifted in between.
-    ended = tasks.give_up(seen, f'node "{seen.node}" is lost') if copies.task else Write(copies)
+    # An unfinished task ends in the same write that begins the failover, so that the hold is never lifted.
+    ended = tasks.give_up(observed, f'node "{observed.node}" is lost') if copies.task else Write(copies)
     when = format_seconds(copies.replica.time)
-    task = Task(seen.volume.metadata.resourceVersion, record.FAILOVER, node, summary=f"as of {when}")
+    task = Task(observed.volume.metadata.resourceVersion, record.FAILOVER, node, summary=f"as of {when}")
     loss = (
-        "has all that was written" if standing(seen) == WHOLE else f"may lack what was written after {when}"
+        "has all that was written"
+        if replica_state(observed) == WHOLE
+        else f"may lack what was written after {when}"
     )
-    message = f"Node {seen.node} is lost. The volume goes on from its replica on node {node}, which {loss}"
-    events = [*ended.events, Event("Warning", "VolumeFailover", message)]
+    message = (
+        f"Node {observed.node} is lost. The volume goes on from its replica on node {node}, which {loss}"
+    )
+    events = [*ended.events, VolumeEvent("Warning", "VolumeFailover", message)]
     return replace(tasks.begin_install(ended.copies, task), events=events)
 
 
-def why_none(seen: Seen) -> str:
-    """Why a replicated volume does not fail over although a pod waits, or why it never would; else ""."""
-    if not seen.is_up(seen.node) and _is_wanted(seen):
-        return _target(seen)[1]
-    return next((_why_stuck(seen, each) for each in _left_behind(seen) if not each.is_replicated), "")
+def why_no_failover(observed: VolumeObserved) -> str:
+    """Returns why a replicated volume cannot fail over, or "" if nothing is known to prevent it.
+
+    Unless a failover is needed now, the only reason is a volume of its group that is not replicated.
+    """
+    if not observed.is_connected(observed.node) and _needs_failover(observed):
+        return _target(observed)[1]
+    return next(
+        (_why_stuck(observed, each) for each in _members_on_same_node(observed) if not each.is_replicated), ""
+    )
 
 
-def _is_wanted(seen: Seen) -> bool:
-    task = seen.copies().task
+def _needs_failover(observed: VolumeObserved) -> bool:
+    """Whether the volume has waiting pods and none left on its node, and nothing else is handling that."""
+    task = observed.copies().task
     if (
-        not seen.is_replicated
-        or _installs_on(seen)
-        or (task is None and HOLD in seen.volume.metadata.annotations)
+        not observed.is_replicated
+        or _installing_node(observed)
+        or (task is None and HOLD in observed.volume.metadata.annotations)
     ):
         return False
-    pods = seen.company.pods
-    return bool(pods) and all(pod.spec.nodeName != seen.node for pod in pods)
+    pods = observed.group.pods
+    return bool(pods) and all(pod.spec.nodeName != observed.node for pod in pods)
 
 
-def _installs_on(seen: Seen) -> str:
-    """Returns the connected node on which a task installs a whole copy, which is better than the replica."""
-    task = seen.copies().task
-    return task.node if task and task.stage == record.INSTALLING and seen.is_up(task.node) else ""
+def _installing_node(observed: VolumeObserved) -> str:
+    """Returns the connected node on which a task is installing the volume's data, or "".
+
+    That data is complete, so letting the task finish is better than a failover.
+    """
+    task = observed.copies().task
+    return task.node if task and task.stage == record.INSTALLING and observed.is_connected(task.node) else ""
 
 
-def _replica_node(seen: Seen) -> str:
-    replica = seen.copies().replica
+def _replica_node(observed: VolumeObserved) -> str:
+    replica = observed.copies().replica
     return replica.node if replica else ""
 
 
-def _left_behind(seen: Seen) -> list[Seen]:
-    """The volume, and those of its company that are on its node and not on their way to another."""
-    return [seen, *(each for each in seen.company.others if (_installs_on(each) or each.node) == seen.node)]
+def _members_on_same_node(observed: VolumeObserved) -> list[VolumeObserved]:
+    """Returns the volume, and all others of its group that are on its node and not leaving it."""
+    return [
+        observed,
+        *(each for each in observed.group.others if (_installing_node(each) or each.node) == observed.node),
+    ]
 
 
-def _why_stuck(seen: Seen, member: Seen) -> str:
-    """Why one of the volumes on the lost node cannot leave it; "" if it can."""
-    (namespace, name), node = claim_of(member.volume), _replica_node(member)
+def _why_stuck(observed: VolumeObserved, member: VolumeObserved) -> str:
+    """Returns why `member`, a volume of the group on the lost node, cannot fail over, or ""."""
+    namespace, name = claim_of(member.volume)
+    node = _replica_node(member)
     if not member.is_replicated:
         return f"its pods also need {member.claim}, whose class is not replicated"
     if not node:
         return f"{member.claim} has no replica yet"
-    if standing(member) == OWED:
+    if replica_state(member) == OWED:
         return (
             f"the pods of {member.claim} or their node were stopped in good order, and the replica may "
-            f"lack their last writes. Start node {seen.node}, or give those up: "
+            f"lack their last writes. Start node {observed.node}, or give those up: "
             f"orchestra volume restore -n {namespace} {name} replica --to {node}"
         )
-    return "" if seen.is_up(node) else f"node {node}, which has the replica of {member.claim}, is lost too"
+    return (
+        ""
+        if observed.is_connected(node)
+        else f"node {node}, which has the replica of {member.claim}, is lost too"
+    )
 
 
-def _target(seen: Seen) -> tuple[str, str]:
-    """Returns the node to which the volume's company fails over, or else why there is none.
+def _target(observed: VolumeObserved) -> tuple[str, str]:
+    """Returns the node to which the volume's group fails over and "", or else "" and the reason for none.
 
-    Each volume of the company gets the same answer, also once some of them have gone ahead.
+    Every volume of the group gets the same result, even after some of them have already failed over.
     """
-    left = _left_behind(seen)
-    if why := next(filter(None, (_why_stuck(seen, each) for each in left)), ""):
+    members = _members_on_same_node(observed)
+    if why := next(filter(None, (_why_stuck(observed, each) for each in members)), ""):
         return "", why
-    ahead = sorted({_installs_on(each) or each.node for each in seen.company.others} - {seen.node})
-    if len(ahead) > 1 or not seen.is_up(*ahead):
-        return "", f"the other claims of its pods are on {' and '.join(ahead)}, where no pod can use them all"
-    if ahead:
-        return ahead[0], ""
-    places = [_replica_node(each) for each in left]
-    nodes = sorted(seen.nodes(), key=lambda node: (-places.count(node.metadata.name), node.metadata.name))
-    if fit := next((node for node in nodes if not seen.why_unfit(node)), None):
+    # The other nodes that volumes of the group are on already, or are being installed on.
+    other_nodes = sorted(
+        {_installing_node(each) or each.node for each in observed.group.others} - {observed.node}
+    )
+    if len(other_nodes) > 1 or not observed.is_connected(*other_nodes):
+        return (
+            "",
+            f"the other claims of its pods are on {' and '.join(other_nodes)}, where no pod can use them all",
+        )
+    if other_nodes:
+        return other_nodes[0], ""
+    replica_nodes = [_replica_node(each) for each in members]
+    # Prefer the node that has most of the replicas.
+    nodes = sorted(
+        observed.nodes(), key=lambda node: (-replica_nodes.count(node.metadata.name), node.metadata.name)
+    )
+    if fit := next((node for node in nodes if not observed.why_unfit(node)), None):
         return fit.metadata.name, ""
-    whys = [f': node "{node.metadata.name}" {seen.why_unfit(node)}' for node in nodes[:1]]
-    return "", f"no node can run its pods{''.join(whys)}"
+    if not nodes:
+        return "", "no node can run its pods"
+    return "", f'no node can run its pods: node "{nodes[0].metadata.name}" {observed.why_unfit(nodes[0])}'
 
 
-def _relocate(seen: Seen, copies: Copies, node: str) -> Step:
+def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> CopyStep:
     """Copies the replica to the node on which the pods can run."""
     assert copies.replica is not None
-    # These chores wait for the lost node, and would then remove the new replica.
+    # Drop the chores that would remove a copy from the new node. They cannot run until the lost node is back,
+    # and would then remove the new replica.
     chores = [
         each for each in copies.chores if (each.node, each.remove, each.keep) != (node, [COPY_FOLDER], None)
     ]
@@ -133,15 +185,15 @@ def _relocate(seen: Seen, copies: Copies, node: str) -> Step:
         chores.append(Cleanup(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
     if (chores, node) != (copies.chores, copies.replica_node):
         return Write(replace(copies, chores=chores, replica_node=node))
-    commands = seen.copying(copies.replica.node, COPY_FOLDER, node, COPY_FOLDER)
-    return seen.when_due(Run(_JOB, [commands], partial(_relocated, copies)))
+    commands = observed.copy_commands(copies.replica.node, COPY_FOLDER, node, COPY_FOLDER)
+    return observed.run_or_wait(RunJob(_JOB, [commands], partial(_record_relocation, copies)))
 
 
-def _relocated(copies: Copies, result: CopyResult) -> Write:
+def _record_relocation(copies: Copies, result: CopyResult) -> Write:
     assert copies.replica is not None
     old = copies.replica.node
     node = copies.replica_node
     copies.chores.append(Cleanup(old, "an outdated replica", [COPY_FOLDER]))
     copies.replica = replace(copies.replica, node=node, size=result.size, checksum=result.checksum)
     message = f"The replica has gone from node {old} to {node}, where the volume's pods can run"
-    return Write(copies, [Event("Normal", "Replicated", message)])
+    return Write(copies, [VolumeEvent("Normal", "Replicated", message)])

@@ -1,11 +1,20 @@
-"""The input (`Seen`) and the output (`Step`) of the plans for a volume's copies.
+"""The input (`VolumeObserved`) and the output (`CopyStep`) of the plans that copy a volume between nodes.
+
+See docs/volume-copies.md for the feature. The plans use these terms:
+
+- The *record* (`Copies`) is an annotation of the PersistentVolume. It lists the snapshots, the replica, the
+  pending clean-up, and the current *task*: a move, a snapshot, a restore or a failover.
+- The *replica* is a periodic copy on a second node, for a volume whose StorageClass asks for that.
+- To *install* a copy is to make it the volume's data on its node.
+- A *job* is the name under which the failures of some commands are counted, such as those of one task.
+- A node is *lost* while its agent is not connected to the leading master.
 
 Times named *_ns are monotonic.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import field
-from typing import Any, Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
@@ -29,17 +38,17 @@ from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
-_RETRY_S_MAX: Final = 180
-# After a change of leader, the agents need this long to connect to the new one.
-ARRIVAL_NS: Final = 10 * NS_PER_SECOND
-# Taints with this prefix show a passing state of the node.
-_PASSING: Final = "node.kubernetes.io/"
+_RETRY_SECONDS_MAX: Final = 180
+# How long agents may need to connect to a master that has just become the leader.
+RECONNECT_GRACE_NS: Final = 10 * NS_PER_SECOND
+# Taints with this prefix, such as not-ready or disk-pressure, reflect a temporary state of the node.
+_TRANSIENT_TAINT_PREFIX: Final = "node.kubernetes.io/"
 
-# One command for a node, or two for nodes that talk to each other.
+# Commands that run at the same time, each with its node's name: a single one, or a sender's and a receiver's.
 Commands = Sequence[tuple[str, CopyCommand]]
 
 
-class Trouble(NamedTuple):
+class JobFailures(NamedTuple):
     """The consecutive failures of one job. They decide when it is retried, and when it is given up."""
 
     # The message of the last failure.
@@ -47,17 +56,18 @@ class Trouble(NamedTuple):
     # The time of the last failure.
     at_ns: int
     tries: int
-    # How many of the failures a node has reported itself, as opposed to lost connections.
-    refusals: int
+    # How many of the failures an agent has reported itself, as opposed to lost connections.
+    agent_errors: int
 
     @property
-    def retry_ns(self) -> int:
-        """When to try again."""
-        return self.at_ns + min(NS_PER_SECOND // 4 << min(self.tries, 20), _RETRY_S_MAX * NS_PER_SECOND)
+    def retry_at_ns(self) -> int:
+        """The time of the next attempt, after a back-off that starts at half a second and doubles."""
+        backoff_ns = (NS_PER_SECOND // 4) << min(self.tries, 20)
+        return self.at_ns + min(backoff_ns, _RETRY_SECONDS_MAX * NS_PER_SECOND)
 
 
-class Event(NamedTuple):
-    """An event about the volume and its claim."""
+class VolumeEvent(NamedTuple):
+    """A Kubernetes event to record on the volume's claim, or on the volume if it has no claim."""
 
     type: Literal["Normal", "Warning"]
     reason: str
@@ -73,13 +83,13 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """A step that stores a new record of the copies, unless the stored one has changed since the plan."""
+    """A step that stores a new record. It fails if the stored record has changed since it was planned."""
 
     copies: Copies
-    events: Sequence[Event] = ()
+    events: Sequence[VolumeEvent] = ()
     # The volume's new node, or "" if the volume stays where it is.
     node: str = ""
-    # Whether a task has installed other data.
+    # Whether the volume's data has been replaced. This raises the generation in its version annotation.
     new_data: bool = False
 
     def apply(self, volume: storage.PersistentVolume) -> None:
@@ -87,26 +97,28 @@ class Write:
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
+        # Increment the version annotation, which orders the volume's states even across a restore of the
+        # store.
         advance(volume, new_data=self.new_data)
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class DeletePods:
     """A step that deletes pods, so that they stop using the volume."""
 
     pods: Sequence[core.Pod]
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class RunJob:
     """A step that has agents run commands, and then stores the outcome."""
 
-    # The key under which `Seen.troubles` holds the failures of this run.
+    # The key under which `VolumeObserved.failures` has the failures of these commands.
     job: str
-    # The commands, which run one after the other.
+    # The groups of commands, which run one after the other.
     commands: Sequence[Commands]
     # Turns the result of the last command into the write that records it.
-    then: Callable[[CopyResult], Write]
+    on_success: Callable[[CopyResult], Write]
     # The pods to delete before the commands run.
     pods: Sequence[core.Pod] = ()
 
@@ -116,63 +128,68 @@ class Run:
         return [node for commands in self.commands for node, _ in commands]
 
 
-Step = Wait | Write | Stop | Run
+CopyStep = Wait | Write | DeletePods | RunJob
 
 
 @dataclass(frozen=True, slots=True)
-class Company:
-    """The pods and volumes that must share a node with a volume, because claims tie them together."""
+class ColocationGroup:
+    """The pods and volumes that must share a node with a volume, because pods use several claims."""
 
     pods: Sequence[core.Pod]
-    # The other volumes that Orchestra has made, and those that move with this one.
-    others: Sequence["Seen"] = ()
-    # The volumes that a user has declared.
-    declared: Sequence[storage.PersistentVolume] = ()
+    # The other volumes that Orchestra has provisioned, including those that move in the same task.
+    others: Sequence["VolumeObserved"] = ()
+    # The volumes of these pods that a user has created. They cannot be moved.
+    user_volumes: Sequence[storage.PersistentVolume] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class VolumeObserved:
     """Everything that the plans know about one volume and the cluster at one moment."""
 
     volume: storage.PersistentVolume
     # The unfinished pods that use the volume's claim.
     pods: Sequence[core.Pod]
+    # Returns all nodes of the cluster.
     nodes: Callable[[], Sequence[core.Node]]
     # Returns the time since which a node has been lost, or None if it is connected.
-    lost_ns: Callable[[str], int | None]
+    lost_since_ns: Callable[[str], int | None]
     # The parameters of the volume's StorageClass.
     parameters: Mapping[str, str]
     now_ns: int
     # The wall clock, in seconds since the epoch.
-    time: int
+    wall_seconds: int
+    # The duration of an agent's lease. When it expires, the agent stops the pods that must never run twice.
     lease_ns: int
-    troubles: Mapping[str, Trouble] = field(default_factory=dict)
-    # When this leader last made a replica of the volume.
-    copied_ns: int | None = None
-    # Whether so many other replicas are being copied that this one has to wait.
-    is_busy: bool = False
-    # When the last replica that this leader has made began, and when it last saw a pod of the volume end.
-    begun_ns: int | None = None
-    ended_ns: int | None = None
-    # The nodes that have had no room for the replica.
-    full: Collection[str] = ()
-    # Tells whether a node's agent has said that it stops, or that its machine does.
+    # The consecutive failures, by job.
+    failures: Mapping[str, JobFailures] = field(default_factory=dict)
+    # When the last replication under this leading master finished. None if there has been none.
+    replicated_ns: int | None = None
+    # Whether so many other volumes are being replicated that this one has to wait.
+    is_replication_limit_reached: bool = False
+    # When that last replication began.
+    replication_begun_ns: int | None = None
+    # When this leading master last saw a pod of the volume end, or replaced the volume's data.
+    pod_ended_ns: int | None = None
+    # The nodes that had no disk space for the replica.
+    full_nodes: Collection[str] = ()
+    # Returns whether a node's agent has announced that it or its machine is stopping.
     is_leaving: Callable[[str], bool] = lambda node: False
-    # Whether the volume's node has not been seen since all masters were stopped in good order.
-    is_unaccounted: bool = False
-    # Finds the volume's company. Without it the volume and its pods are alone.
-    find_company: Callable[[], Company] | None = None
-    # Returns the scheduler's reason for not putting these pods on a node, or "".
+    # Whether the volume's node has not connected since all masters were shut down gracefully. It has then
+    # probably been shut down too, and has not crashed.
+    is_absent_after_planned_stop: bool = False
+    # Computes `group`. If this is None, the group consists of this volume and its pods only.
+    find_group: Callable[[], ColocationGroup] | None = None
+    # Returns the scheduler's reason why these pods do not fit on a node, or "" if they do.
     why_unplaced: Callable[[Sequence[core.Pod], core.Node], str] = lambda pods, node: ""
 
     @property
-    def company(self) -> Company:
-        """What has to be on one node with the volume."""
-        return self.find_company() if self.find_company else Company(self.pods)
+    def group(self) -> ColocationGroup:
+        """The pods and the other volumes that must be on the same node as this volume."""
+        return self.find_group() if self.find_group else ColocationGroup(self.pods)
 
     @property
     def claim(self) -> str:
-        """Names the volume's claim for messages."""
+        """The volume's claim as messages name it."""
         return f'claim "{self.volume.spec.claimRef.name}"'
 
     @property
@@ -181,12 +198,12 @@ class Seen:
         return COPY_SECONDS in self.parameters
 
     def parameter_ns(self, name: str) -> int:
-        """A time that the volume's class gives, or its default."""
+        """Returns a duration from the parameters of the volume's StorageClass, or its default."""
         return (seconds_of(self.parameters.get(name, "")) or int(REPLICATED_PARAMETERS[name])) * NS_PER_SECOND
 
-    def dead_ns(self, lost_ns: int) -> int:
-        """The time at which a lost node is given up, which is never before its lease has surely ended."""
-        return lost_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(self.lease_ns))
+    def dead_at_ns(self, lost_since_ns: int) -> int:
+        """Returns when a node that was lost at this time counts as dead. Its lease has expired by then."""
+        return lost_since_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(self.lease_ns))
 
     @property
     def node(self) -> str:
@@ -197,65 +214,88 @@ class Seen:
         """Returns a fresh copy of the volume's record, which the caller may change."""
         return read_copies(self.volume)
 
-    def is_up(self, *nodes: str) -> bool:
+    def is_connected(self, *nodes: str) -> bool:
         """Whether the agents of all these nodes are connected."""
-        return all(self.lost_ns(node) is None for node in nodes)
+        return all(self.lost_since_ns(node) is None for node in nodes)
 
-    def on(self, node: str, verb: CopyCommand.Verb.ValueType, **fields: Any) -> Commands:
-        """Builds a command about this volume for one node."""
+    def command(
+        self,
+        node: str,
+        verb: CopyCommand.Verb.ValueType,
+        *,
+        source: str = "",
+        target: str = "",
+        folders: Sequence[str] = (),
+        task: str = "",
+    ) -> Commands:
+        """Builds a command about this volume for one node. copies_v1.proto explains the verbs and fields."""
         metadata = self.volume.metadata
-        fields.update(volume=metadata.name, uid=metadata.uid, revision=int(metadata.resourceVersion))
-        return [(node, CopyCommand(verb=verb, **fields))]
+        command = CopyCommand(
+            verb=verb,
+            volume=metadata.name,
+            uid=metadata.uid,
+            revision=int(metadata.resourceVersion),
+            source=source,
+            target=target,
+            folders=folders,
+            task=task,
+        )
+        return [(node, command)]
 
-    def copying(self, sender: str, source: str, receiver: str, target: str) -> Commands:
-        """The commands that copy a folder. Without a target the copy is a draft."""
-        if sender == receiver:
-            return self.on(sender, CopyCommand.COPY, source=source, target=target)
-        sending = self.on(sender, CopyCommand.SEND, source=source, target=target)
-        return [*sending, *self.on(receiver, CopyCommand.RECEIVE, target=target)]
+    def copy_commands(self, sender: str, source: str, receiver: str, target: str) -> Commands:
+        """Builds the commands that copy the folder `source` on `sender` to the folder `target` on `receiver`.
 
-    def when_due(self, run: Run) -> Step:
-        """Returns the run if its nodes are connected and its back-off is over, and otherwise a Wait."""
-        if not self.is_up(*run.nodes):
-            return Wait()
-        trouble = self.troubles.get(run.job)
-        return Wait(trouble.retry_ns) if trouble and trouble.retry_ns > self.now_ns else run
-
-    def snapshot(self, name: str, node: str, task: str) -> Copy:
-        """Describes a new snapshot.
-
-        Its folder has a unique name, so that it cannot overwrite a snapshot that a store restored from a
-        backup does not know.
+        If `target` is empty, the receiver keeps the copy as a draft, which makes a later copy faster.
         """
-        return Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name.removesuffix(f'-{task}')}-{task}", self.time)
+        if sender == receiver:
+            return self.command(sender, CopyCommand.COPY, source=source, target=target)
+        sending = self.command(sender, CopyCommand.SEND, source=source, target=target)
+        return [*sending, *self.command(receiver, CopyCommand.RECEIVE, target=target)]
+
+    def run_or_wait(self, run: RunJob) -> CopyStep:
+        """Returns `run` if its nodes are connected and its back-off is over, and otherwise a Wait."""
+        if not self.is_connected(*run.nodes):
+            return Wait()
+        failures = self.failures.get(run.job)
+        return Wait(failures.retry_at_ns) if failures and failures.retry_at_ns > self.now_ns else run
+
+    def new_snapshot(self, name: str, node: str, task: str) -> Copy:
+        """Returns the record entry of a new snapshot. `task` is the id of the task that creates it.
+
+        The folder's name ends with that id, and so is unique. Otherwise, after the store was restored from a
+        backup, a new snapshot could overwrite an older one that the record no longer lists.
+        """
+        return Copy(
+            name, node, f"{SNAPSHOTS_FOLDER}/{name.removesuffix(f'-{task}')}-{task}", self.wall_seconds
+        )
 
     def why_unfit(self, node: core.Node) -> str:
-        """Why the volume's pods could not follow it to a node now; "" if they could."""
-        if not self.is_up(node.metadata.name):
+        """Returns why the volume's pods could not follow it to a node now, or "" if they could."""
+        if not self.is_connected(node.metadata.name):
             return "is not connected"
         if node.spec.unschedulable:
             return "is cordoned"
-        return self.why_ruled_out(node, passing=True) or self.why_crowded(node)
+        return self.why_ruled_out(node, include_transient_taints=True) or self.why_unschedulable(node)
 
-    def why_crowded(self, node: core.Node) -> str:
-        """Why the scheduler would not put all pods of the volume's company on a node; "" if it would."""
-        why = self.why_unplaced(self.company.pods, node)
-        return why and f"cannot take {why}"
+    def why_unschedulable(self, node: core.Node) -> str:
+        """Returns why the scheduler would not place all pods of the group on a node, or "" if it would."""
+        why = self.why_unplaced(self.group.pods, node)
+        return f"cannot take {why}" if why else ""
 
-    def why_ruled_out(self, node: core.Node, *, passing: bool = False) -> str:
-        """Why a node is none for the volume's company; "" if it is. `passing` also counts passing states."""
-        company = self.company
-        for pod in company.pods:
+    def why_ruled_out(self, node: core.Node, *, include_transient_taints: bool = False) -> str:
+        """Returns the selector, taint or unreachable volume that excludes a node for the group, or ""."""
+        group = self.group
+        for pod in group.pods:
             if not _selects(pod, node):
                 return f'does not match the node selector or affinity of pod "{pod.metadata.name}"'
             for taint in node.spec.taints:
                 is_tolerated = any(tolerates(each, taint) for each in pod.spec.tolerations)
-                counts = taint.effect != "PreferNoSchedule" and (
-                    passing or not taint.key.startswith(_PASSING)
+                is_blocking = taint.effect != "PreferNoSchedule" and (
+                    include_transient_taints or not taint.key.startswith(_TRANSIENT_TAINT_PREFIX)
                 )
-                if counts and not is_tolerated:
+                if is_blocking and not is_tolerated:
                     return f'has the taint {taint.key}, which pod "{pod.metadata.name}" does not tolerate'
-        for volume in company.declared:
+        for volume in group.user_volumes:
             if not is_reachable(volume, node.metadata):
                 return f'does not reach claim "{volume.spec.claimRef.name}", which its pods need too'
         return ""

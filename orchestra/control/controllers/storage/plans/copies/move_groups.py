@@ -1,52 +1,59 @@
-"""Keeps the moves of a pod's claims in step, since the pod can run only where all of them are.
+"""Coordinates the moves of volumes that share a pod, since the pod can run only where all of them are.
 
-A user moves one volume, and the others take up a task with the same id. None stops the pods before all have
-their drafts, and none is installed before all have their last difference. If one fails, all do.
+`tasks` calls these pure functions. A user requests the move of one volume, as a *task* in the volume's record
+of copies. The other volumes of its colocation group then join with a task of the same id, and all pass
+through the stages together:
+
+- No volume stops the pods before all have been copied once while the pods still ran.
+- No volume switches to the new node before all have copied their final changes.
+- If one move fails, all fail.
+
+`Task.ready` equals `Task.stage` while a volume has finished the copy of its stage and waits for the others.
 """
 
-from orchestra.control.controllers.storage.plans.copies.model import Seen
+from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import Task, title
 
 _STAGES = (record.ASKED, record.COPYING, record.STOPPING, record.INSTALLING)
 
 
-def followers(seen: Seen, task: Task) -> list[Seen]:
-    """The other volumes that have yet to get to the node of a move."""
+def followers(observed: VolumeObserved, task: Task) -> list[VolumeObserved]:
+    """Returns the group's other volumes that are not yet on the node of a move. Empty for other tasks."""
     return (
-        [each for each in seen.company.others if each.node != task.node] if task.verb == record.MOVE else []
+        [each for each in observed.group.others if each.node != task.node] if task.verb == record.MOVE else []
     )
 
 
-def _move_of(seen: Seen, node: str) -> Task | None:
-    task = seen.copies().task
+def _move_of(observed: VolumeObserved, node: str) -> Task | None:
+    task = observed.copies().task
     return task if task and (task.verb, task.node) == (record.MOVE, node) else None
 
 
-def joined(seen: Seen) -> Task | None:
-    """Returns the task with which a volume that has none follows another claim of its pods, if one moves."""
-    ended = seen.copies().ended
-    for other in seen.company.others:
+def task_to_join(observed: VolumeObserved) -> Task | None:
+    """Returns a new task for a volume that has none, if another volume of its group is being moved."""
+    ended = observed.copies().ended
+    for other in observed.group.others:
         task = other.copies().task
         if task is None or task.verb != record.MOVE or task.cancelled or (ended and ended.id == task.id):
             continue
-        if task.node != seen.node and task.stage in (record.COPYING, record.STOPPING):
+        if task.node != observed.node and task.stage in (record.COPYING, record.STOPPING):
             return Task(task.id, record.MOVE, task.node, force=task.force)
     return None
 
 
-def refusal(seen: Seen, task: Task) -> str:
-    """Why the other claims cannot follow a move now; "" if they can."""
-    for other in followers(seen, task):
-        busy = other.copies().task
-        if busy and not _move_of(other, task.node):
-            return f"its pods also need {other.claim}, which is busy with the {title(busy)}"
+def why_others_cannot_join(observed: VolumeObserved, task: Task) -> str:
+    """Returns why the group's other volumes cannot join a move now, or "" if they can."""
+    for other in followers(observed, task):
+        other_task = other.copies().task
+        if other_task and not _move_of(other, task.node):
+            return f"its pods also need {other.claim}, which is busy with the {title(other_task)}"
     return ""
 
 
-def failure(seen: Seen, task: Task) -> str:
-    """Says how the move of another claim has failed, or returns ""."""
-    for other in followers(seen, task):
+def why_others_failed(observed: VolumeObserved, task: Task) -> str:
+    """Returns why the move of another volume of the group has failed, or "" if none has."""
+    for other in followers(observed, task):
         ended = other.copies().ended
         if ended and ended.id == task.id and ended.failed:
             return f"its pods also need {other.claim}: {ended.message.partition(' has failed: ')[2]}"
@@ -54,9 +61,10 @@ def failure(seen: Seen, task: Task) -> str:
 
 
 def _progress(task: Task | None) -> tuple[int, bool]:
+    """Returns a value that orders moves by progress: the stage's index, and whether that stage is done."""
     return (_STAGES.index(task.stage), task.ready == task.stage) if task else (-1, False)
 
 
-def is_ahead(seen: Seen, task: Task) -> bool:
-    """Whether a move has to wait until the other claims have come as far."""
-    return any(_progress(_move_of(each, task.node)) < _progress(task) for each in followers(seen, task))
+def is_ahead(observed: VolumeObserved, task: Task) -> bool:
+    """Whether a move has to wait until the group's other volumes have made the same progress."""
+    return any(_progress(_move_of(each, task.node)) < _progress(task) for each in followers(observed, task))

@@ -1,4 +1,16 @@
-"""Keeps a copy of a replicated volume on a second node, and makes a last one when its pods have stopped."""
+"""Plans the periodic copying of a replicated volume to its *replica* on a second node.
+
+`planner` calls these pure functions. When the volume's pods stop gracefully, a *last copy* is made at once,
+so that a planned stop loses no data. The *replica state*, which an annotation of the volume shows, is one of:
+
+- `AGEING`: pods are running, so a crash would lose their writes since the last replication.
+- `OWED`: the pods or their node have stopped gracefully, and the last copy is still missing.
+- `WHOLE`: no pod has run since the last replication began.
+
+In the volume's record (`Copies`), `replica` is the last complete copy, and `replica_node` is the node that
+gets the next one. A *chore* is clean-up that a node does later. The volume's *group* consists of all volumes
+that share pods with it.
+"""
 
 import zlib
 from dataclasses import replace
@@ -8,11 +20,11 @@ from typing import Final
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.controllers.storage.plans.copies.model import (
-    ARRIVAL_NS,
-    Event,
-    Run,
-    Seen,
-    Step,
+    RECONNECT_GRACE_NS,
+    CopyStep,
+    RunJob,
+    VolumeEvent,
+    VolumeObserved,
     Wait,
     Write,
 )
@@ -23,116 +35,135 @@ from orchestra.objects.volumes.failover_readiness import AGEING, OWED, REPLICA_S
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
+# The job name under which the failures of replications are counted.
 JOB: Final = "replica"
 _ZONE: Final = "topology.kubernetes.io/zone"
-# The least time between copies for pods that keep ending while others run.
-_OWED_PAUSE_NS: Final = 3 * NS_PER_SECOND
+# The shortest time between two last copies, if pods keep ending while other pods still use the volume.
+_LAST_COPY_INTERVAL_NS: Final = 3 * NS_PER_SECOND
 
 
-def _users(seen: Seen) -> list[core.Pod]:
-    return [pod for pod in seen.pods if pod.spec.nodeName == seen.node]
+def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
+    return [pod for pod in observed.pods if pod.spec.nodeName == observed.node]
 
 
-def _is_stopping(seen: Seen) -> bool:
-    """Whether pods of the volume are being stopped in good order, or their node is."""
-    users = _users(seen)
-    if seen.is_leaving(seen.node) or seen.is_unaccounted:
+def _is_stopping(observed: VolumeObserved) -> bool:
+    """Whether the volume's pods, or the node that they run on, are being stopped gracefully."""
+    users = _pods_on_node(observed)
+    if observed.is_leaving(observed.node) or observed.is_absent_after_planned_stop:
         return bool(users)
-    return seen.is_up(seen.node) and any(map(is_deleting, users))
+    return observed.is_connected(observed.node) and any(map(is_deleting, users))
 
 
-def standing(seen: Seen) -> str:
-    """Returns what the volume's annotation STANDING has to be, or "" if it has no replica to keep."""
-    annotations = seen.volume.metadata.annotations
-    if not seen.is_replicated or PROVIDED not in annotations:
+def replica_state(observed: VolumeObserved) -> str:
+    """Returns the value for the annotation REPLICA_STATE, or "" if the volume is not replicated yet."""
+    annotations = observed.volume.metadata.annotations
+    if not observed.is_replicated or PROVIDED not in annotations:
         return ""
     stored = annotations.get(REPLICA_STATE, "")
-    lost_ns = seen.lost_ns(seen.node)
-    ended_ns = seen.ended_ns
-    # Pods that end after their node has crashed have not been stopped, but given up.
-    has_ended = ended_ns is not None and (lost_ns is None or ended_ns < lost_ns or seen.is_leaving(seen.node))
-    if _is_stopping(seen) or (has_ended and (seen.begun_ns is None or (ended_ns or 0) >= seen.begun_ns)):
+    lost_ns = observed.lost_since_ns(observed.node)
+    ended_ns = observed.pod_ended_ns
+    # A pod that ends after its node has crashed was evicted, which is not a graceful stop.
+    has_ended = ended_ns is not None and (
+        lost_ns is None or ended_ns < lost_ns or observed.is_leaving(observed.node)
+    )
+    has_ended_since_copy = has_ended and (
+        observed.replication_begun_ns is None or (ended_ns or 0) >= observed.replication_begun_ns
+    )
+    if _is_stopping(observed) or has_ended_since_copy:
         return OWED
     if lost_ns is not None:
         return stored
-    # A new leader does not know when the last copy began.
-    if seen.begun_ns is None and (stored == OWED or (stored != WHOLE and not _users(seen))):
+    # A master that has just become the leader does not know when the last copy began, and so makes another.
+    if observed.replication_begun_ns is None and (
+        stored == OWED or (stored != WHOLE and not _pods_on_node(observed))
+    ):
         return OWED
-    return AGEING if _users(seen) else WHOLE
+    return AGEING if _pods_on_node(observed) else WHOLE
 
 
-def plan_copy(seen: Seen) -> Step:
-    """Chooses the second node, and copies when it is time."""
-    copies = seen.copies()
-    annotations = seen.volume.metadata.annotations
-    is_ready = PROVIDED in annotations and HOLD not in annotations and seen.is_up(seen.node)
-    if not seen.is_replicated or copies.task or not is_ready:
+def plan_copy(observed: VolumeObserved) -> CopyStep:
+    """Chooses the replica's node, and copies the volume when that is due."""
+    copies = observed.copies()
+    annotations = observed.volume.metadata.annotations
+    # PROVIDED is set once the node has created the volume, and HOLD while a move or a restore blocks it.
+    is_ready = PROVIDED in annotations and HOLD not in annotations and observed.is_connected(observed.node)
+    if not observed.is_replicated or copies.task or not is_ready:
         return Wait()
     for name in record.REPLICATED_PARAMETERS:
-        if name in seen.parameters and not record.seconds_of(seen.parameters[name]):
-            return _report(copies, f'{name} of its class must be a number above 0, such as "60"')
-    if step := _place(seen, copies):
+        if name in observed.parameters and not record.seconds_of(observed.parameters[name]):
+            return _report_problem(copies, f'{name} of its class must be a number above 0, such as "60"')
+    if step := _place_replica(observed, copies):
         return step
     node = copies.replica_node
-    trouble = seen.troubles.get(JOB)
-    if trouble and not copies.problem and trouble.tries > 1:
-        return _report(copies, trouble.message)
+    failures = observed.failures.get(JOB)
+    if failures and not copies.problem and failures.tries > 1:
+        return _report_problem(copies, failures.message)
     if any(chore.node == node for chore in copies.chores):
         return Wait()
-    if seen.copied_ns is not None and copies.replica and copies.replica.node == node:
-        pause_ns = seen.parameter_ns(record.COPY_SECONDS)
-        if standing(seen) == OWED and not _is_stopping(seen):
-            pause_ns = min(pause_ns, _OWED_PAUSE_NS) if _users(seen) else 0
-        if seen.now_ns < seen.copied_ns + pause_ns:
-            return Wait(seen.copied_ns + pause_ns)
-    if seen.is_busy:
-        return Wait(seen.now_ns + NS_PER_SECOND)
-    commands = seen.copying(seen.node, DATA_FOLDER, node, COPY_FOLDER)
-    return seen.when_due(Run(JOB, [commands], partial(_copied, seen, copies)))
+    if observed.replicated_ns is not None and copies.replica and copies.replica.node == node:
+        pause_ns = observed.parameter_ns(record.COPY_SECONDS)
+        if replica_state(observed) == OWED and not _is_stopping(observed):
+            pause_ns = min(pause_ns, _LAST_COPY_INTERVAL_NS) if _pods_on_node(observed) else 0
+        if observed.now_ns < observed.replicated_ns + pause_ns:
+            return Wait(observed.replicated_ns + pause_ns)
+    if observed.is_replication_limit_reached:
+        return Wait(observed.now_ns + NS_PER_SECOND)
+    commands = observed.copy_commands(observed.node, DATA_FOLDER, node, COPY_FOLDER)
+    return observed.run_or_wait(RunJob(JOB, [commands], partial(_record_replica, observed, copies)))
 
 
-def _report(copies: Copies, problem: str) -> Step:
+def _report_problem(copies: Copies, problem: str) -> CopyStep:
     if problem == copies.problem:
         return Wait()
-    event = Event("Warning", "ReplicationFailed", f"The volume is not being copied: {problem}")
+    event = VolumeEvent("Warning", "ReplicationFailed", f"The volume is not being copied: {problem}")
     return Write(replace(copies, problem=problem), [event])
 
 
-def _place(seen: Seen, copies: Copies) -> Step | None:
-    """Returns the step that gives the replica a node, or None if its present one is right and connected.
+def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
+    """Returns the step towards a new node for the replica, or None if its node is suitable and connected.
 
-    The replicas of a pod's claims belong on one node. So the volume with the first name chooses for all.
+    The replicas of a pod's volumes must be on one node, so the volume whose name sorts first chooses for all.
     """
-    peers = [seen, *(each for each in seen.company.others if each.is_replicated and each.node == seen.node)]
+    peers = [
+        observed,
+        *(each for each in observed.group.others if each.is_replicated and each.node == observed.node),
+    ]
     first = min(peers, key=lambda each: each.volume.metadata.name)
     node = copies.replica_node
-    chosen = "" if first is seen else first.copies().replica_node
-    if chosen and chosen != node and seen.is_up(chosen):
-        return _switch(copies, chosen)
-    if node and (lost_ns := seen.lost_ns(node)) is not None:
-        until_ns = seen.dead_ns(lost_ns)
-        if standing(seen) == OWED and not _users(seen):
-            # Somebody may be waiting for this copy, to switch the machine off.
-            until_ns = seen.now_ns if seen.is_leaving(node) else lost_ns + ARRIVAL_NS
-        if seen.now_ns < until_ns:
+    chosen = "" if first is observed else first.copies().replica_node
+    if chosen and chosen != node and observed.is_connected(chosen):
+        return _switch_node(copies, chosen)
+    lost_ns = observed.lost_since_ns(node) if node else None
+    if lost_ns is not None:
+        until_ns = observed.dead_at_ns(lost_ns)
+        if replica_state(observed) == OWED and not _pods_on_node(observed):
+            # A drain or a shutdown may be waiting for this last copy, so choose another node soon.
+            until_ns = observed.now_ns if observed.is_leaving(node) else lost_ns + RECONNECT_GRACE_NS
+        if observed.now_ns < until_ns:
             return Wait(until_ns)
-    full = {name for each in peers for name in each.full}
-    if node and seen.is_up(node):
-        is_wrong = any(each.metadata.name == node and seen.why_ruled_out(each) for each in seen.nodes())
-        if chosen != node and (is_wrong or node in full) and (best := _best(seen, first, full)):
-            return None if best == node or (best in full and not is_wrong) else _switch(copies, best)
-        return None
-    best = _best(seen, first, full)
-    return _switch(copies, best) if best else _report(copies, "no second node can run its pods")
+    full = {name for each in peers for name in each.full_nodes}
+    if node and observed.is_connected(node):
+        is_ruled_out = any(
+            each.metadata.name == node and observed.why_ruled_out(each) for each in observed.nodes()
+        )
+        if chosen == node or not (is_ruled_out or node in full):
+            return None
+        best = _best_node(observed, first, full)
+        # Nothing is gained by going from one full node to another.
+        if not best or best == node or (best in full and not is_ruled_out):
+            return None
+        return _switch_node(copies, best)
+    best = _best_node(observed, first, full)
+    return _switch_node(copies, best) if best else _report_problem(copies, "no second node can run its pods")
 
 
-def _best(seen: Seen, first: Seen, full: set[str]) -> str:
-    """Returns the best node for the replicas, or "" if none will do.
+def _best_node(observed: VolumeObserved, first: VolumeObserved, full: set[str]) -> str:
+    """Returns the best node for the group's replicas, or "" if no node is suitable.
 
-    It prefers a node with room for the copies and the pods, then the one that has the last replica, then one
-    in another zone. A hash spreads volumes over the nodes that remain.
+    In this order, it prefers a node with disk space for the replicas, a node on which the pods fit, the node
+    of the current replica, and a node in another zone. A hash spreads volumes over equally good nodes.
     """
-    nodes = seen.nodes()
+    nodes = observed.nodes()
     last = first.copies().replica
     zones = {node.metadata.name: node.metadata.labels.get(_ZONE) for node in nodes}
 
@@ -140,19 +171,26 @@ def _best(seen: Seen, first: Seen, full: set[str]) -> str:
         name = node.metadata.name
         is_new = not last or name != last.node
         spread = zlib.crc32(f"{name}/{first.volume.metadata.name}".encode())
-        return name in full, bool(seen.why_crowded(node)), is_new, zones[name] == zones.get(seen.node), spread
+        return (
+            name in full,
+            bool(observed.why_unschedulable(node)),
+            is_new,
+            zones[name] == zones.get(observed.node),
+            spread,
+        )
 
     fit = [
         node
         for node in nodes
-        if node.metadata.name != seen.node
-        and seen.is_up(node.metadata.name)
-        and not (node.spec.unschedulable or seen.why_ruled_out(node, passing=True))
+        if node.metadata.name != observed.node
+        and observed.is_connected(node.metadata.name)
+        and not (node.spec.unschedulable or observed.why_ruled_out(node, include_transient_taints=True))
     ]
     return min(fit, key=rank).metadata.name if fit else ""
 
 
-def _switch(copies: Copies, node: str) -> Step:
+def _switch_node(copies: Copies, node: str) -> CopyStep:
+    """Records another node for the next replica. A partial copy on the previous node is cleaned up."""
     if copies.replica_node not in ("", node, copies.replica.node if copies.replica else ""):
         copies.chores.append(Cleanup(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
     copies.replica_node = node
@@ -160,16 +198,16 @@ def _switch(copies: Copies, node: str) -> Step:
     return Write(copies)
 
 
-def _copied(seen: Seen, copies: Copies, result: CopyResult) -> Write:
-    """Records a finished replica. If the data has not changed, the record stays as it is."""
+def _record_replica(observed: VolumeObserved, copies: Copies, result: CopyResult) -> Write:
+    """Records a finished replication. If the data has not changed, the record stays as it is."""
     old = copies.replica
     node = copies.replica_node
     events = []
     if old is None or old.node != node or copies.problem:
-        events.append(Event("Normal", "Replicated", f"The volume has a replica on node {node}"))
+        events.append(VolumeEvent("Normal", "Replicated", f"The volume has a replica on node {node}"))
     if old and old.node != node:
         copies.chores.append(Cleanup(old.node, "an outdated replica", [COPY_FOLDER]))
     if old is None or (old.node, old.checksum) != (node, result.checksum):
-        copies.replica = Copy(REPLICA, node, COPY_FOLDER, seen.time, result.size, result.checksum)
+        copies.replica = Copy(REPLICA, node, COPY_FOLDER, observed.wall_seconds, result.size, result.checksum)
     copies.problem = ""
     return Write(copies, events)

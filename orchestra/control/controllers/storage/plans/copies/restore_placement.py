@@ -1,4 +1,7 @@
-"""Chooses the nodes that get the data of lost volumes back from a backup."""
+"""Chooses the nodes on which the data of lost volumes is restored from a backup.
+
+The command line (`cli.verbs.volume_backups`) calls this pure function.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
@@ -13,29 +16,31 @@ from orchestra.pb import core, storage
 def new_nodes(
     lost: Sequence[storage.PersistentVolume], nodes: Sequence[core.Node], pods: Sequence[core.Pod]
 ) -> dict[str, str]:
-    """Maps the node of each lost volume to the node that gets its data, or to "" if none fits.
+    """Maps the former node of each lost volume to the node that gets its data, or to "" if none fits.
 
-    A node that still exists keeps its volumes. The volumes of one that is gone stay together, since a pod may
-    need several of them, and go to the node with the fewest, since their pods may avoid each other.
+    A node that still exists keeps its volumes. The volumes of a deleted node stay together, since a pod may
+    need several of them. They go to the node that has been chosen least often, since pods that were on
+    different nodes may have an anti-affinity.
     """
     existing = {node.metadata.name for node in nodes}
+    # The namespaces and names of the lost volumes' claims, by former node.
     claims = defaultdict(set)
     for volume in lost:
         claims[volumes.node_of(volume)].add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
-    places = {name: name for name in claims if name in existing}
+    new_node_by_old = {name: name for name in claims if name in existing}
     for old in sorted(claims.keys() - existing):
         users = [
             pod
             for pod in pods
             if any((pod.metadata.namespace, name) in claims[old] for name in volumes.claim_names(pod))
         ]
-        fitting = [node.metadata.name for node in nodes if _takes(node, users)]
-        taken = Counter(places.values())
-        places[old] = min(fitting, key=lambda name: (taken[name], name), default="")
-    return places
+        fitting = [node.metadata.name for node in nodes if _can_run(node, users)]
+        times_chosen = Counter(new_node_by_old.values())
+        new_node_by_old[old] = min(fitting, key=lambda name: (times_chosen[name], name), default="")
+    return new_node_by_old
 
 
-def _takes(node: core.Node, pods: Sequence[core.Pod]) -> bool:
+def _can_run(node: core.Node, pods: Sequence[core.Pod]) -> bool:
     taints = [taint for taint in node.spec.taints if taint.effect != "PreferNoSchedule"]
     return (
         is_ready(node)

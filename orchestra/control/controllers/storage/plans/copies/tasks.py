@@ -1,12 +1,17 @@
-"""Plans a task on a volume: a move, a restore, a snapshot or a failover.
+"""Plans the *task* in progress on a volume: a move, a restore, a snapshot or a failover.
 
-A task passes through up to three stages. In the last two the volume is on hold, so no pod starts with it.
+The module `planner` calls these pure functions. The task is part of the volume's record (`Copies`), an
+annotation of the PersistentVolume. A user's request has the stage `ASKED`. Once admitted, it passes through
+up to three stages:
 
-          copying                    stopping                           installing
-move      a draft, while pods run    pods end; the last difference      the copy becomes the data
-restore   the snapshot               pods end                           the same; the old data is kept
-snapshot  all of it
-failover                                                                the replica becomes the data
+- `COPYING`, while the pods run. A move makes a first, inconsistent copy (a *draft*) on the task's node, and
+  a restore copies the snapshot there. A snapshot task consists of this stage only.
+- `STOPPING`: the pods are deleted. A move then copies the changes since the draft.
+- `INSTALLING`: the copy becomes the volume's data on the task's node. Any data that was there is kept as a
+  snapshot. A failover consists of this stage only, with the replica as the copy.
+
+During the last two stages the volume is *on hold*, so that no pod starts with it. The removal of a snapshot
+is a task too, and ends when it is admitted. A *chore* (`Cleanup`) is clean-up that a node does later.
 """
 
 from dataclasses import replace
@@ -17,12 +22,12 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.controllers.storage.plans.copies import cleanup, move_groups
 from orchestra.control.controllers.storage.plans.copies.model import (
-    ARRIVAL_NS,
-    Event,
-    Run,
-    Seen,
-    Step,
-    Stop,
+    RECONNECT_GRACE_NS,
+    CopyStep,
+    DeletePods,
+    RunJob,
+    VolumeEvent,
+    VolumeObserved,
     Wait,
     Write,
 )
@@ -33,37 +38,43 @@ from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Cleanup, Copi
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
-REFUSALS_MAX: Final = 3
+# A task fails after this many consecutive errors that an agent has reported, or failures of any kind.
+AGENT_ERRORS_MAX: Final = 3
 TRIES_MAX: Final = 10
-# How long a task waits for a lost node: while the pods still run, and while the volume is on hold.
-PATIENCE_NS: Final = 600 * NS_PER_SECOND
-HELD_PATIENCE_NS: Final = 60 * NS_PER_SECOND
+# How long a task waits for a disconnected node: while the pods still run, and while the volume is on hold.
+NODE_TIMEOUT_NS: Final = 600 * NS_PER_SECOND
+NODE_TIMEOUT_ON_HOLD_NS: Final = 60 * NS_PER_SECOND
 
 
-def plan(seen: Seen) -> Step:
-    """The next step of the volume's task."""
-    copies = seen.copies()
+def plan(observed: VolumeObserved) -> CopyStep:
+    """Returns the next step of the volume's task."""
+    copies = observed.copies()
     task = copies.task
     if task is None:
-        joined = move_groups.joined(seen)
+        joined = move_groups.task_to_join(observed)
         return Write(replace(copies, task=joined)) if joined else Wait()
     if task.stage == record.ASKED:
-        return _admit(seen, copies, task)
-    problem, give_up_ns = _problem(seen, copies, task)
-    # Once an install may have begun, there is a way back only if the data is untouched on a connected node.
-    is_final = task.stage == record.INSTALLING and (task.node == seen.node or not seen.is_up(seen.node))
-    # A user may still cancel such a task if it is stuck, in order to restore a snapshot elsewhere.
-    is_stuck = give_up_ns is not None and give_up_ns <= seen.now_ns
-    if task.cancelled and (is_stuck or not is_final):
-        return give_up(seen, "it was cancelled")
-    if not is_final and (why := move_groups.failure(seen, task)):
-        return give_up(seen, why)
-    if is_stuck and not is_final:
-        return give_up(seen, problem)
+        return _admit(observed, copies, task)
+    problem, give_up_ns = _problem(observed, copies, task)
+    # Once the install may have begun, the task can be undone only if the old data is untouched on another
+    # node that is connected.
+    is_irreversible = task.stage == record.INSTALLING and (
+        task.node == observed.node or not observed.is_connected(observed.node)
+    )
+    # A user may still cancel an irreversible task if it is stuck, in order to restore a snapshot elsewhere.
+    is_stuck = give_up_ns is not None and give_up_ns <= observed.now_ns
+    if task.cancelled and (is_stuck or not is_irreversible):
+        return give_up(observed, "it was cancelled")
+    if not is_irreversible:
+        why = move_groups.why_others_failed(observed, task)
+        if why:
+            return give_up(observed, why)
+    if is_stuck and not is_irreversible:
+        return give_up(observed, problem)
     if problem != task.problem:
         task.problem = problem
         return Write(copies)
-    step = _advance(seen, copies, task)
+    step = _advance(observed, copies, task)
     return Wait(give_up_ns) if step == Wait() and not is_stuck else step
 
 
@@ -71,7 +82,7 @@ def _job(task: Task) -> str:
     return f"task/{task.id}"
 
 
-def _incoming(task: Task) -> str:
+def _incoming_folder(task: Task) -> str:
     """Returns the folder in which the task prepares the new data.
 
     A restore has a folder of its own, so that the snapshot's old data is not mistaken for the replica.
@@ -79,37 +90,40 @@ def _incoming(task: Task) -> str:
     return record.RESTORED_FOLDER if task.verb == record.RESTORE else COPY_FOLDER
 
 
-def _source(seen: Seen, copies: Copies, task: Task) -> Copy:
+def _source(observed: VolumeObserved, copies: Copies, task: Task) -> Copy:
+    """Returns the data that the task copies: the snapshot of a restore, or else the volume's live data."""
     restored = copies.named(task.name) if task.verb == record.RESTORE else None
-    return restored or Copy("", seen.node, DATA_FOLDER, seen.time)
+    return restored or Copy("", observed.node, DATA_FOLDER, observed.wall_seconds)
 
 
-def _in_the_way(copies: Copies, task: Task) -> list[Cleanup]:
+def _blocking_chores(copies: Copies, task: Task) -> list[Cleanup]:
     """Returns the chores that must run first, because later they would remove the task's new copy."""
     return [chore for chore in copies.chores if chore.node == task.node and task.stage == record.COPYING]
 
 
-def _problem(seen: Seen, copies: Copies, task: Task) -> tuple[str, int | None]:
+def _problem(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[str, int | None]:
     """Returns what blocks the task ("" if nothing does), and the time at which to give the task up."""
-    senders = {record.COPYING: _source(seen, copies, task).node}
+    # The node that sends data, in each stage that has one.
+    senders = {record.COPYING: _source(observed, copies, task).node}
     if task.verb != record.RESTORE:
-        senders[record.STOPPING] = seen.node
-    needed = [task.node, senders.get(task.stage, task.node)]
-    for node in needed + [
-        node for chore in _in_the_way(copies, task) for node in cleanup.needed(seen, chore)
-    ]:
-        if (lost_ns := seen.lost_ns(node)) is not None:
-            patience_ns = PATIENCE_NS if task.stage == record.COPYING else HELD_PATIENCE_NS
-            return f'node "{node}" is not connected', lost_ns + patience_ns
-    trouble = seen.troubles.get(_job(task)) or seen.troubles.get(cleanup.job_of(task.node))
-    if trouble is None:
+        senders[record.STOPPING] = observed.node
+    nodes = [task.node, senders.get(task.stage, task.node)]
+    for chore in _blocking_chores(copies, task):
+        nodes += cleanup.required_nodes(observed, chore)
+    for node in nodes:
+        if (lost_ns := observed.lost_since_ns(node)) is not None:
+            timeout_ns = NODE_TIMEOUT_NS if task.stage == record.COPYING else NODE_TIMEOUT_ON_HOLD_NS
+            return f'node "{node}" is not connected', lost_ns + timeout_ns
+    failures = observed.failures.get(_job(task)) or observed.failures.get(cleanup.job_of(task.node))
+    if failures is None:
         return "", None
-    is_lasting = trouble.refusals >= REFUSALS_MAX or trouble.tries >= TRIES_MAX
-    return trouble.message, seen.now_ns if is_lasting else None
+    is_permanent = failures.agent_errors >= AGENT_ERRORS_MAX or failures.tries >= TRIES_MAX
+    return failures.message, observed.now_ns if is_permanent else None
 
 
-def _refusal(seen: Seen, copies: Copies, task: Task) -> str:
-    annotations = seen.volume.metadata.annotations
+def _why_rejected(observed: VolumeObserved, copies: Copies, task: Task) -> str:
+    """Returns why a requested task is rejected, or "" if it may begin."""
+    annotations = observed.volume.metadata.annotations
     exists = copies.named(task.name) is not None
     if task.cancelled:
         return "it was cancelled"
@@ -120,6 +134,7 @@ def _refusal(seen: Seen, copies: Copies, task: Task) -> str:
         return f'there is no snapshot "{task.name}" (the volume has {known})'
     if task.verb == record.REMOVE:
         return ""
+    # The annotation PROVIDED is set once the volume's node has created its directory.
     if HOLD in annotations or PROVIDED not in annotations:
         return f"the volume is on hold: {annotations.get(HOLD, 'its node has not made it yet')}"
     if task.verb != record.MOVE and len(copies.snapshots) >= record.SNAPSHOTS_MAX:
@@ -127,125 +142,148 @@ def _refusal(seen: Seen, copies: Copies, task: Task) -> str:
     if task.verb == record.SNAPSHOT and (exists or task.name == REPLICA):
         return f'the name "{task.name}" is taken'
     if task.verb == record.SNAPSHOT and names.dns_label(task.name):
+        # The check has found that the name is not a DNS label.
         return "a snapshot's name has at most 63 lower-case letters, digits and inner hyphens"
-    return _place_refusal(seen, task) or _pod_refusal(seen, task) or move_groups.refusal(seen, task)
+    return (
+        _why_node_unsuitable(observed, task)
+        or _why_pods_block(observed, task)
+        or move_groups.why_others_cannot_join(observed, task)
+    )
 
 
-def _place_refusal(seen: Seen, task: Task) -> str:
-    node = next((each for each in seen.nodes() if each.metadata.name == task.node), None)
+def _why_node_unsuitable(observed: VolumeObserved, task: Task) -> str:
+    """Returns why the task's node is unsuitable, or ""."""
+    node = next((each for each in observed.nodes() if each.metadata.name == task.node), None)
     if node is None:
         return f'there is no node "{task.node}"'
-    why = seen.why_unfit(node) if task.verb != record.SNAPSHOT and task.node != seen.node else ""
-    return why and f'node "{task.node}" {why}'
+    why = observed.why_unfit(node) if task.verb != record.SNAPSHOT and task.node != observed.node else ""
+    return f'node "{task.node}" {why}' if why else ""
 
 
-def _pod_refusal(seen: Seen, task: Task) -> str:
-    for pod in () if task.force or task.verb == record.SNAPSHOT else seen.pods:
+def _why_pods_block(observed: VolumeObserved, task: Task) -> str:
+    """Returns a message if the task would delete a pod that no controller replaces, or ""."""
+    if task.force or task.verb == record.SNAPSHOT:
+        return ""
+    for pod in observed.pods:
         is_replaced = any(owner.controller for owner in pod.metadata.ownerReferences)
         if pod.spec.nodeName and not is_replaced and not is_deleting(pod):
             return f'pod "{pod.metadata.name}" has no controller to start it again (use --force to delete it)'
     return ""
 
 
-def _admit(seen: Seen, copies: Copies, task: Task) -> Step:
-    task.node = task.node or seen.node
-    if task.verb == record.MOVE and task.node == seen.node:
+def _admit(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
+    task.node = task.node or observed.node
+    if task.verb == record.MOVE and task.node == observed.node:
         return Write(
             replace(copies, task=None, ended=TaskOutcome(task.id, False, f"is on node {task.node} already"))
         )
-    lost_ns = seen.lost_ns(task.node)
-    exists = any(node.metadata.name == task.node for node in seen.nodes())
-    if exists and lost_ns is not None and seen.now_ns < lost_ns + ARRIVAL_NS:
-        return Wait(lost_ns + ARRIVAL_NS)
-    if why := _refusal(seen, copies, task):
-        return give_up(seen, why)
+    lost_ns = observed.lost_since_ns(task.node)
+    exists = any(node.metadata.name == task.node for node in observed.nodes())
+    if exists and lost_ns is not None and observed.now_ns < lost_ns + RECONNECT_GRACE_NS:
+        # The node's agent may just be reconnecting.
+        return Wait(lost_ns + RECONNECT_GRACE_NS)
+    if why := _why_rejected(observed, copies, task):
+        return give_up(observed, why)
     if task.verb != record.REMOVE:
         task.stage = record.COPYING
         return Write(copies)
-    doomed = copies.named(task.name)
-    assert doomed is not None
-    if doomed is copies.replica:
+    removed = copies.named(task.name)
+    assert removed is not None
+    if removed is copies.replica:
         copies.replica = None
         copies.replica_node = ""
     else:
-        copies.snapshots.remove(doomed)
-    copies.chores.append(Cleanup(doomed.node, f"snapshot {doomed.name}", [doomed.folder]))
+        copies.snapshots.remove(removed)
+    copies.chores.append(Cleanup(removed.node, f"snapshot {removed.name}", [removed.folder]))
     return _succeed(copies, task, "SnapshotRemoved", f"no longer has snapshot {task.name}")
 
 
-def _advance(seen: Seen, copies: Copies, task: Task) -> Step:
-    if _in_the_way(copies, task):
+def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
+    """Returns the next step within the task's current stage."""
+    if _blocking_chores(copies, task):
         return Wait()
     if task.stage == record.INSTALLING:
-        folder = _aside(seen, task).folder
-        commands = seen.on(
-            task.node, CopyCommand.INSTALL, task=task.id, source=_incoming(task), target=folder
+        folder = _displaced_data_snapshot(observed, task).folder
+        commands = observed.command(
+            task.node, CopyCommand.INSTALL, task=task.id, source=_incoming_folder(task), target=folder
         )
-        return seen.when_due(Run(_job(task), [commands], partial(_installed, seen, copies, task)))
+        return observed.run_or_wait(
+            RunJob(_job(task), [commands], partial(_record_install, observed, copies, task))
+        )
     if task.ready == task.stage:
-        return Wait() if move_groups.is_ahead(seen, task) else _next_stage(seen, copies, task)
+        # This stage is done, but the other volumes that move with this one may not be as far.
+        return Wait() if move_groups.is_ahead(observed, task) else _next_stage(observed, copies, task)
     if task.stage == record.STOPPING:
-        # Later pods wait for the hold's end. Deleting those would only make their controller create more.
-        if pods := [
+        # Wait for the pods that used the volume when the hold began. Newer pods cannot start during the hold,
+        # and deleting them would only make their controller create more.
+        pods = [
             pod
-            for pod in seen.pods
+            for pod in observed.pods
             if (pod.metadata.uid in task.pods or pod.status.phase == "Running")
-            and not _is_left_behind(seen, task, pod)
-        ]:
+            and not _is_left_behind(observed, task, pod)
+        ]
+        if pods:
             running = [pod for pod in pods if not is_deleting(pod)]
-            return Stop(running) if running else Wait()
+            return DeletePods(running) if running else Wait()
         if task.verb == record.RESTORE:
             return begin_install(copies, task)
-    source = _source(seen, copies, task)
-    target = _incoming(task)
+    source = _source(observed, copies, task)
+    target = _incoming_folder(task)
     if task.verb == record.SNAPSHOT:
-        target = seen.snapshot(task.name, task.node, task.id).folder
+        target = observed.new_snapshot(task.name, task.node, task.id).folder
     elif (task.verb, task.stage) == (record.MOVE, record.COPYING):
+        # Without a target folder, the copy is a draft.
         target = ""
-    commands = seen.copying(source.node, source.folder, task.node, target)
-    return seen.when_due(Run(_job(task), [commands], partial(_copied, seen, copies, task)))
+    commands = observed.copy_commands(source.node, source.folder, task.node, target)
+    return observed.run_or_wait(RunJob(_job(task), [commands], partial(_record_copy, observed, copies, task)))
 
 
-def _is_left_behind(seen: Seen, task: Task, pod: core.Pod) -> bool:
-    """Whether a deleted pod is on a lost node that a restore leaves. It cannot reach the restored data."""
+def _is_left_behind(observed: VolumeObserved, task: Task, pod: core.Pod) -> bool:
+    """Whether a restore need not wait for a deleted pod, because it is on another, disconnected node."""
     node = pod.spec.nodeName
-    return task.verb == record.RESTORE and is_deleting(pod) and node != task.node and not seen.is_up(node)
+    return (
+        task.verb == record.RESTORE
+        and is_deleting(pod)
+        and node != task.node
+        and not observed.is_connected(node)
+    )
 
 
-def _copied(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Write:
+def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: CopyResult) -> Write:
+    """Records that the copy of the current stage has finished."""
     task.problem = ""
     task.summary = f"checksum {result.checksum[:16]}"
     if task.verb == record.SNAPSHOT:
-        made = seen.snapshot(task.name, task.node, task.id)
-        copies.snapshots.append(replace(made, size=result.size, checksum=result.checksum))
+        snapshot = observed.new_snapshot(task.name, task.node, task.id)
+        copies.snapshots.append(replace(snapshot, size=result.size, checksum=result.checksum))
         return _succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
-    if followers := move_groups.followers(seen, task):
+    if followers := move_groups.followers(observed, task):
         task.summary += f"; together with {', '.join(each.claim for each in followers)}"
         task.ready = task.stage
         return Write(copies)
-    source = _source(seen, copies, task)
-    # The replica may be newer than its record.
+    source = _source(observed, copies, task)
+    # The replica's checksum is not compared, because its files may be newer than its entry in the record.
     if source.name != REPLICA and source.checksum not in ("", result.checksum) and not task.force:
         return give_up(
-            seen, "the snapshot's files have changed since it was taken (use --force to take them)"
+            observed, "the snapshot's files have changed since it was taken (use --force to take them)"
         )
-    return _next_stage(seen, copies, task)
+    return _next_stage(observed, copies, task)
 
 
-def _next_stage(seen: Seen, copies: Copies, task: Task) -> Write:
+def _next_stage(observed: VolumeObserved, copies: Copies, task: Task) -> Write:
     task.ready = ""
     if task.stage == record.STOPPING:
         return begin_install(copies, task)
-    # A long copy leaves time for the node to be cordoned, or to fill up.
-    if why := _place_refusal(seen, task):
-        return give_up(seen, why)
+    # During a long copy, the node may have been cordoned or may have run out of resources.
+    if why := _why_node_unsuitable(observed, task):
+        return give_up(observed, why)
     task.stage = record.STOPPING
-    task.pods = [pod.metadata.uid for pod in seen.pods if pod.spec.nodeName]
+    task.pods = [pod.metadata.uid for pod in observed.pods if pod.spec.nodeName]
     return Write(copies)
 
 
 def begin_install(copies: Copies, task: Task) -> Write:
-    """Enters the last stage, which uses up a replica on the task's node."""
+    """Enters the stage INSTALLING. A replica on the task's node is used up, and leaves the record."""
     copies.task = task
     task.stage = record.INSTALLING
     task.pods = []
@@ -256,61 +294,67 @@ def begin_install(copies: Copies, task: Task) -> Write:
     return Write(copies)
 
 
-def _aside(seen: Seen, task: Task) -> Copy:
-    """Describes the snapshot that keeps any data which the install finds in its way."""
-    name = "before-restore" if task.node == seen.node else "found"
-    return seen.snapshot(f"{name}-{task.id}", task.node, task.id)
+def _displaced_data_snapshot(observed: VolumeObserved, task: Task) -> Copy:
+    """Returns the snapshot under which the install keeps any data that is already on the task's node."""
+    name = "before-restore" if task.node == observed.node else "found"
+    return observed.new_snapshot(f"{name}-{task.id}", task.node, task.id)
 
 
-def _installed(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Write:
+def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result: CopyResult) -> Write:
+    """Finishes the task. If the volume has changed its node, adds the chores for both nodes."""
     if result.kept:
-        copies.snapshots.append(aside := _aside(seen, task))
+        aside = _displaced_data_snapshot(observed, task)
+        copies.snapshots.append(aside)
         task.summary += f"; the data that was there is snapshot {aside.name}"
-    if task.verb == record.RESTORE and task.node == seen.node:
+    if task.verb == record.RESTORE and task.node == observed.node:
         return replace(
             _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
-    chore = Cleanup(seen.node, f"the data from before the {record.title(task)}")
+    chore = Cleanup(observed.node, f"the data from before the {record.title(task)}")
     if task.verb != record.MOVE:
-        chore.keep = seen.snapshot(f"before-{task.verb}-{task.id}", seen.node, task.id)
-    elif record.COPY_SECONDS in seen.parameters and not copies.replica and not copies.replica_node:
-        chore.keep = Copy(REPLICA, seen.node, COPY_FOLDER, seen.time)
-        copies.replica_node = seen.node
+        chore.keep = observed.new_snapshot(f"before-{task.verb}-{task.id}", observed.node, task.id)
+    elif record.COPY_SECONDS in observed.parameters and not copies.replica and not copies.replica_node:
+        # The old data of a moved, replicated volume becomes its replica.
+        chore.keep = Copy(REPLICA, observed.node, COPY_FOLDER, observed.wall_seconds)
+        copies.replica_node = observed.node
     else:
         chore.remove = [DATA_FOLDER]
     copies.chores.append(chore)
     copies.chores.append(Cleanup(task.node, "what was left of earlier copies", [COPY_FOLDER]))
-    done = _succeed(copies, task, "VolumeMoved", f"has moved from node {seen.node} to {task.node}")
+    done = _succeed(copies, task, "VolumeMoved", f"has moved from node {observed.node} to {task.node}")
     return replace(done, node=task.node, new_data=True)
 
 
 def _succeed(copies: Copies, task: Task, reason: str, message: str) -> Write:
-    message += f" ({task.summary})" if task.summary else ""
-    copies.task, copies.ended = None, TaskOutcome(task.id, False, message)
-    return Write(copies, [Event("Normal", reason, f"The volume {message}")])
+    if task.summary:
+        message += f" ({task.summary})"
+    copies.task = None
+    copies.ended = TaskOutcome(task.id, failed=False, message=message)
+    return Write(copies, [VolumeEvent("Normal", reason, f"The volume {message}")])
 
 
-def give_up(seen: Seen, why: str) -> Write:
-    """Ends the task and the hold. The volume stays where it is."""
-    copies = seen.copies()
+def give_up(observed: VolumeObserved, why: str) -> Write:
+    """Ends the task as failed, and with it the hold. The volume stays on its node."""
+    copies = observed.copies()
     task = copies.task
     assert task is not None
     message = f"{record.title(task)} has failed: {why}"
     if task.stage != record.ASKED:
         chore = Cleanup(task.node, f"the unfinished copy of the {record.title(task)}")
         if task.verb == record.SNAPSHOT:
-            chore.remove = [seen.snapshot(task.name, task.node, task.id).folder]
+            chore.remove = [observed.new_snapshot(task.name, task.node, task.id).folder]
         elif not copies.replica or copies.replica.node != task.node:
             chore.remove = [COPY_FOLDER]
         if task.verb == record.RESTORE:
             chore.remove.append(record.RESTORED_FOLDER)
         if task.stage == record.INSTALLING:
-            chore.keep = _aside(seen, task)
+            chore.keep = _displaced_data_snapshot(observed, task)
         if chore not in copies.chores:
             copies.chores.append(chore)
-    if task.stage == record.INSTALLING and task.node != seen.node:
-        # It is unknown whether the data there is the task's copy or older data, so it is kept.
-        kept = seen.snapshot(f"unused-{task.id}", task.node, task.id)
+    if task.stage == record.INSTALLING and task.node != observed.node:
+        # The data on the task's node may be the task's copy or older data, so it is kept as a snapshot.
+        kept = observed.new_snapshot(f"unused-{task.id}", task.node, task.id)
         copies.chores.append(Cleanup(task.node, f"the data of the failed {record.title(task)}", keep=kept))
-    copies.task, copies.ended = None, TaskOutcome(task.id, True, f"the {message}")
-    return Write(copies, [Event("Warning", "CopyFailed", f"The {message}")])
+    copies.task = None
+    copies.ended = TaskOutcome(task.id, failed=True, message=f"the {message}")
+    return Write(copies, [VolumeEvent("Warning", "CopyFailed", f"The {message}")])

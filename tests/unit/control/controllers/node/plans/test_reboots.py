@@ -5,7 +5,7 @@ from datetime import datetime
 
 import pytest
 
-from orchestra.control.controllers.node.plans.reboots import STAGE_SECONDS, Cluster, plan
+from orchestra.control.controllers.node.plans.reboots import STAGE_SECONDS, RebootObserved, plan
 from orchestra.objects.nodes.maintenance_windows import parse_window
 from orchestra.objects.nodes.reboots import (
     ANNOTATION,
@@ -27,13 +27,13 @@ from tests.unit.control.controllers.storage.plans.copies.test_planner import Wor
 from tests.unit.objects.workloads import node, workload
 
 
-def cluster(stage: str, places: str, **record) -> Cluster:
+def cluster(stage: str, places: str, **record) -> RebootObserved:
     """Node a is at a stage, and b waits for its turn."""
     nodes, (owner, pods) = [node("a"), node("b")], workload("web", places)
     begun = Reboot("1", cordoned=True, ready={"web": 2}).at(stage, 0)
     write_reboot(nodes[0], replace(begun, **record))
     write_reboot(nodes[1], Reboot("2"))
-    return Cluster(
+    return RebootObserved(
         10,
         nodes,
         lambda name: [pod for pod in pods if pod.spec.nodeName == name],
@@ -70,7 +70,7 @@ def cluster(stage: str, places: str, **record) -> Cluster:
 def test_steps(stage, places, record, after, evicted) -> None:
     (step,) = plan(cluster(stage, places, **record))
     assert (step.node.metadata.name, step.reboot.stage, len(step.evict)) == ("a", after, evicted)
-    assert step.orders == (stage == after == REBOOTING)
+    assert step.send_command == (stage == after == REBOOTING)
 
 
 def test_the_last_ready_pod_outwaits_a_back_off() -> None:

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from orchestra.control.agents.reports.volumes import apply_report
-from orchestra.control.controllers.storage.plans.claims import Surroundings, plan_claim
+from orchestra.control.controllers.storage.plans.claims import ClaimObserved, plan_claim
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED, plan_volume
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
@@ -55,10 +55,10 @@ def test_a_volume_that_does_not_suit(wanted: dict[str, Any], offered: dict[str, 
 def test_the_smallest_volume_of_the_pods_node_is_bound() -> None:
     free = [message(volume(*each)) for each in (("a", "n1", "3Mi"), ("b", "n1", "2Mi"), ("c", "n2", "1Mi"))]
     waits = message(storage_class("s"))
-    assert plan_claim(_claim(), Surroundings(free=free)).obj.metadata.name == "c"
-    assert not plan_claim(_claim(), Surroundings(free=free, storage_class=waits)).verb
+    assert plan_claim(_claim(), ClaimObserved(free=free)).obj.metadata.name == "c"
+    assert not plan_claim(_claim(), ClaimObserved(free=free, storage_class=waits)).verb
     assert (
-        plan_claim(_claim(), Surroundings(free=free, storage_class=waits, node=N1)).obj.metadata.name == "b"
+        plan_claim(_claim(), ClaimObserved(free=free, storage_class=waits, node=N1)).obj.metadata.name == "b"
     )
 
 
@@ -72,14 +72,14 @@ def test_the_smallest_volume_of_the_pods_node_is_bound() -> None:
     ],
 )
 def test_provisioning(wanted: dict[str, Any], fields: dict[str, Any], verb: str) -> None:
-    around = Surroundings(storage_class=message(storage_class("s", **fields)), node=N1)
+    around = ClaimObserved(storage_class=message(storage_class("s", **fields)), node=N1)
     assert plan_claim(_claim(**wanted), around).verb == verb
 
 
 def test_a_claim_that_lost_its_volume_gets_no_other() -> None:
     bound = _claim(volumeName="v")
     bound.status.phase = "Bound"
-    around = Surroundings(free=[message(volume("w"))], storage_class=message(storage_class("s")), node=N1)
+    around = ClaimObserved(free=[message(volume("w"))], storage_class=message(storage_class("s")), node=N1)
     lost = plan_claim(bound, around).obj
     assert lost.status.phase == "Lost"
     assert not plan_claim(lost, around).verb

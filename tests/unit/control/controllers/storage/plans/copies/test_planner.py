@@ -8,7 +8,14 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.control.controllers.storage.plans.copies.model import Run, Seen, Stop, Trouble, Wait, Write
+from orchestra.control.controllers.storage.plans.copies.model import (
+    DeletePods,
+    JobFailures,
+    RunJob,
+    VolumeObserved,
+    Wait,
+    Write,
+)
 from orchestra.control.controllers.storage.plans.copies.planner import plan
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import Task, read_copies, write_copies
@@ -109,17 +116,17 @@ class World:
 
     def step(self, fault=""):
         """fault: the command fails `before` it has any effect, or `after`."""
-        seen = Seen(
+        seen = VolumeObserved(
             *(self.volume, [self.pod], lambda: self.nodes, self.lost.get, self.parameters),
             *(self.now, self.now // S, LEASE_NS, self.troubles, self.copied),
-            begun_ns=self.copied,
+            replication_begun_ns=self.copied,
         )
         step = self.planner(seen)
-        if isinstance(step, Stop):
+        if isinstance(step, DeletePods):
             self.pod.metadata.deletionTimestamp.seconds = 1
         elif isinstance(step, Write):
             self.write(step)
-        elif isinstance(step, Run):
+        elif isinstance(step, RunJob):
             self.run(step, fault)
         kept = {row for disk in self.disks.values() for rows in disk.values() for row in rows}
         assert len(kept) == self.rows, "data was deleted unasked"
@@ -130,11 +137,11 @@ class World:
             results = [self.obey(commands) for commands in step.commands if fault != "before"]
         except KeyError as error:
             fault = f"{error} is missing"
-        tries = self.troubles.pop(step.job, Trouble("", 0, 0, 0)).tries + 1
+        tries = self.troubles.pop(step.job, JobFailures("", 0, 0, 0)).tries + 1
         if fault:
-            self.troubles[step.job] = Trouble(fault, self.now, tries, tries)
+            self.troubles[step.job] = JobFailures(fault, self.now, tries, tries)
         else:
-            self.write(step.then(results[-1]))
+            self.write(step.on_success(results[-1]))
             self.copied = self.now if step.job == "replica" else self.copied
 
     def settle(self):
@@ -183,8 +190,10 @@ def test_no_fault_loses_a_row_and_the_record_ends_equal_to_the_disks():
 
 def deletes_what_it_should_keep(seen):
     step = plan(seen)
-    if isinstance(step, Run) and step.commands[0][0][1].verb == CopyCommand.RETIRE:
-        return replace(step, commands=[seen.on(step.commands[0][0][0], CopyCommand.REMOVE, folders=["data"])])
+    if isinstance(step, RunJob) and step.commands[0][0][1].verb == CopyCommand.RETIRE:
+        return replace(
+            step, commands=[seen.command(step.commands[0][0][0], CopyCommand.REMOVE, folders=["data"])]
+        )
     return step
 
 
@@ -237,7 +246,7 @@ def test_the_old_node_keeps_its_data_if_the_new_one_has_lost_it():
         world.live()
         world.step()
     world.disks["n2"].clear()
-    assert isinstance(world.step(), Run)
+    assert isinstance(world.step(), RunJob)
     assert "data" in world.disks["n1"]
 
 
@@ -246,7 +255,7 @@ def test_the_replica_of_an_unchanged_volume_writes_nothing_to_the_store():
     world.settle()
     before = world.volume.metadata.resourceVersion
     world.now += 61 * S
-    assert isinstance(world.step(), Run)
+    assert isinstance(world.step(), RunJob)
     assert world.volume.metadata.resourceVersion == before
 
 
