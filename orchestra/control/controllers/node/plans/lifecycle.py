@@ -331,13 +331,13 @@ def tolerated_until_ns(
     tolerations = list(pod_tolerations)
     until: int | None = None
     for taint in taints:
-        covering = [toleration for toleration in tolerations if tolerates(toleration, taint)]
-        if not covering:
+        # As in Kubernetes, only the first toleration that matches a taint counts.
+        toleration = next((each for each in tolerations if tolerates(each, taint)), None)
+        if toleration is None:
             return 0
-        limits = [t.tolerationSeconds for t in covering if t.HasField("tolerationSeconds")]
-        if not limits:
+        if not toleration.HasField("tolerationSeconds"):
             continue
         since = seen_ns.get((taint.key, taint.value), now_ns)
-        at = since + max(0, min(limits)) * NS_PER_SECOND
+        at = since + max(0, toleration.tolerationSeconds) * NS_PER_SECOND
         until = at if until is None else min(until, at)
     return until

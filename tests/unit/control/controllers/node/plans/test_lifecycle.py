@@ -134,6 +134,18 @@ def test_tolerations(made: core.Pod, at: int, evicted: bool) -> None:
     assert bool(planned(observe(AgentState.LOST, made), at).evict) is evicted
 
 
+@pytest.mark.parametrize(("first", "second", "due_s"), [(None, 5, None), (60, 5, 70), (5, None, 15)])
+def test_only_the_first_toleration_of_a_taint_counts(
+    first: int | None, second: int | None, due_s: int | None
+) -> None:
+    made = pod()
+    made.spec.tolerations.add(operator="Exists", effect="NoExecute", tolerationSeconds=first)
+    made.spec.tolerations.add(
+        key=plans.UNREACHABLE_TAINT, operator="Exists", effect="NoExecute", tolerationSeconds=second
+    )
+    assert planned(observe(AgentState.LOST, made)).requeue_at_ns == (None if due_s is None else due_s * S)
+
+
 def test_at_most_one_pods_are_evicted_when_the_lease_has_certainly_ended() -> None:
     for single in (pod(), pod(leaving=True), pod(tolerates=5)):
         single.metadata.annotations[AT_MOST_ONE] = "true"
