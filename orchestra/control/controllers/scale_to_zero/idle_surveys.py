@@ -15,7 +15,7 @@ from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.scale_to_zero.plans import SurveyResult
-from orchestra.control.controllers.scale_to_zero.service_use import AgentOutbox, ServiceUse
+from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse, SurveyOutbox
 from orchestra.pb import agent_v1_pb2 as agent
 
 # The timeout of a survey in a small cluster.
@@ -101,7 +101,7 @@ class IdleSurveys:
                 self._on_result(uid)
             await asyncio.sleep(len(outboxes) * PAUSE_SECONDS_PER_NODE)
 
-    async def _run_survey(self, outboxes: Mapping[str, AgentOutbox], services: Sequence[str]) -> list[str]:
+    async def _run_survey(self, outboxes: Mapping[str, SurveyOutbox], services: Sequence[str]) -> list[str]:
         """Asks the agents, and returns the nodes that have not answered."""
         survey = self._survey = _Survey(self._survey.id + 1, set(outboxes))
         message = agent.MasterMessage(idle_query=agent.IdleQuery(id=survey.id, services=services))

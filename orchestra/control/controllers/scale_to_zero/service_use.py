@@ -18,7 +18,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
 
-class AgentOutbox(Protocol):
+class SurveyOutbox(Protocol):
     """The queue of outgoing messages to one agent."""
 
     def send(self, message: agent.MasterMessage) -> None:
@@ -41,7 +41,7 @@ class ServiceUse:
         # The hub sets this event when this master stops being the leader.
         self.closed = asyncio.Event()
         # Provided by the hub. Returns, by node name, the agents that have applied their initial updates.
-        self.agent_outboxes: Callable[[], Mapping[str, AgentOutbox]] = dict
+        self.agent_outboxes: Callable[[], Mapping[str, SurveyOutbox]] = dict
         # Provided by the hub. Returns how much longer than in a small cluster an update may take to be sent.
         self.delay_ms: Callable[[], int] = lambda: 0
         # Provided by the controller. The hub calls it with a node's report of idle times, or with None when
