@@ -12,6 +12,8 @@ from typing import Final
 from orchestra.base.errors import Unavailable
 from orchestra.images.oci.manifests import Descriptor, Index, Manifest
 from orchestra.images.registry.errors import RegistryApiError
+from orchestra.security.access.encryption.encrypted_store import EncryptedStore
+from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.image_records import BLOBS, MANIFESTS, REMOVALS_KEY, TAGS, ImageRecord, key_of, record_of
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -56,8 +58,10 @@ class ImageRecords:
     Reads are linearizable, so every master knows of a push at once. Methods raise ApiError.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, keys: MasterKeys) -> None:
         self.store = GuardedStore(store)
+        # The garbage collector also scans workloads, which may be encrypted at rest.
+        self._decrypting_store = GuardedStore(EncryptedStore(store, keys))
 
     async def revision(self) -> int:
         """Returns the store's current revision."""
@@ -67,7 +71,7 @@ class ImageRecords:
         """Yields the keys with a prefix and their values, page by page and all at one revision."""
         start = after + b"\0" if after else prefix
         while True:
-            page = await self.store.range(Range(start, prefix_end(prefix), _PAGE, revision))
+            page = await self._decrypting_store.range(Range(start, prefix_end(prefix), _PAGE, revision))
             for kv in page.kvs:
                 yield kv
             if not page.more:

@@ -56,7 +56,7 @@ class RegistryService:
         self.gate = gate
         self.hosts = hosts
         self.disk = RegistryDisk(folder)
-        self.records = ImageRecords(store)
+        self.records = ImageRecords(store, gate.keys)
         self.pieces = ReplicatedPieces(self.disk, masters, gate.keys)
         self.uploads = Uploads(self.disk)
         self._server: RegistryServer | None = None

@@ -46,6 +46,14 @@ async def test_images_stay_while_a_tag_or_a_workload_names_them(master, service,
     assert await service.records.store.get(REMOVALS_KEY) == before
 
 
+async def test_an_encrypted_workload_keeps_the_image_that_it_names(master, service):
+    await master.good("cluster encrypt deployments.apps replicasets.apps")
+    pinned, _ = [await push(master.address, "web:1", each) for each in (b"pinned", b"new")]
+    await master.good(f"create deployment web --replicas=0 --image=web@{pinned}")
+    await collect_on(service, *range(6))
+    assert await pull(master.address, f"web:{pinned}") == b"pinned"
+
+
 async def test_a_blob_that_a_push_has_asked_for_is_not_collected(master, service):
     at = master.address
     for blob in (b"asked", b"forgotten"):
