@@ -19,7 +19,7 @@ from orchestra.images.workspace import BuildWorkspace
 
 # Matches the start of a line. Group 1 is the option, if any. Group 2 is the first word after it, without a
 # leading `name @` or `file://`; it may be a path.
-_LINE: Final = re.compile(r"\s*(--[\w-]+|-\w)?[\s=]*(?:\S+\s*@\s*)?(?:file:(?://)?)?([^\s;#\[]+)")
+_LINE: Final = re.compile(r"\s*(--[\w-]+|-\w)?[\s=]*(?:[^\s#]+\s*@\s*)?(?:file:(?://)?)?([^\s;#\[]+)")
 _INCLUDES: Final = ("-r", "--requirement", "-c", "--constraint")
 _LINKS: Final = ("-f", "--find-links")
 

@@ -10,6 +10,7 @@ from orchestra.images.building.build import Recipe, build
 from orchestra.images.building.folders import entries_of
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.layers import layer_of
+from orchestra.images.building.requirements import inputs_of
 from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import parse_manifest
@@ -151,3 +152,8 @@ async def test_a_strangers_base_does_not_get_the_nodes_files(tmp_path, place, is
     base = (await build(Recipe(folder(tmp_path, {"main.py": ""})), place)).image
     image = (await build(Recipe(tmp_path, base=base, base_is_from_masters=is_own), place)).image
     assert (labels.BASE in json.loads(image.blobs[0].contents)["config"]["Labels"]) == is_own
+
+
+def test_a_commented_requirement_does_not_count_as_a_folder_to_install(tmp_path):
+    source = folder(tmp_path, {"lib/a.py": "", "requirements.txt": "#lib @ ./lib\n"})
+    assert list(inputs_of(source / "requirements.txt", source, set())) == ["#lib @ ./lib"]
