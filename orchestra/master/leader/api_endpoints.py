@@ -53,7 +53,7 @@ class MasterEndpoints:
         masters = []
         for address in addresses:
             port = address.rpartition(":")[2]
-            if port.isdecimal() and not address.startswith("unix"):
+            if port.isdecimal() and not address.startswith("unix:"):
                 masters.append((host_of(address).strip("[]"), int(port)))
         now = asyncio.get_running_loop().time()
         self._resolved = {host: self._resolved.get(host, ("", now)) for host, _ in masters}

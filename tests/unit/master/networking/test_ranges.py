@@ -1,12 +1,15 @@
 """The flags for ranges, and what a new cluster gets on a machine with other networks."""
 
+import asyncio
 from ipaddress import ip_network
+from types import SimpleNamespace
 
 import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.daemons.network_flags import FLAGS, master_arguments, requested_ranges
 from orchestra.cli.flags import parse
+from orchestra.master.leader.api_endpoints import MasterEndpoints
 from orchestra.master.networking.machine_networks import KernelRoute
 from orchestra.master.networking.range_choice import choose
 from orchestra.objects.network.node_ranges import TakenRanges
@@ -104,3 +107,17 @@ def test_a_flag_that_overlaps_is_refused():
 def test_the_next_range_of_a_node(cluster, taken, last, chosen):
     ranges = TakenRanges(map(ip_network, taken.split()))
     assert str(ranges.next_free(ip_network(cluster), map(ip_network, last.split()))) == chosen
+
+
+async def test_the_service_kubernetes_lists_a_master_whose_name_begins_with_unix(monkeypatch):
+    async def resolve(host, *_, **__):
+        return [(0, 0, 0, "", ({"unix1": "10.0.0.1"}[host], 0))]
+
+    async def live_addresses():
+        return ["unix1:7000"]
+
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", resolve)
+    backend = SimpleNamespace(live_addresses=live_addresses)
+    network = SimpleNamespace(ranges=asked(""))
+    endpoints = MasterEndpoints(backend, network, lambda: "unix:0", is_advertised=False)
+    assert await endpoints() == [("10.0.0.1", 7000)]
