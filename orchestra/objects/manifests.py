@@ -23,7 +23,14 @@ from orchestra.objects.generic.validation import validate_create, warnings_of
 from orchestra.objects.kinds.resources import view_for
 from orchestra.objects.kinds.served import is_custom
 from orchestra.objects.syntax.documents import BYTES_MAX, read_documents
-from orchestra.objects.syntax.tree import Budget, Document, Node, TreePath, Unreadable, unreadable_document
+from orchestra.objects.syntax.tree import (
+    Budget,
+    Document,
+    TreeNode,
+    TreePath,
+    Unreadable,
+    unreadable_document,
+)
 from orchestra.pb import meta
 
 __all__ = ["BYTES_MAX", "ManifestObject", "ManifestProblem", "ManifestResult", "load_documents"]
@@ -72,7 +79,7 @@ class ManifestObject:
     data: Any = field(default=None, compare=False, repr=False)
     # The object's syntax tree, with line numbers. It is kept only for objects that a master may still find
     # invalid (custom objects and those with CEL), so that the master's errors can be given lines.
-    node: Node | None = field(default=None, compare=False, repr=False)
+    node: TreeNode | None = field(default=None, compare=False, repr=False)
     # Where the object is in its document, such as ("items", 2) in a List. It is empty at the top level.
     path: TreePath = field(default=(), compare=False, repr=False)
 
@@ -98,7 +105,7 @@ class ManifestResult:
 class _Item:
     """One object in a document: the document itself, or an item of a list in it."""
 
-    node: Node
+    node: TreeNode
     # The object's JSON value. An item of a typed list inherits apiVersion and kind from the list.
     data: Any
     # The path from the document's root to the object.
@@ -192,7 +199,7 @@ class _Loader:
     def _problem(self, line: int, path: str, message: str) -> ManifestProblem:
         return _problem(self._source, line, path, message)
 
-    def _items(self, root: Node) -> Iterator[_Item]:
+    def _items(self, root: TreeNode) -> Iterator[_Item]:
         """Yields the document's object, or all items if it is a list, including those of nested lists."""
         pending = [_Item(root, root.value, ())]
         while pending:
@@ -235,7 +242,7 @@ class _Loader:
             for index, node in enumerate(members.items)
         ]
 
-    def _add_item(self, root: Node, item: _Item, is_valid: bool) -> None:
+    def _add_item(self, root: TreeNode, item: _Item, is_valid: bool) -> None:
         """Decodes and validates one object. `is_valid` is False if it has a syntax error."""
         data = item.data
         is_custom_object = self._custom and isinstance(data, dict) and is_custom(data)
@@ -331,7 +338,7 @@ def _check_name(obj: kinds.ApiObject) -> list[Violation]:
     return [] if obj.metadata.name else [Violation("metadata.name", "is missing")]
 
 
-def _is_independent(root: Node, path: TreePath, violation: Violation, undecoded: list[TreePath]) -> bool:
+def _is_independent(root: TreeNode, path: TreePath, violation: Violation, undecoded: list[TreePath]) -> bool:
     """Whether a violation is not merely a consequence of the `undecoded` fields, which failed to decode.
 
     For a misspelt `comand`, this avoids a second error that `command` is missing.
@@ -352,7 +359,7 @@ def _truncate(text: str, length_max: int) -> str:
     return text if len(text) <= length_max else text[: length_max - 1] + "…"
 
 
-def with_quoting_hint(message: str, node: Node | None) -> str:
+def with_quoting_hint(message: str, node: TreeNode | None) -> str:
     """Completes a message that ends with "put it in quotes" with the quoted value to write.
 
     The value is spelt as in the manifest, which may differ from what YAML reads it as: `1.10` is read as 1.1.

@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.printing.tables import plain_table
-from orchestra.objects.syntax.jsonpath import find, relaxed_path, show
+from orchestra.objects.syntax.jsonpath import find, format_value, relaxed_path
 
 
 class CustomColumns:
@@ -36,7 +36,7 @@ class CustomColumns:
 
     @staticmethod
     def _cell(steps: list[Any], data: dict[str, Any]) -> str:
-        return ",".join(show(value) for value in find(steps, data)) or "<none>"
+        return ",".join(format_value(value) for value in find(steps, data)) or "<none>"
 
 
 def _split(spec: str) -> list[str]:
@@ -76,7 +76,7 @@ def _sort_key(value: Any) -> tuple[int, Any]:
         # Natural order: `pod-2` comes before `pod-10`.
         pieces = re.split(r"(\d+)", value)
         return 2, tuple((1, int(p), "") if p.isdecimal() else (0, 0, p) for p in pieces)
-    return (0, 0) if value is None else (3, show(value))
+    return (0, 0) if value is None else (3, format_value(value))
 
 
 def _quantity(text: str) -> int | None:

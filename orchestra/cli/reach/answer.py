@@ -1,9 +1,9 @@
 """Evaluates NetworkPolicies for `orchestra can-reach`, and explains the result as text or as JSON data.
 
-A `Path` is one possible connection from the source to the destination, and an `End` is one of its two network
-peers, such as a pod or a node. `World` evaluates the policies. It returns a `Side` for each direction (egress
-at the source, ingress at the destination), whose `trial` describes the rule that allows the connection, or
-else the rule that comes nearest to allowing it.
+A `Path` is one possible connection from the source to the destination, and a `TrafficEndpoint` is one of its
+two network peers, such as a pod or a node. `PolicyEvaluator` evaluates the policies. It returns a
+`SideVerdict` for each direction (egress at the source, ingress at the destination), whose `best_rule`
+describes the rule that allows the connection, or else the rule that comes nearest to allowing it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -20,14 +20,14 @@ from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.printers.network_policies import port_text
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.strategies.namespace import NAME_LABEL
-from orchestra.objects.traffic.peers import End, Role
+from orchestra.objects.traffic.peers import Role, TrafficEndpoint
 from orchestra.objects.traffic.verdicts import (
-    Connection,
-    Fit,
+    PeerFit,
+    PolicyConnection,
+    PolicyEvaluator,
     Reason,
-    Side,
-    Trial,
-    World,
+    RuleMatch,
+    SideVerdict,
     address_of,
     is_within,
     peers_of,
@@ -49,7 +49,7 @@ class DirectionVerdict:
     reason: str
     # The first line gives the reason in words, and further lines show the nearest rule.
     lines: tuple[str, ...]
-    side: Side = field(compare=False)
+    side: SideVerdict = field(compare=False)
 
 
 @dataclass(slots=True)
@@ -79,7 +79,7 @@ class ConnectionGroup:
 
 def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[ConnectionGroup]:
     """Evaluates the paths and groups them by their verdicts. Dropped connections come first."""
-    world = World(cluster.policies, (), cluster.namespaces, api_servers=cluster.api_servers)
+    world = PolicyEvaluator(cluster.policies, (), cluster.namespaces, api_servers=cluster.api_servers)
     found: dict[tuple[Any, ...], ConnectionGroup] = {}
     for path in paths:
         egress = _explain_direction(cluster, "egress", world.verdict(path.leaving).egress, path.leaving)
@@ -151,7 +151,7 @@ def _direction_data(direction_verdict: DirectionVerdict) -> dict[str, Any]:
         "message": "; ".join(direction_verdict.lines),
     }
     data["policies"] = [name_of(each) for each in direction_verdict.side.policies]
-    if (trial := direction_verdict.side.trial) is not None:
+    if (trial := direction_verdict.side.best_rule) is not None:
         rule = {"policy": name_of(trial.policy), "index": trial.index}
         data["rule" if trial.allows else "nearestRule"] = {
             **rule,
@@ -161,7 +161,7 @@ def _direction_data(direction_verdict: DirectionVerdict) -> dict[str, Any]:
     return data
 
 
-def _name(end: End) -> str:
+def _name(end: TrafficEndpoint) -> str:
     of_node = f"node {end.node}" if end.node else "a node"
     match end.role:
         case Role.POD:
@@ -211,7 +211,7 @@ def _describe_route(path: Path) -> str:
 
 
 def _explain_direction(
-    cluster: ReachabilityReader, direction: str, side: Side, connection: Connection
+    cluster: ReachabilityReader, direction: str, side: SideVerdict, connection: PolicyConnection
 ) -> DirectionVerdict:
     """Explains the verdict of one direction, which is "egress" or "ingress"."""
     # `pod` is the peer whose policies apply, and `other` is the peer that their rules must match.
@@ -234,21 +234,23 @@ def _explain_direction(
     if other.namespace in cluster.hidden_labels and _needs_labels(side, direction):
         why = f"it depends on the labels of namespace {other.namespace}, which you may not read"
         return DirectionVerdict(None, "Forbidden", (why,), side)
-    if side.trial is not None and side.passes:
-        rule = _rule_name(side.trial, direction)
+    if side.best_rule is not None and side.passes:
+        rule = _rule_name(side.best_rule, direction)
         return DirectionVerdict(
-            True, side.reason, (f"{rule} allows {_rule_text(side.trial, direction)}",), side
+            True, side.reason, (f"{rule} allows {_rule_text(side.best_rule, direction)}",), side
         )
     names = _abbreviated((each.metadata.name for each in side.policies), _LISTED_MAX)
     selects = f"policy {names} selects" if len(side.policies) == 1 else f"policies {names} select"
     lines = [f"{selects} the {pod_role}, and no rule allows this"]
-    if side.trial is None:
+    if side.best_rule is None:
         lines = [f"{selects} the {pod_role}, with no {direction} rule at all"]
     else:
         lines.append(
-            f"nearest: {_rule_name(side.trial, direction)} allows {_rule_text(side.trial, direction)}"
+            f"nearest: {_rule_name(side.best_rule, direction)} allows {_rule_text(side.best_rule, direction)}"
         )
-        lines += [f"but {miss}" for miss in _mismatches(cluster, side.trial, direction, other, connection)]
+        lines += [
+            f"but {miss}" for miss in _mismatches(cluster, side.best_rule, direction, other, connection)
+        ]
     node = cluster.nodes.get(pod.node)
     why = why_no_policies(node) if node is not None else ""
     if why:
@@ -262,24 +264,24 @@ def _explain_direction(
     return DirectionVerdict(False, side.reason, tuple(lines), side)
 
 
-def _peers(side: Side, direction: str) -> Iterator[networking.NetworkPolicyPeer]:
+def _peers(side: SideVerdict, direction: str) -> Iterator[networking.NetworkPolicyPeer]:
     return (
         peer for each in side.policies for rule in getattr(each.spec, direction) for peer in peers_of(rule)
     )
 
 
-def _needs_labels(side: Side, direction: str) -> bool:
+def _needs_labels(side: SideVerdict, direction: str) -> bool:
     """Whether a verdict may depend on labels of the peer's namespace other than the label with its name."""
-    peers = [side.trial.peer] if side.trial is not None and side.passes else _peers(side, direction)
+    peers = [side.best_rule.peer] if side.best_rule is not None and side.passes else _peers(side, direction)
     selectors = (selector_from(peer.namespaceSelector) for peer in peers if peer is not None)
     return any(each.key != NAME_LABEL for selector in selectors for each in selector.requirements)
 
 
-def _rule_name(trial: Trial, direction: str) -> str:
+def _rule_name(trial: RuleMatch, direction: str) -> str:
     return f"{direction}[{trial.index}] of policy {trial.policy.metadata.name}"
 
 
-def _rule_text(trial: Trial, direction: str) -> str:
+def _rule_text(trial: RuleMatch, direction: str) -> str:
     ports = _abbreviated(map(port_text, trial.rule.ports), _LISTED_MAX) or "every port"
     peer = "everywhere" if trial.peer is None else _peer_text(trial.peer, trial.policy.metadata.namespace)
     more = len(peers_of(trial.rule)) - 1
@@ -307,13 +309,17 @@ def _peer_text(peer: networking.NetworkPolicyPeer, policy_namespace: str) -> str
 
 
 def _mismatches(
-    cluster: ReachabilityReader, trial: Trial, direction: str, other: End, connection: Connection
+    cluster: ReachabilityReader,
+    trial: RuleMatch,
+    direction: str,
+    other: TrafficEndpoint,
+    connection: PolicyConnection,
 ) -> Iterator[str]:
     """Yields why a rule does not allow a connection."""
     role = "destination" if direction == "egress" else "source"
     peer = trial.peer
     address = address_of(other, connection.version)
-    if peer is None or trial.fit is Fit.MATCH:
+    if peer is None or trial.fit is PeerFit.MATCH:
         pass
     elif peer.HasField("ipBlock"):
         exception = next((each for each in getattr(peer.ipBlock, "except") if is_within(address, each)), "")
@@ -348,7 +354,7 @@ def _unmatched_labels(selector: meta.LabelSelector, labels: Mapping[str, str]) -
     )
 
 
-def _named_port_hint(trial: Trial, connection: Connection) -> str:
+def _named_port_hint(trial: RuleMatch, connection: PolicyConnection) -> str:
     for port in trial.rule.ports:
         name = intstr.value_of(port.port)
         if isinstance(name, str):

@@ -6,7 +6,7 @@
 - A "target" is an end and a port at which connections to the destination finally arrive, after a Service, a
   node port or a hostPort has been translated.
 
-`World.end_at` finds the end that has an IP address.
+`PolicyEvaluator.endpoint_at` finds the end that has an IP address.
 """
 
 from collections.abc import Iterator
@@ -36,18 +36,18 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.strategies.strategy import WorkloadStrategy, strategy_of
 from orchestra.objects.traffic.peers import (
-    DNS_END,
-    PROXY_END,
+    DNS_ENDPOINT,
+    PROXY_ENDPOINT,
     PROXY_LABELS,
-    End,
     Role,
-    machine_end,
+    TrafficEndpoint,
+    canonical_address,
+    host_endpoint,
     named_ports,
-    node_ends,
-    pod_end,
-    shortest,
+    pod_endpoint,
+    proxy_and_dns_endpoints,
 )
-from orchestra.objects.traffic.verdicts import World
+from orchestra.objects.traffic.verdicts import PolicyEvaluator
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.ports import PROTOCOLS
 from orchestra.objects.workloads.scale_to_zero import are_connections_held
@@ -71,7 +71,7 @@ class Port:
 class Party:
     """What the SOURCE or the DESTINATION argument names."""
 
-    ends: list[End] = field(default_factory=list)
+    ends: list[TrafficEndpoint] = field(default_factory=list)
     # Set in place of `ends` if the destination is a Service.
     service: core.Service | None = None
     # The IP version if the argument is an address, and otherwise 0.
@@ -84,7 +84,7 @@ class Party:
 class ConnectionTarget:
     """An end at which connections to the destination arrive."""
 
-    end: End
+    end: TrafficEndpoint
     protocol: str
     port: int
     # The IP version, or 0 for every version that both peers have.
@@ -92,7 +92,7 @@ class ConnectionTarget:
     # The Service through which the connection arrives, if any.
     service: core.Service | None = field(default=None, compare=False)
     # The node and the port that the client connects to, for a node port or a hostPort.
-    entry: tuple[End, int] | None = None
+    entry: tuple[TrafficEndpoint, int] | None = None
 
 
 def parse_port(argument: str) -> Port:
@@ -111,13 +111,15 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
     if argument == "proxy":
         if not is_source:
             cluster.note("As a destination, the proxy is a port of its nodes, which only an ipBlock matches.")
-            return Party([machine_end(each) for each in cluster.nodes.values()] or [End(Role.NODE)])
-        ends = (end for node in cluster.nodes.values() for end in node_ends(node))
-        return Party([end for end in ends if end.role is Role.PROXY] or [PROXY_END])
+            return Party(
+                [host_endpoint(each) for each in cluster.nodes.values()] or [TrafficEndpoint(Role.NODE)]
+            )
+        ends = (end for node in cluster.nodes.values() for end in proxy_and_dns_endpoints(node))
+        return Party([end for end in ends if end.role is Role.PROXY] or [PROXY_ENDPOINT])
     if argument == "dns" and not is_source:
-        return Party([DNS_END])
+        return Party([DNS_ENDPOINT])
     if not ip_problem(argument):
-        return await _party_at_address(cluster, shortest(argument), is_source=is_source)
+        return await _party_at_address(cluster, canonical_address(argument), is_source=is_source)
     namespace, _, rest = argument.partition("/")
     if argument.count("/") > 2 or "" in argument.split("/") or (rest.isdigit() and not ip_problem(namespace)):
         raise UsageError(f'invalid name "{argument}": write [NAMESPACE/][TYPE/]NAME, or a single address')
@@ -134,7 +136,7 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
             "[NAMESPACE/]svc/NAME for a service"
         ) from None
     if isinstance(obj, NODE.message):
-        return Party([machine_end(obj)], is_node=True)
+        return Party([host_endpoint(obj)], is_node=True)
     if isinstance(obj, SERVICE.message) and not is_source:
         return Party(service=obj)
     if isinstance(obj, core.Pod) and obj.status.phase in FINISHED:
@@ -163,25 +165,29 @@ async def _pods_of(cluster: ReachabilityReader, obj: ApiObject, argument: str) -
     return [pod]
 
 
-def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> End:
+def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> TrafficEndpoint:
     """Returns the end for a pod. A pod in its node's network counts as that node."""
     status = pod.status
     node = cluster.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
-        return pod_end(pod)
+        return pod_endpoint(pod)
     # The ingress proxy's mirror pod is an exception: policies can select it as a source.
     if is_source and mirrored_hash(pod) and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
-        return next(node_ends(node or core.Node()), PROXY_END)
+        return next(proxy_and_dns_endpoints(node or core.Node()), PROXY_ENDPOINT)
     cluster.note(
         f"Pod {name_of(pod)} is in its node's network, so it counts as the node, and no policy holds for it."
     )
-    addresses = tuple(shortest(each.ip) for each in status.hostIPs) or tuple(filter(None, [status.hostIP]))
-    return End(Role.NODE, pod.spec.nodeName, pod.spec.nodeName, addresses, ports=named_ports(pod))
+    addresses = tuple(canonical_address(each.ip) for each in status.hostIPs) or tuple(
+        filter(None, [status.hostIP])
+    )
+    return TrafficEndpoint(Role.NODE, pod.spec.nodeName, pod.spec.nodeName, addresses, ports=named_ports(pod))
 
 
 async def _party_at_address(cluster: ReachabilityReader, address: str, *, is_source: bool) -> Party:
     version = ip_address(address).version
-    end = World((), await cluster.list_all_namespaces(POD), (), cluster.nodes.values()).end_at(address)
+    end = PolicyEvaluator((), await cluster.list_all_namespaces(POD), (), cluster.nodes.values()).endpoint_at(
+        address
+    )
     if end.role is Role.OUTSIDE and not is_source:
         for service in await cluster.list_all_namespaces(SERVICE):
             load_balancer_ips = (each.ip for each in service.status.loadBalancer.ingress)
@@ -190,7 +196,7 @@ async def _party_at_address(cluster: ReachabilityReader, address: str, *, is_sou
     # Selectors match the DNS server only as a destination, and the proxy only as a source. In the other
     # direction, their addresses are just the node's.
     if end.role is (Role.DNS if is_source else Role.PROXY):
-        end = End(Role.NODE, end.node, end.node, (address,))
+        end = TrafficEndpoint(Role.NODE, end.node, end.node, (address,))
     return Party([end], version=version, is_node=end.role is Role.NODE)
 
 
@@ -212,7 +218,7 @@ async def targets_of(cluster: ReachabilityReader, party: Party, port: Port) -> l
     return targets
 
 
-def _targets_at_port(end: End, port: Port, version: int) -> Iterator[ConnectionTarget]:
+def _targets_at_port(end: TrafficEndpoint, port: Port, version: int) -> Iterator[ConnectionTarget]:
     if isinstance(port.value, int):
         yield ConnectionTarget(
             end, port.protocol or ("UDP" if end.role is Role.DNS else "TCP"), port.value, version
@@ -249,14 +255,14 @@ async def _service_targets(
     meta = service.metadata
     client = cluster.session.client
     if (meta.namespace, meta.name) == DNS_SERVICE and is_served_by_nodes(service):
-        return [ConnectionTarget(DNS_END, port.protocol, port.port, version)]
+        return [ConnectionTarget(DNS_ENDPOINT, port.protocol, port.port, version)]
     slices = (await client.list(ENDPOINT_SLICE, meta.namespace, labels=f"{SERVICE_NAME}={meta.name}")).items
     pods = (
         await selected_pods(client, service)
         if service.spec.selector
         else await cluster.list_all_namespaces(POD)
     )
-    world = World((), pods, (), cluster.nodes.values())
+    world = PolicyEvaluator((), pods, (), cluster.nodes.values())
     by_name = {name_of(pod): pod for pod in pods}
     has_ready = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
     # Without a ready endpoint, terminating ones that still serve are used. That is not so for a headless
@@ -272,7 +278,11 @@ async def _service_targets(
         for endpoint in each.endpoints:
             if is_used(endpoint):
                 pod = by_name.get(f"{meta.namespace}/{endpoint.targetRef.name}")
-                end = _end_of(cluster, pod, is_source=False) if pod else world.end_at(endpoint.addresses[0])
+                end = (
+                    _end_of(cluster, pod, is_source=False)
+                    if pod
+                    else world.endpoint_at(endpoint.addresses[0])
+                )
                 if service.spec.clusterIP == "None":
                     # Clients of a headless Service call the pods themselves, and nothing translates the port.
                     targets.append(ConnectionTarget(end, port.protocol, port.port, family))
@@ -302,7 +312,7 @@ async def _targets_behind_node(
     for pod in await cluster.list_all_namespaces(POD):
         if pod.spec.nodeName != node.node:
             continue
-        end = pod_end(pod)
+        end = pod_endpoint(pod)
         if not end.addresses:
             continue
         for declared in long_running_ports(pod.spec):

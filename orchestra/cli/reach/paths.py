@@ -20,8 +20,14 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 from orchestra.cli.reach.parties import ConnectionTarget
 from orchestra.objects.pods.network import POD_NETWORK, why_no_policies
-from orchestra.objects.traffic.peers import DNS_END, End, Role, machine_end, node_ends
-from orchestra.objects.traffic.verdicts import Connection, address_of, peers_of
+from orchestra.objects.traffic.peers import (
+    DNS_ENDPOINT,
+    Role,
+    TrafficEndpoint,
+    host_endpoint,
+    proxy_and_dns_endpoints,
+)
+from orchestra.objects.traffic.verdicts import PolicyConnection, address_of, peers_of
 from orchestra.pb import core, meta, networking
 
 T = TypeVar("T")
@@ -33,11 +39,11 @@ PAIRS_MAX: Final = 20_000
 class Path:
     """One possible connection from a group of equivalent sources to a group of equivalent targets."""
 
-    sources: Sequence[End]
+    sources: Sequence[TrafficEndpoint]
     targets: Sequence[ConnectionTarget]
     # The connection as the egress policies see it, and as the ingress policies see it.
-    leaving: Connection
-    arriving: Connection
+    leaving: PolicyConnection
+    arriving: PolicyConnection
 
 
 class PathFinder:
@@ -47,7 +53,10 @@ class PathFinder:
         self._nodes = nodes
         # By node name. A node's DNS server listens on the gateway address.
         self._gateways = {
-            end.node: end for node in nodes.values() for end in node_ends(node) if end.role is Role.DNS
+            end.node: end
+            for node in nodes.values()
+            for end in proxy_and_dns_endpoints(node)
+            if end.role is Role.DNS
         }
         specs = [each.spec for each in policies]
         peers = [peer for spec in specs for rule in (*spec.ingress, *spec.egress) for peer in peers_of(rule)]
@@ -65,7 +74,7 @@ class PathFinder:
         self._blocks = [ip_network(text, strict=False) for text in sorted(blocks)]
 
     def between(
-        self, sources: Sequence[End], targets: Sequence[ConnectionTarget], version: int
+        self, sources: Sequence[TrafficEndpoint], targets: Sequence[ConnectionTarget], version: int
     ) -> Iterator[Path]:
         """Yields the paths of one IP version, or of all for 0. Raises: OrchestraError for too many."""
         # A node always reaches its own pods, so pods on these nodes are not equivalent to pods elsewhere.
@@ -84,14 +93,14 @@ class PathFinder:
             # Prefer two different pods as representatives, because a pod always reaches itself.
             pairs = list(product(source_group[:2], others[:2]))
             source, target = next((pair for pair in pairs if pair[0] != pair[1].end), pairs[0])
-            if target.end == DNS_END:
-                target = replace(target, end=self._gateways.get(source.node, DNS_END))
+            if target.end == DNS_ENDPOINT:
+                target = replace(target, end=self._gateways.get(source.node, DNS_ENDPOINT))
             for each in _versions(source, target, version):
-                sent = Connection(source, target.end, target.protocol, target.port, each)
+                sent = PolicyConnection(source, target.end, target.protocol, target.port, each)
                 for leaving, seen_source in self._translations(sent, target):
                     yield Path(source_group, others, leaving, replace(sent, source=seen_source))
 
-    def _equivalence_key(self, end: End, distinct_nodes: Container[str] = ()) -> Hashable:
+    def _equivalence_key(self, end: TrafficEndpoint, distinct_nodes: Container[str] = ()) -> Hashable:
         """Returns a value that is equal for ends that get equal verdicts."""
         node = self._nodes.get(end.node) if end.role is Role.POD else None
         addresses = list(map(ip_address, end.addresses))
@@ -101,7 +110,9 @@ class PathFinder:
             end.node if end.node in distinct_nodes or (node is not None and why_no_policies(node)) else "",
         )
 
-    def _translations(self, sent: Connection, target: ConnectionTarget) -> Iterator[tuple[Connection, End]]:
+    def _translations(
+        self, sent: PolicyConnection, target: ConnectionTarget
+    ) -> Iterator[tuple[PolicyConnection, TrafficEndpoint]]:
         """Yields each connection that may leave the source, with the source that the target then sees."""
         source = sent.source
         pod = target.end
@@ -110,7 +121,7 @@ class PathFinder:
             # A node port or hostPort of another node. A client pod's address is masqueraded as its node's.
             entry, port = target.entry
             if source.role is Role.POD:
-                source = machine_end(
+                source = host_endpoint(
                     self._nodes.get(source.node) or core.Node(metadata=meta.ObjectMeta(name=source.node))
                 )
             leaving = replace(sent, destination=entry, port=port)
@@ -132,7 +143,9 @@ class PathFinder:
                 others = [self._gateway(name) for name in self._gateways if name != pod.node]
                 yield from ((sent, group[0]) for group in _group_by(others, self._equivalence_key))
 
-    def _sources_seen_from_node(self, sent: Connection, *, is_translated: bool) -> Iterator[End]:
+    def _sources_seen_from_node(
+        self, sent: PolicyConnection, *, is_translated: bool
+    ) -> Iterator[TrafficEndpoint]:
         """Yields each source that a pod may see for a client in a node's network.
 
         `is_translated` means that the client connects through a Service.
@@ -156,8 +169,8 @@ class PathFinder:
             if is_tunnelled or routing == "Mixed":
                 yield self._gateway(source.node)
 
-    def _gateway(self, node: str) -> End:
-        return End(Role.NODE, node, node, self._gateways.get(node, DNS_END).addresses)
+    def _gateway(self, node: str) -> TrafficEndpoint:
+        return TrafficEndpoint(Role.NODE, node, node, self._gateways.get(node, DNS_ENDPOINT).addresses)
 
 
 def _group_by(items: Iterable[T], key_of: Callable[[T], Hashable]) -> list[list[T]]:
@@ -167,7 +180,7 @@ def _group_by(items: Iterable[T], key_of: Callable[[T], Hashable]) -> list[list[
     return list(groups.values())
 
 
-def _versions(source: End, target: ConnectionTarget, wanted: int) -> list[int]:
+def _versions(source: TrafficEndpoint, target: ConnectionTarget, wanted: int) -> list[int]:
     """Returns the IP versions that both ends have, or just one if neither has known addresses.
 
     `wanted` is one version, or 0 for any. A node as the source counts as having both, in its pod ranges.

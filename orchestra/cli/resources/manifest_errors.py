@@ -2,8 +2,8 @@
 
 The command line validates most objects while it loads them, but only the server validates custom objects and
 CEL expressions. So `apply`, `create`, `replace` and `diff` send each object through `write_manifest`, which
-maps the field paths in an Invalid error back to the manifest. A `Node` is a value in the manifest's syntax
-tree, with its position, and `Reported` is an error that carries formatted lines for the user.
+maps the field paths in an Invalid error back to the manifest. A `TreeNode` is a value in the manifest's
+syntax tree, with its position, and `Reported` is an error that carries formatted lines for the user.
 """
 
 import json
@@ -30,7 +30,7 @@ from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.manifests import ManifestObject, with_quoting_hint, without_field
-from orchestra.objects.syntax.tree import Node, TreePath
+from orchestra.objects.syntax.tree import TreeNode, TreePath
 
 T = TypeVar("T")
 
@@ -121,7 +121,7 @@ async def validate_locally(session: Session, loaded: LoadedManifests, obj: ApiOb
     await write_manifest(session, loaded, obj, check, dry_run=True)
 
 
-def _drop_unknown(obj: ParsedObject, node: Node, unknown: Sequence[Violation]) -> bool:
+def _drop_unknown(obj: ParsedObject, node: TreeNode, unknown: Sequence[Violation]) -> bool:
     """Removes unknown fields from an object. Returns whether it has removed any."""
     before = obj.content
     for violation in unknown:
@@ -155,13 +155,13 @@ def violation_lines(manifest: ManifestObject, violations: Sequence[Violation]) -
     return [str(each) for each in sorted(dict.fromkeys(problems), key=lambda each: each.line)]
 
 
-def parse_field_path(node: Node, text: str) -> TreePath:
+def parse_field_path(node: TreeNode, text: str) -> TreePath:
     """Splits a Kubernetes field path such as `spec.a[0].b` into keys and indexes.
 
     A key may itself contain dots or brackets, so the longest key that the manifest's `node` has is preferred.
     """
     steps: list[str | int] = []
-    current: Node | None = node
+    current: TreeNode | None = node
     rest = "" if text == "<nil>" else text.removeprefix(".")
     step: str | int
     while rest:
@@ -189,7 +189,7 @@ def parse_field_path(node: Node, text: str) -> TreePath:
     return tuple(steps)
 
 
-def _reworded(violation: Violation, node: Node | None) -> str:
+def _reworded(violation: Violation, node: TreeNode | None) -> str:
     """Returns a violation's message without the repeated path, and with a suggestion if there is one."""
     message = violation.message.replace(f"{violation.path} in body ", "").removeprefix(
         'Invalid value: "object": '

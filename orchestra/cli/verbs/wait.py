@@ -28,7 +28,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.syntax.jsonpath import find as find_path
-from orchestra.objects.syntax.jsonpath import relaxed_path, show
+from orchestra.objects.syntax.jsonpath import format_value, relaxed_path
 
 if TYPE_CHECKING:
     from orchestra.pb import batch
@@ -66,7 +66,7 @@ def parse_condition(text: str) -> Callable[[ApiObject], bool]:
         wanted = rest[end + 2 :]
 
         def has_value(obj: ApiObject) -> bool:
-            found = [show(value) for value in find_path(steps, manifest(obj))]
+            found = [format_value(value) for value in find_path(steps, manifest(obj))]
             return wanted in found if has_expected_value else any(found)
 
         return has_value

@@ -83,7 +83,7 @@ class Columns:
 
 def _parse_path(path: str) -> jsonpath.Path | None:
     try:
-        return jsonpath.path(path) if 0 < len(path) <= PATH_CHARS_MAX else None
+        return jsonpath.parse_path(path) if 0 < len(path) <= PATH_CHARS_MAX else None
     except (UsageError, RecursionError):
         return None
 
@@ -113,4 +113,4 @@ def format_cell_value(value: Any) -> str:
     if isinstance(value, float) and abs(value) >= 1e6:
         mantissa, _, exponent = f"{Decimal(repr(value)):e}".partition("e")
         return f"{mantissa}e{int(exponent):+03}"
-    return jsonpath.show(value)
+    return jsonpath.format_value(value)

@@ -1,7 +1,7 @@
-"""Reads YAML or JSON documents from bytes.
+"""Parses the bytes of a manifest, a patch or a similar file into documents, whether it is YAML or JSON.
 
-Time and memory are bounded for any input: the size is checked before parsing, and aliases are counted before
-they are expanded.
+Time and memory are bounded for any input: the size is checked before parsing, and the size of a YAML alias is
+counted before it is expanded. A `Budget` tracks how much of these limits is left.
 """
 
 from collections.abc import Iterator
@@ -16,9 +16,9 @@ BYTES_MAX = 16 * 1024 * 1024
 
 
 def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
-    """Yields the documents of a text, each with its problems, one at a time.
+    """Yields the documents in `data` one at a time, each with its syntax problems.
 
-    Stops early when the budget is used up. Raises: Unreadable when nothing can be read.
+    It stops early if the budget is used up. Raises: Unreadable if nothing can be read.
     """
     if len(data) > BYTES_MAX:
         raise Unreadable(
@@ -35,25 +35,25 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
     except Unreadable as not_json:
         if budget.is_used_up or budget.values < 0:
             raise
-        # Perhaps YAML in flow style, {a: b}.
+        # The text may be YAML in flow style, such as {a: b}. If not, report the JSON error.
         documents = list(read_yaml(text, Budget()))
         if any(document.root is None for document in documents):
             raise not_json from None
         yield from documents
 
 
-def read_value(data: bytes, repeated: list[TreeProblem] | None = None) -> Any:
-    """The value of a text with one document, such as a patch; None if it is empty.
+def read_value(data: bytes, duplicates: list[TreeProblem] | None = None) -> Any:
+    """Parses a text with a single document, such as a patch. Returns its value, or None if it is empty.
 
-    With `repeated`, a repeated key is no problem, and is added there.
+    If the list `duplicates` is given, duplicate keys are appended to it instead of being errors.
     Raises: Unreadable with the first problem.
     """
     documents = list(read_documents(data, Budget()))
     for document in documents:
         for problem in document.problems:
-            if repeated is None or not problem.is_duplicate:
+            if duplicates is None or not problem.is_duplicate:
                 raise Unreadable(problem.line, problem.message)
-            repeated.append(problem)
+            duplicates.append(problem)
     roots = [document.root for document in documents if document.root is not None]
     if len(roots) > 1:
         raise Unreadable(roots[1].line, "a second document begins here: only one is allowed")

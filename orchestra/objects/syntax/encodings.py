@@ -1,20 +1,24 @@
-"""Decodes text files as editors on all systems save them."""
+"""Decodes manifests and other text files that users write, in the encodings that common editors use.
+
+That includes the UTF-16, byte-order marks and line endings of Windows.
+"""
 
 import codecs
 import re
 
 from orchestra.objects.syntax.tree import Unreadable
 
-# Byte-order marks. UTF-32's begins like UTF-16's, so it comes first.
-_MARKS = (
+# Byte-order marks. That of UTF-32-LE begins with that of UTF-16-LE, so it must be tested first.
+_BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-# Without a mark, the zero bytes of the first character tell: a text file has no NUL character.
-_ZEROS = (
+# Without a byte-order mark, the zero bytes of the first character reveal the encoding, because a text file
+# contains no NUL character.
+_ZERO_BYTE_PATTERNS = (
     (re.compile(rb"\0\0\0[^\0]"), "utf-32-be"),
     (re.compile(rb"[^\0]\0\0\0"), "utf-32-le"),
     (re.compile(rb"\0[^\0]"), "utf-16-be"),
@@ -30,7 +34,7 @@ def decode_text(data: bytes) -> str:
 
     Raises: Unreadable for other encodings, with the line of the first invalid byte.
     """
-    encoding = _encoding(data)
+    encoding = _detect_encoding(data)
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as problem:
@@ -47,11 +51,11 @@ def decode_text(data: bytes) -> str:
     return _MARK_AT_LINE.sub("", text) if "\ufeff" in text else text
 
 
-def _encoding(data: bytes) -> str:
-    for mark, encoding in _MARKS:
+def _detect_encoding(data: bytes) -> str:
+    for mark, encoding in _BYTE_ORDER_MARKS:
         if data.startswith(mark):
             return encoding
-    for zeros, encoding in _ZEROS:
+    for zeros, encoding in _ZERO_BYTE_PATTERNS:
         if zeros.match(data):
             return encoding
     return "utf-8"

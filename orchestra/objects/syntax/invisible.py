@@ -1,12 +1,14 @@
 """Finds invisible and space-like characters that YAML and JSON do not treat as spaces.
 
-They come with text copied from web pages, chats and word processors. Inside quotes they are allowed.
+Such characters get into manifests with text that is copied from web pages, chats and word processors. The
+YAML and JSON readers report them, unless they are inside quotes. The YAML writer quotes strings that have
+any.
 """
 
 import re
 import unicodedata
 
-# No-break, thin and wide spaces, zero-width characters, marks for the direction of writing.
+# The body of a character class: no-break, thin and wide spaces, zero-width characters, and direction marks.
 INVISIBLE = "\u00a0\u00ad\u1680\u2000-\u200f\u2028-\u202f\u205f-\u2064\u3000\ufeff"
 
 _ANYWHERE = re.compile(f"[{INVISIBLE}]")
@@ -16,15 +18,15 @@ _IN_LINE = re.compile(rf"(?:\A|[ :-])[{INVISIBLE}]|[{INVISIBLE}]\Z")
 
 
 def in_key(text: str) -> str:
-    """The first such character in an unquoted key, or ""."""
+    """Returns the first invisible character in an unquoted key, or "" if there is none."""
     found = None if text.isascii() else _ANYWHERE.search(text)
     return found[0] if found else ""
 
 
 def around_value(text: str) -> str:
-    """One that stands in the place of a space, or at an end of an unquoted value, or "".
+    """Returns an invisible character that replaces a space or is at an end of an unquoted value, or else "".
 
-    Values with letters beyond ASCII are not checked: their scripts may need such characters.
+    Values with other non-ASCII characters are not checked, because their language may need such characters.
     """
     if text.isascii() or not _ANYWHERE.sub("", text).isascii():
         return ""
@@ -33,13 +35,13 @@ def around_value(text: str) -> str:
 
 
 def in_line(line: str) -> str:
-    """One that may be the reason why a line of YAML cannot be parsed, or ""."""
+    """Returns an invisible character that may be why a line of YAML cannot be parsed, or else ""."""
     found = _IN_LINE.search(line)
     return found[0][-1] if found else ""
 
 
 def error_message(character: str) -> str:
-    """The error message for a character."""
+    """Returns the error message for an invisible character."""
     name = f"{unicodedata.name(character, 'character').lower()} (U+{ord(character):04X})"
     if unicodedata.category(character) == "Zs":
         return f"found a {name} in the place of an ordinary space: type the space again, or quote the text"

@@ -1,6 +1,8 @@
-"""Reads JSON into trees whose values know their lines, which json.loads does not tell.
+"""Parses JSON manifests into trees in which every value has its line number, which json.loads cannot do.
 
-A text may hold several values. Nothing recurses, so deep nesting is an error and not a crash.
+`documents` calls it. A text may have several top-level values, each of which becomes a document. The parser
+does not recurse, so deep nesting causes an error and not a stack overflow. A `Budget` limits the number of
+values.
 """
 
 import json
@@ -11,7 +13,8 @@ from orchestra.objects.syntax import invisible
 from orchestra.objects.syntax.tree import Budget, Document, TreeBuilder, Unreadable
 from orchestra.objects.syntax.yaml_errors import explain_foreign_syntax
 
-# Possessive quantifiers, so that an unclosed quote fails in linear time.
+# The name of the group that matches is the token's type. The quantifiers are possessive, so that an unclosed
+# quote fails in linear time.
 _TOKEN = re.compile(
     r'[ \t\r\n]*+(?:(?P<mark>[\[\]{},:])|(?P<string>"(?:[^"\\\x00-\x1f]++|\\.)*+")'
     r"|(?P<number>-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]++)?)"
@@ -27,7 +30,7 @@ def looks_like_json(text: str) -> bool:
 
 
 def read_json(text: str, budget: Budget) -> list[Document]:
-    """All values of a text. Raises: Unreadable with the first syntax error."""
+    """Returns a document for each top-level value. Raises: Unreadable with the first syntax error."""
     documents: list[Document] = []
     reader = _Reader(text)
     while True:
@@ -40,32 +43,35 @@ def read_json(text: str, budget: Budget) -> list[Document]:
 
 
 class _Reader:
+    """Splits JSON text into tokens, and passes its values to a `TreeBuilder`."""
+
     def __init__(self, text: str) -> None:
         self.line = 1
         self._text = text
-        self._at = 0
+        self._position = 0
 
     def read_value(self, builder: TreeBuilder) -> bool:
-        """Reads one value; False at the end of the text."""
+        """Reads one top-level value. Returns False if the text has no more values."""
+        # The closing bracket of each list or object that is still open, the innermost last.
         closers: list[str] = []
         after_value = False
         while True:
-            name, token = self._token()
-            if name == "end":
+            token_type, token = self._next_token()
+            if token_type == "end":
                 if closers:
                     raise Unreadable(self.line, f'not JSON: the text ends before a closing "{closers[-1]}"')
                 return False
             if after_value:
-                after_value = self._separator(token, closers, builder)
+                after_value = self._read_separator(token, closers, builder)
             else:
-                after_value = self._element(name, token, closers, builder)
+                after_value = self._begin_value(token_type, token, closers, builder)
             if after_value and not closers:
                 return True
 
-    def _separator(self, token: str, closers: list[str], builder: TreeBuilder) -> bool:
-        """Handles what follows a value: a comma, or the end of its list or object.
+    def _read_separator(self, token: str, closers: list[str], builder: TreeBuilder) -> bool:
+        """Handles the token after a value: a comma, or the closing bracket of its list or object.
 
-        Returns whether it ended.
+        Returns True if the token closed the list or object.
         """
         if token == closers[-1]:
             closers.pop()
@@ -74,76 +80,83 @@ class _Reader:
         if token != ",":
             raise Unreadable(self.line, f'not JSON: expected "," or "{closers[-1]}", found {token[:32]}')
         if closers[-1] == "}":
-            self._key(*self._token(), builder)
+            self._read_key(*self._next_token(), builder)
         return False
 
-    def _element(self, name: str, token: str, closers: list[str], builder: TreeBuilder) -> bool:
+    def _begin_value(self, token_type: str, token: str, closers: list[str], builder: TreeBuilder) -> bool:
+        """Handles the first token of a value. Returns True if the value is already complete."""
         if token in ("{", "["):
             builder.start(self.line, mapping=token == "{")
             closers.append("}" if token == "{" else "]")
             if token == "[":
-                return self._closes_at_once("]", closers, builder)
-            if self._closes_at_once("}", closers, builder):
+                return self._close_if_empty("]", closers, builder)
+            if self._close_if_empty("}", closers, builder):
                 return True
-            self._key(*self._token(), builder)
+            self._read_key(*self._next_token(), builder)
             return False
-        if name == "mark":
+        if token_type == "mark":
             raise Unreadable(self.line, f'not JSON: expected a value, found "{token}"')
-        builder.scalar(self._scalar(name, token), self.line, text="" if name == "string" else token)
+        builder.scalar(
+            self._parse_scalar(token_type, token), self.line, text="" if token_type == "string" else token
+        )
         return True
 
-    def _closes_at_once(self, closer: str, closers: list[str], builder: TreeBuilder) -> bool:
-        at = self._at
+    def _close_if_empty(self, closer: str, closers: list[str], builder: TreeBuilder) -> bool:
+        """Consumes the next token and returns True if it closes the list or object that was just opened."""
+        position = self._position
         line = self.line
-        if self._token()[1] == closer:
+        if self._next_token()[1] == closer:
             closers.pop()
             builder.end()
             return True
-        self._at = at
+        self._position = position
         self.line = line
         return False
 
-    def _key(self, name: str, token: str, builder: TreeBuilder) -> None:
-        if name != "string":
+    def _read_key(self, token_type: str, token: str, builder: TreeBuilder) -> None:
+        if token_type != "string":
             raise Unreadable(
                 self.line, f"not JSON: expected a key in quotes, found {token[:32] or 'the end'}"
             )
         line = self.line
-        builder.key(self._scalar(name, token), line)
-        if self._token()[1] != ":":
+        builder.key(self._parse_scalar(token_type, token), line)
+        if self._next_token()[1] != ":":
             raise Unreadable(self.line, 'not JSON: expected ":" after a key')
 
-    def _token(self) -> tuple[str, str]:
-        found = _TOKEN.match(self._text, self._at)
+    def _next_token(self) -> tuple[str, str]:
+        """Consumes the next token, and returns its type (a group name of _TOKEN) and its text."""
+        found = _TOKEN.match(self._text, self._position)
         if found is None or found.lastgroup is None:
-            self.line += self._text.count("\n", self._at, self._blank_end())
-            raise Unreadable(self.line, f"not JSON: {self._unexpected()}")
+            self.line += self._text.count("\n", self._position, self._blank_end())
+            raise Unreadable(self.line, f"not JSON: {self._invalid_token_message()}")
         token = found[found.lastgroup]
-        self.line += self._text.count("\n", self._at, found.end())
-        self._at = found.end()
+        self.line += self._text.count("\n", self._position, found.end())
+        self._position = found.end()
         return found.lastgroup, token
 
-    def _unexpected(self) -> str:
-        """The error for text that is no token."""
+    def _invalid_token_message(self) -> str:
+        """Returns the error message for the text at the current position, which is not a valid token."""
         rest = self._text[self._blank_end() :][:16]
         if invisible.in_key(rest[:1]):
             return invisible.error_message(rest[0])
         return explain_foreign_syntax(rest) or f"{rest.partition(chr(10))[0]!r} is unexpected"
 
     def _blank_end(self) -> int:
-        at = self._at
-        while at < len(self._text) and self._text[at] in " \t\r\n":
-            at += 1
-        return at
+        """Returns the position of the next character that is not white space."""
+        position = self._position
+        while position < len(self._text) and self._text[position] in " \t\r\n":
+            position += 1
+        return position
 
-    def _scalar(self, name: str, token: str) -> Any:
-        if name == "word":
+    def _parse_scalar(self, token_type: str, token: str) -> Any:
+        if token_type == "word":
             return _WORDS[token]
-        if name == "number":
+        if token_type == "number":
             # A number too long for any field stays a string, so that the field's type error reports it.
             return json.loads(token) if len(token) <= _DIGITS_MAX else token
         try:
             text: str = json.loads(token)
+            # This raises for a lone surrogate, which UTF-8 cannot represent.
             text.encode()
         except ValueError:
             raise Unreadable(self.line, f"not JSON: bad escape in {token[:32]}") from None

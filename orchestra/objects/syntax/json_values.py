@@ -1,6 +1,6 @@
-"""Parses the JSON of a request quickly, within limits, and finds the keys that it repeats.
+"""Parses the JSON body of an API request quickly, within limits of size and depth, and finds duplicate keys.
 
-`json_reader` is for files: it knows lines, and is twenty times slower.
+Files are parsed by `json_reader` instead, which records line numbers, and is twenty times slower.
 """
 
 from collections.abc import Iterator
@@ -13,43 +13,47 @@ from orchestra.objects.syntax.tree import DEPTH_MAX, PROBLEMS_MAX, VALUES_MAX, T
 
 _BOM: Final = b"\xef\xbb\xbf"
 _WINDOW_BYTES: Final = 64 << 10
-_HOLDERS: Final = (dict, list)
+_CONTAINER_TYPES: Final = (dict, list)
 
 
 class NotJson(BadRequest):
-    """A text breaks the syntax of JSON."""
+    """Raised for a text that is not valid JSON."""
 
 
-class _Repeating(dict[str, Any]):
-    """A JSON object in which some keys stood more than once. The last value counts, at the last place."""
+class _DictWithDuplicates(dict[str, Any]):
+    """A JSON object that had duplicate keys. Each key has the value and position of its last occurrence."""
 
+    # The keys that occurred more than once.
     repeated: list[str]
 
 
 def load_json(data: bytes, subject: str, values_max: int = VALUES_MAX) -> tuple[Any, list[TreePath]]:
-    """Returns the value of a text, and the paths of repeated keys. `subject` names the text in errors.
+    """Returns the parsed value, and the paths of its duplicate keys. `subject` names the text in errors.
 
     Raises: NotJson, and BadRequest beyond DEPTH_MAX levels or `values_max` values.
     """
-    repeats = False
+    has_duplicates = False
 
     def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        nonlocal repeats
-        made = dict(pairs)
-        if len(made) == len(pairs):
-            return made
-        last_first = dict.fromkeys(key for key, _ in reversed(pairs))
-        repeats, marked = True, _Repeating((key, made[key]) for key in reversed(last_first))
-        marked.repeated = list(dict.fromkeys(key for key, _ in pairs if made.pop(key, marked) is marked))
+        nonlocal has_duplicates
+        result = dict(pairs)
+        if len(result) == len(pairs):
+            return result
+        keys_from_end = dict.fromkeys(key for key, _ in reversed(pairs))
+        has_duplicates = True
+        marked = _DictWithDuplicates((key, result[key]) for key in reversed(keys_from_end))
+        # A key's first occurrence removes it from the dict, so every further occurrence gets the default.
+        marked.repeated = list(dict.fromkeys(key for key, _ in pairs if result.pop(key, marked) is marked))
         return marked
 
-    # As Go does, it replaces what is not UTF-8.
+    # Invalid UTF-8 is replaced, as Go's JSON decoder does.
     text = data.removeprefix(_BOM).decode(errors="replace")
-    # This spares the memory of a text with millions of values. Each needs two bytes.
+    # Reject a text with millions of values before parsing allocates memory for them. Each value takes at
+    # least two bytes, so a shorter text needs no counting.
     if len(data) > 2 * values_max and _count_separators(data) > values_max:
         raise too_many_values(subject, values_max)
     try:
-        value = large_json.loads(text, object_pairs_hook=mapping, parse_constant=_no_constant)
+        value = large_json.loads(text, object_pairs_hook=mapping, parse_constant=_reject_constant)
     except RecursionError:
         raise _too_deep(subject) from None
     except ValueError as error:
@@ -57,13 +61,15 @@ def load_json(data: bytes, subject: str, values_max: int = VALUES_MAX) -> tuple[
     is_small = len(data) <= values_max and data.count(b"{") + data.count(b"[") <= DEPTH_MAX
     if not is_small:
         check_tree(value, subject, values_max)
-    return value, sorted(islice(_repeated(value, ()), PROBLEMS_MAX), key=len) if repeats else []
+    return value, sorted(islice(_duplicate_paths(value, ()), PROBLEMS_MAX), key=len) if has_duplicates else []
 
 
 def _count_separators(data: bytes) -> int:
     """Counts the commas outside of strings, each of which precedes a value."""
+    # Without escaped backslashes and quotes, every remaining quote opens or closes a string.
     plain = data.replace(b"\\\\", b"").replace(b'\\"', b"")
     count = quotes = 0
+    # Work in windows, so that splitting takes little memory.
     for start in range(0, len(plain), _WINDOW_BYTES):
         parts = plain[start : start + _WINDOW_BYTES].split(b'"')
         count += b"".join(parts[quotes % 2 :: 2]).count(b",")
@@ -71,30 +77,33 @@ def _count_separators(data: bytes) -> int:
     return count
 
 
-def _no_constant(word: str) -> NoReturn:
+def _reject_constant(word: str) -> NoReturn:
     raise ValueError(f"{word} is not a JSON number")
 
 
 def check_tree(root: Any, subject: str, values_max: int) -> None:
-    """Checks the depth and the size of a value. Raises: BadRequest."""
-    level = [root] if isinstance(root, _HOLDERS) else []
+    """Checks that a parsed value has at most DEPTH_MAX levels and `values_max` values. Raises: BadRequest."""
+    # The lists and objects at the current depth.
+    level = [root] if isinstance(root, _CONTAINER_TYPES) else []
     count = 0
     for _ in range(DEPTH_MAX):
-        if (count := count + sum(map(len, level))) > values_max:
+        count += sum(map(len, level))
+        if count > values_max:
             raise too_many_values(subject, values_max)
         members = (each.values() if isinstance(each, dict) else each for each in level if each)
-        if not (level := [child for each in members for child in each if isinstance(child, _HOLDERS)]):
+        level = [child for each in members for child in each if isinstance(child, _CONTAINER_TYPES)]
+        if not level:
             return
     raise _too_deep(subject)
 
 
-def _repeated(value: Any, path: TreePath) -> Iterator[TreePath]:
-    """The paths of the repeated keys in a checked list or object."""
-    if isinstance(value, _Repeating):
+def _duplicate_paths(value: Any, path: TreePath) -> Iterator[TreePath]:
+    """Yields the paths of the duplicate keys in a list or object. It recurses, so check the depth first."""
+    if isinstance(value, _DictWithDuplicates):
         yield from ((*path, key) for key in value.repeated)
     for step, child in value.items() if isinstance(value, dict) else enumerate(value):
-        if child and isinstance(child, _HOLDERS):
-            yield from _repeated(child, (*path, step))
+        if child and isinstance(child, _CONTAINER_TYPES):
+            yield from _duplicate_paths(child, (*path, step))
 
 
 def _too_deep(subject: str) -> BadRequest:

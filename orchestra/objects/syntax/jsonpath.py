@@ -1,6 +1,8 @@
 """kubectl's JSONPath templates: text, `{.a.b}`, `[0]`, `[*]`, `..name`, `[?(@.a=="b")]`, `{range}` … `{end}`.
 
-Source: the template language of `kubectl get -o jsonpath=`; a field that is missing prints nothing.
+The command line uses them for `-o jsonpath=`, custom columns, `--sort-by` and `wait`, and masters for the
+printer columns of custom resources. As in Go's templates, the text between a pair of braces is an *action*. A
+missing field prints nothing.
 """
 
 import json
@@ -24,7 +26,10 @@ _TEMPLATE_MAX = 64 * 1024
 class _Step:
     """One step of a path."""
 
-    # One of "field", "index", "slice", "all", "deep", "filter", "union" and "literal".
+    # The kinds, each with its `value`:
+    #   "field": the name             "index": the number       "slice": a slice object
+    #   "all" (`*`): None             "deep" (`..`): None       "union": a list of steps
+    #   "literal": the constant       "filter": (left path, operator or None, right path or None)
     kind: str
     value: Any = None
 
@@ -46,60 +51,63 @@ def _parse_error(template: str, why: str) -> UsageError:
 
 
 class _Reader:
+    """Parses the text of a template into nodes."""
+
     def __init__(self, text: str) -> None:
         self.text = text
-        self.at = 0
+        self.position = 0
 
     def fail(self, why: str) -> UsageError:
         return _parse_error(self.text, why)
 
-    def template(self, inside: bool = False, depth: int = 0) -> list[_Node]:
+    def template(self, in_range: bool = False, depth: int = 0) -> list[_Node]:
+        """Parses nodes up to the end of the text or, with `in_range`, up to the matching `{end}`."""
         nodes: list[_Node] = []
         if depth > _DEPTH_MAX:
             raise self.fail("ranges are nested too deep")
-        while self.at < len(self.text):
-            start = self.text.find("{", self.at)
+        while self.position < len(self.text):
+            start = self.text.find("{", self.position)
             if start < 0:
-                nodes.append(_Node(self.text[self.at :]))
-                self.at = len(self.text)
+                nodes.append(_Node(self.text[self.position :]))
+                self.position = len(self.text)
                 break
-            if start > self.at:
-                nodes.append(_Node(self.text[self.at : start]))
-            self.at = start + 1
+            if start > self.position:
+                nodes.append(_Node(self.text[self.position : start]))
+            self.position = start + 1
             action = self.action().strip()
             if action == "end":
-                if not inside:
+                if not in_range:
                     raise self.fail("an {end} without a {range}")
                 return nodes
             if re.match(r"range\s", action):
-                paths = [path(action[5:].strip(), self.text)]
+                paths = [parse_path(action[5:].strip(), self.text)]
                 nodes.append(_Node(paths=paths, body=self.template(True, depth + 1)))
             else:
-                nodes.append(_Node(paths=[path(part, self.text) for part in _parts(action)]))
-        if inside:
+                nodes.append(_Node(paths=[parse_path(part, self.text) for part in _split_action(action)]))
+        if in_range:
             raise self.fail("a {range} without an {end}")
         return nodes
 
     def action(self) -> str:
-        """The text up to the closing brace. Braces in quotes do not count."""
+        """Consumes an action, and returns its text without the closing brace. Quoted braces do not count."""
         quote = ""
-        start = self.at
-        while self.at < len(self.text):
-            character = self.text[self.at]
-            self.at += 1
+        start = self.position
+        while self.position < len(self.text):
+            character = self.text[self.position]
+            self.position += 1
             if quote:
                 if character == "\\":
-                    self.at += 1
+                    self.position += 1
                 elif character == quote:
                     quote = ""
             elif character in "'\"":
                 quote = character
             elif character == "}":
-                return self.text[start : self.at - 1]
+                return self.text[start : self.position - 1]
         raise self.fail("unclosed action")
 
 
-def _parts(action: str) -> list[str]:
+def _split_action(action: str) -> list[str]:
     """Splits an action at spaces outside quotes and brackets."""
     parts = []
     piece = ""
@@ -123,11 +131,8 @@ def _parts(action: str) -> list[str]:
     return [*parts, piece] if piece else parts
 
 
-def path(text: str, template: str = "") -> Path:
-    """Parses a path.
-
-    Raises: UsageError.
-    """
+def parse_path(text: str, template: str = "") -> Path:
+    """Parses one path. `template` is the surrounding text, for error messages. Raises: UsageError."""
     template = template or text
     if text[:1] in "'\"" and text[-1:] == text[:1] and len(text) > 1:
         return [_Step("literal", _unquote(text))]
@@ -138,8 +143,8 @@ def path(text: str, template: str = "") -> Path:
             steps.append(_Step("deep"))
             rest = rest[1:] if rest[2:3] != "[" else rest[2:]
         elif rest.startswith("["):
-            end = _closing(rest, template)
-            steps.append(_bracket(rest[1:end].strip(), template))
+            end = _closing_bracket(rest, template)
+            steps.append(_parse_brackets(rest[1:end].strip(), template))
             rest = rest[end + 1 :]
         elif rest.startswith(".") or not steps:
             rest = rest.removeprefix(".")
@@ -165,10 +170,11 @@ def _unquote(text: str) -> str:
     return text[1:-1].replace("\\n", "\n").replace("\\t", "\t").replace("\\'", "'")
 
 
-def _closing(text: str, template: str) -> int:
+def _closing_bracket(text: str, template: str) -> int:
+    """Returns the index of the `]` that matches the `[` at the start of `text`."""
     depth = 0
     quote = ""
-    for at, character in enumerate(text):
+    for index, character in enumerate(text):
         if quote:
             quote = "" if character == quote else quote
         elif character in "'\"":
@@ -178,11 +184,12 @@ def _closing(text: str, template: str) -> int:
         elif character == "]":
             depth -= 1
             if not depth:
-                return at
+                return index
     raise _parse_error(template, "unterminated array")
 
 
-def _bracket(text: str, template: str) -> _Step:
+def _parse_brackets(text: str, template: str) -> _Step:
+    """Parses the text between square brackets."""
     if text == "*":
         return _Step("all")
     if text.startswith("?(") and text.endswith(")"):
@@ -190,7 +197,10 @@ def _bracket(text: str, template: str) -> _Step:
         if match is None:
             raise _parse_error(template, f"the filter {text} cannot be read")
         left, operator, right = match.groups()
-        sides = [_side(left, template), _side(right, template) if right is not None else None]
+        sides = [
+            _parse_operand(left, template),
+            _parse_operand(right, template) if right is not None else None,
+        ]
         return _Step("filter", (sides[0], operator, sides[1]))
     if re.fullmatch(r"-?\d{1,9}", text):
         return _Step("index", int(text))
@@ -202,13 +212,14 @@ def _bracket(text: str, template: str) -> _Step:
     if text[:1] in "'\"" and text[-1:] == text[:1] and "," not in text:
         return _Step("field", _unquote(text))
     if "," in text:
-        return _Step("union", [_bracket(part.strip(), template) for part in text.split(",")])
+        return _Step("union", [_parse_brackets(part.strip(), template) for part in text.split(",")])
     raise _parse_error(template, f"invalid array index {text}")
 
 
-def _side(text: str, template: str) -> Path:
+def _parse_operand(text: str, template: str) -> Path:
+    """Parses one operand of a filter's comparison."""
     if text.startswith(("@", "$", ".", "'", '"')):
-        return path(text, template)
+        return parse_path(text, template)
     try:
         return [_Step("literal", json.loads(text))]
     except ValueError:
@@ -216,10 +227,13 @@ def _side(text: str, template: str) -> Path:
 
 
 def _members(value: Any) -> Collection[Any]:
-    return value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+    if isinstance(value, dict):
+        return value.values()
+    return value if isinstance(value, list) else ()
 
 
-def _deep(value: Any) -> Iterator[Any]:
+def _descendants(value: Any) -> Iterator[Any]:
+    """Yields a value and everything nested in it, in document order."""
     stack = [value]
     while stack:
         found = stack.pop()
@@ -228,24 +242,27 @@ def _deep(value: Any) -> Iterator[Any]:
 
 
 class Search:
-    """Follows paths. After `steps` values in all it finds nothing more, since `..*..*..*` has no end."""
+    """Evaluates paths within a limit of work, since a path such as `..*..*..*` can take extremely long.
 
-    def __init__(self, steps: float = math.inf) -> None:
-        self._left = steps
+    After it has visited `visits_max` values in total, over all calls, it finds nothing more.
+    """
+
+    def __init__(self, visits_max: float = math.inf) -> None:
+        self._visits_left = visits_max
 
     def find(self, steps: Path, value: Any) -> list[Any]:
-        """All values at a path."""
+        """Returns all values that the path `steps` selects in `value`."""
         found = [value]
         for step in steps:
-            inner = (one for outer in found for one in self._take(step, outer))
+            inner = (one for outer in found for one in self._apply_step(step, outer))
             found = list(takewhile(self._may_visit, inner))
         return found
 
     def _may_visit(self, _: Any) -> bool:
-        self._left -= 1
-        return self._left >= 0
+        self._visits_left -= 1
+        return self._visits_left >= 0
 
-    def _take(self, step: _Step, value: Any) -> Iterator[Any]:
+    def _apply_step(self, step: _Step, value: Any) -> Iterator[Any]:
         if step.kind == "literal":
             yield step.value
         elif step.kind == "field":
@@ -254,21 +271,22 @@ class Search:
         elif step.kind == "all":
             yield from _members(value)
         elif step.kind == "deep":
-            yield from _deep(value)
+            yield from _descendants(value)
         elif step.kind == "union":
             for part in takewhile(self._may_visit, step.value):
-                yield from self._take(part, value)
+                yield from self._apply_step(part, value)
         elif step.kind == "filter":
             items = takewhile(self._may_visit, _members(value))
-            yield from (item for item in items if self._holds(step.value, item))
+            yield from (item for item in items if self._passes_filter(step.value, item))
         elif isinstance(value, list):
             if step.kind == "slice":
                 yield from value[step.value]
             elif -len(value) <= step.value < len(value):
                 yield value[step.value]
 
-    def _holds(self, wanted: tuple[Path, str | None, Path | None], item: Any) -> bool:
-        left, operator, right = wanted
+    def _passes_filter(self, condition: tuple[Path, str | None, Path | None], item: Any) -> bool:
+        """Whether an item passes a filter. A filter without an operator tests that its path exists."""
+        left, operator, right = condition
         found = self.find(left, item)
         if operator is None or right is None:
             return bool(found)
@@ -288,12 +306,12 @@ class Search:
 
 
 def find(steps: Path, value: Any) -> list[Any]:
-    """All values at a path."""
+    """Returns all values that the path `steps` selects in `value`, without a limit of work."""
     return Search().find(steps, value)
 
 
-def show(value: Any) -> str:
-    """A value as text: strings as they are, others as JSON with <, > and & escaped, as Go's encoder does."""
+def format_value(value: Any) -> str:
+    """Formats a value: a string as it is, and others as JSON with <, > and & escaped, as Go does."""
     if isinstance(value, str):
         return value
     if value is None:
@@ -311,29 +329,29 @@ class Template:
         self._nodes = _Reader(text).template()
 
     def fill(self, data: Any) -> str:
-        """The output for one object or list."""
-        return "".join(_filled(self._nodes, data))
+        """Returns the template's output for one object or list."""
+        return "".join(_render(self._nodes, data))
 
     def values(self, data: Any) -> list[Any]:
-        """The values at all paths, for jsonpath-as-json."""
+        """Returns the values that the template's paths select, for `-o jsonpath-as-json`."""
         return [value for node in self._nodes for steps in node.paths for value in find(steps, data)]
 
 
-def _filled(nodes: list[_Node], data: Any) -> Iterator[str]:
+def _render(nodes: list[_Node], data: Any) -> Iterator[str]:
     for node in nodes:
         if node.body is not None:
             for item in find(node.paths[0], data):
-                yield from _filled(node.body, item)
+                yield from _render(node.body, item)
         elif node.paths:
             for steps in node.paths:
-                yield " ".join(show(value) for value in find(steps, data))
+                yield " ".join(format_value(value) for value in find(steps, data))
         else:
             yield node.text
 
 
 def relaxed_path(text: str) -> Path:
-    """A path as --sort-by and custom-columns take it: `metadata.name`, `.metadata.name`, `{.a.b}`."""
+    """Parses a path as --sort-by and custom-columns accept it: `a.b`, `.a.b` or `{.a.b}`."""
     inner = text.strip()
     if inner.startswith("{") and inner.endswith("}"):
         inner = inner[1:-1].strip()
-    return path(inner, text)
+    return parse_path(inner, text)

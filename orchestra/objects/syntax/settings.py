@@ -1,6 +1,7 @@
-"""Reads YAML files of settings, which may hold secrets, so that no error quotes their text.
+"""Parses YAML configuration files, such as a daemon's flags or the credentials for image registries.
 
-Unlike in a manifest, a word stays as it is written. Its setting gives it a type, so a password may be digits.
+These files may contain secrets, so no error message quotes their text. Unlike in a manifest, an unquoted
+scalar stays a string, and the caller converts it to the setting's type. So a password may consist of digits.
 """
 
 from collections.abc import Iterator
@@ -11,18 +12,18 @@ from orchestra.objects.syntax import invisible
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_errors import explain_without_text
-from orchestra.objects.syntax.yaml_reader import without_idle_tabs
+from orchestra.objects.syntax.yaml_reader import without_harmless_tabs
 
 NULL = "tag:yaml.org,2002:null"
 
 
 def compose(data: bytes) -> yaml.Node | None:
-    """Parses a file in any usual encoding, and returns its root or None. Raises: Unreadable."""
+    """Parses a file in any common encoding, and returns PyYAML's root node, or None. Raises: Unreadable."""
     text = decode_text(data)
     # JSON may be indented with tabs.
-    text = text.replace("\t", " ") if text.lstrip().startswith("{") else without_idle_tabs(text)
+    text = text.replace("\t", " ") if text.lstrip().startswith("{") else without_harmless_tabs(text)
     try:
-        for line, character in _misplaced(text):
+        for line, character in _invisible_characters(text):
             raise Unreadable(line, invisible.error_message(character))
         root: yaml.Node | None = yaml.compose(text, Loader=yaml.SafeLoader)
     except yaml.MarkedYAMLError as problem:
@@ -35,28 +36,30 @@ def compose(data: bytes) -> yaml.Node | None:
     return root
 
 
-def _misplaced(text: str) -> Iterator[tuple[int, str]]:
-    """Yields the line and the character of each odd space that stands outside of quotes."""
-    for token in () if text.isascii() else yaml.scan(text, Loader=yaml.SafeLoader):
+def _invisible_characters(text: str) -> Iterator[tuple[int, str]]:
+    """Yields the line number and the character for each invisible character that is outside of quotes."""
+    if text.isascii():
+        return
+    for token in yaml.scan(text, Loader=yaml.SafeLoader):
         if isinstance(token, yaml.ScalarToken) and token.plain:
-            for at, line in enumerate(text[token.start_mark.index : token.end_mark.index].split("\n")):
+            for offset, line in enumerate(text[token.start_mark.index : token.end_mark.index].split("\n")):
                 if character := invisible.around_value(line.strip(" ")):
-                    yield token.start_mark.line + at + 1, character
+                    yield token.start_mark.line + offset + 1, character
 
 
-class _Words(yaml.SafeLoader):
-    """Makes Python's values of nodes, and leaves numbers, booleans and dates as the words that they are."""
+class _StringLoader(yaml.SafeLoader):
+    """A loader that leaves numbers, booleans and dates as strings."""
 
 
 for _name in ("int", "float", "bool", "timestamp", "value"):
-    _Words.add_constructor(f"tag:yaml.org,2002:{_name}", lambda loader, node: node.value)
+    _StringLoader.add_constructor(f"tag:yaml.org,2002:{_name}", lambda loader, node: node.value)
 
 
 def read_settings(data: bytes) -> object:
-    """Returns the maps, lists, words and Nones of a file. Raises: Unreadable."""
+    """Parses a file into dicts, lists, strings and None. Raises: Unreadable."""
     root = compose(data)
     try:
-        return None if root is None else _Words("").construct_document(root)
+        return None if root is None else _StringLoader("").construct_document(root)
     except yaml.MarkedYAMLError as problem:
         line = problem.problem_mark.line + 1 if problem.problem_mark else 1
         raise Unreadable(line, 'a text that starts with "!", "[" or "{" needs quotes') from None

@@ -1,7 +1,8 @@
-"""A parsed document as a tree of values with their lines.
+"""A parsed YAML or JSON document, as a tree in which every value has its line number for error messages.
 
-The YAML and the JSON reader both feed `TreeBuilder`. It enforces the limits (depth, number of values,
-expansion of aliases), finds duplicate keys, and never recurses, so that no input can exhaust the stack.
+`yaml_reader` and `json_reader` both feed their values to a `TreeBuilder`. It enforces the limits on depth,
+number of values and expansion of YAML aliases, and finds duplicate keys. It never recurses, so no input can
+overflow the stack.
 """
 
 from dataclasses import field
@@ -10,11 +11,12 @@ from typing import Any, TypeAlias
 from orchestra.base.records import dataclass
 
 DEPTH_MAX = 64
-# In one document; enough for a list of some thousand pods.
+# The limit for one document. It suffices for a list of a few thousand pods.
 VALUES_MAX = 250_000
-# What aliases may add to all documents of a text.
+# The limits for what the expansion of YAML aliases may add, over all documents of a text.
 EXPANDED_VALUES_MAX = 100_000
 EXPANDED_BYTES_MAX = 16 * 1024 * 1024
+# The maximum number of duplicate keys that are reported for one document.
 PROBLEMS_MAX = 100
 
 # The keys and list indexes that lead from the document to a value.
@@ -30,12 +32,12 @@ class TreeProblem:
     line: int
     path: TreePath
     message: str
-    # The mistake is a duplicate key. The document can be used all the same, and has the last value.
+    # Whether the mistake is a duplicate key. Such a document is still usable, and has the key's last value.
     is_duplicate: bool = False
 
 
 class Unreadable(Exception):
-    """The rest of the document cannot be read."""
+    """Raised for an error after which the rest of the document cannot be parsed."""
 
     def __init__(self, line: int, message: str) -> None:
         super().__init__(message)
@@ -44,26 +46,28 @@ class Unreadable(Exception):
 
 
 @dataclass(slots=True)
-class Node:
-    """One value, as in JSON, with its line.
-
-    text: an unquoted scalar as it was written (`yes`, `0777`), "" for a quoted one. keys: the line of each
-    key of a mapping. values, text_bytes: the node's size with all aliases expanded.
-    """
+class TreeNode:
+    """One value of a document, with its position in the text."""
 
     line: int
+    # The plain Python value, as json.loads would return it, including everything nested in it.
     value: Any
+    # An unquoted scalar as it was written, such as `yes` or `0777`. It is "" for all other nodes.
     text: str = ""
-    members: "dict[str, Node]" = field(default_factory=dict)
+    # For a mapping: the node and the line number of each key.
+    members: "dict[str, TreeNode]" = field(default_factory=dict)
     keys: dict[str, int] = field(default_factory=dict)
-    items: "list[Node]" = field(default_factory=list)
+    # For a list: the node of each item.
+    items: "list[TreeNode]" = field(default_factory=list)
+    # The size of the subtree with all aliases expanded: its number of values, the total length of its
+    # scalars, and its number of levels.
     values: int = 1
     text_bytes: int = 0
     height: int = 1
 
-    def at(self, path: TreePath) -> "Node | None":
-        """The node at a path, or None."""
-        found: Node | None = self
+    def at(self, path: TreePath) -> "TreeNode | None":
+        """Returns the node at a path below this node, or None."""
+        found: TreeNode | None = self
         for step in path:
             if found is None:
                 return None
@@ -71,7 +75,7 @@ class Node:
         return found
 
     def line_at(self, path: TreePath) -> int:
-        """The line of the value at a path, or else of its nearest existing parent."""
+        """Returns the line of the value at a path, or else that of its nearest existing ancestor."""
         node = self
         line = self.line
         for step in path:
@@ -82,7 +86,7 @@ class Node:
             node = child
         return line
 
-    def _child(self, step: str | int) -> "Node | None":
+    def _child(self, step: str | int) -> "TreeNode | None":
         if self.members:
             return self.members.get(str(step))
         if self.items and str(step).isdecimal() and int(step) < len(self.items):
@@ -91,27 +95,27 @@ class Node:
 
 
 # Shared by all scalars, which are most of the nodes. Never written to.
-_NO_MEMBERS: dict[str, Node] = {}
+_NO_MEMBERS: dict[str, TreeNode] = {}
 _NO_KEYS: dict[str, int] = {}
-_NO_ITEMS: list[Node] = []
+_NO_ITEMS: list[TreeNode] = []
 
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """One document. root: None if it cannot be read; then `problems` says why."""
+    """One document of a text. If it cannot be parsed, `root` is None and `problems` has the reason."""
 
-    root: Node | None
+    root: TreeNode | None
     problems: tuple[TreeProblem, ...] = ()
 
 
 def unreadable_document(problem: Unreadable) -> Document:
-    """A document that cannot be read at all."""
+    """Returns the `Document` for a text that cannot be parsed at all."""
     return Document(None, (TreeProblem(problem.line, (), problem.message),))
 
 
 @dataclass(slots=True)
 class Budget:
-    """What is left of a text's limits: values in the current document, and what aliases may add."""
+    """The remaining limits while a text is parsed: values in the current document, and alias expansion."""
 
     values: int = VALUES_MAX
     expanded_values: int = EXPANDED_VALUES_MAX
@@ -119,21 +123,21 @@ class Budget:
 
     @property
     def is_used_up(self) -> bool:
-        """Whether aliases have reached their limit; then the rest of the text is not read."""
+        """Whether alias expansion has exceeded its limits, after which the rest of the text is not read."""
         return self.expanded_values < 0 or self.expanded_bytes < 0
 
     def next_document(self) -> None:
-        """Each document has its own limit of values."""
+        """Resets the limit on values, which applies to each document separately."""
         self.values = VALUES_MAX
 
     def take(self, line: int) -> None:
-        """Counts a value. Raises: Unreadable."""
+        """Counts one value. Raises: Unreadable beyond the limit."""
         self.values -= 1
         if self.values < 0:
             raise Unreadable(line, f"more than {VALUES_MAX} values: split the document")
 
     def expand(self, line: int, values: int, text_bytes: int) -> None:
-        """Counts what an alias stands for. Raises: Unreadable."""
+        """Counts the size of the value that an alias repeats. Raises: Unreadable beyond the limits."""
         self.expanded_values -= values
         self.expanded_bytes -= text_bytes
         if self.expanded_values < 0:
@@ -147,39 +151,40 @@ class Budget:
 
 
 @dataclass(slots=True)
-class _Open:
-    """A mapping or list that has not ended. key: the key whose value comes next.
+class _OpenContainer:
+    """A mapping or list whose end the parser has not reached yet."""
 
-    key_merges: the key is YAML's merge key `<<`, so the value's keys are added to the mapping.
-    """
-
-    node: Node
+    node: TreeNode
     is_mapping: bool
+    # The name of the node's YAML anchor, or "".
     anchor: str = ""
+    # The key whose value comes next, or None if a key comes next.
     key: str | None = None
     key_line: int = 0
+    # Whether `key` is YAML's merge key `<<`.
     key_merges: bool = False
-    merges: list[Node] = field(default_factory=list)
+    # The mappings that were given under `<<`. Their keys are added when this mapping ends.
+    merges: list[TreeNode] = field(default_factory=list)
 
 
 class TreeBuilder:
     """Builds one document from the events of a reader."""
 
     def __init__(self, budget: Budget) -> None:
-        self.root: Node | None = None
+        self.root: TreeNode | None = None
         self._budget = budget
         self._problems: list[TreeProblem] = []
-        self._open: list[_Open] = []
-        self._anchors: dict[str, Node] = {}
+        self._open: list[_OpenContainer] = []
+        self._anchors: dict[str, TreeNode] = {}
 
     def document(self) -> Document | None:
-        """The finished document; None if it is empty, as between two separators."""
+        """Returns the finished document, or None if it is empty, as between two `---` lines."""
         if self.root is None or self.root.value is None:
             return None
         return Document(self.root, tuple(self._problems))
 
     def unfinished_document(self, problem: Unreadable) -> Document:
-        """A document that could not be read to its end, with the problems found so far."""
+        """Returns the document after a fatal `problem`: no root, and all problems that were found so far."""
         return Document(None, (*self._problems, TreeProblem(problem.line, (), problem.message)))
 
     @property
@@ -198,7 +203,7 @@ class TreeBuilder:
         return bool(self._open) and self._open[-1].is_mapping and self._open[-1].key is None
 
     def start(self, line: int, *, mapping: bool, anchor: str = "") -> None:
-        """A mapping or a list begins."""
+        """Begins a mapping or a list."""
         if self.wants_key():
             raise Unreadable(
                 line,
@@ -208,24 +213,24 @@ class TreeBuilder:
         if len(self._open) >= DEPTH_MAX:
             raise Unreadable(line, f"nested more than {DEPTH_MAX} levels deep")
         self._budget.take(line)
-        node = Node(line, {} if mapping else [])
+        node = TreeNode(line, {} if mapping else [])
         if anchor:
             self._anchors.pop(anchor, None)
-        self._open.append(_Open(node, mapping, anchor))
+        self._open.append(_OpenContainer(node, mapping, anchor))
 
     def end(self) -> None:
-        """The innermost mapping or list ends."""
+        """Ends the innermost open mapping or list."""
         frame = self._open.pop()
         for merged in frame.merges:
             for key, member in merged.members.items():
                 if key not in frame.node.members:
-                    self._join(frame.node, key, merged.keys[key], member)
+                    self._set_member(frame.node, key, merged.keys[key], member)
         if frame.anchor:
             self._anchors[frame.anchor] = frame.node
         self._add(frame.node)
 
     def key(self, text: str, line: int, *, plain: bool = False) -> None:
-        """The key of the next value. plain: without quotes; only then can it be the merge key."""
+        """Sets the key of the next value. `plain` means unquoted; only such a key can be the merge key."""
         self._budget.take(line)
         frame = self._open[-1]
         frame.key = text
@@ -233,16 +238,16 @@ class TreeBuilder:
         frame.key_merges = plain and text == MERGE_KEY
 
     def scalar(self, value: Any, line: int, *, text: str = "", anchor: str = "") -> None:
-        """A string, number, boolean or null."""
+        """Adds a string, a number, a boolean or null."""
         size = len(value) if isinstance(value, str) else len(text)
         self._budget.take(line)
-        node = Node(line, value, text, _NO_MEMBERS, _NO_KEYS, _NO_ITEMS, text_bytes=size)
+        node = TreeNode(line, value, text, _NO_MEMBERS, _NO_KEYS, _NO_ITEMS, text_bytes=size)
         if anchor:
             self._anchors[anchor] = node
         self._add(node)
 
     def alias(self, name: str, line: int) -> None:
-        """An alias, which repeats the value of an earlier anchor."""
+        """Adds a YAML alias, which repeats the value of an earlier anchor."""
         node = self._anchors.get(name)
         if node is None:
             raise Unreadable(
@@ -260,7 +265,7 @@ class TreeBuilder:
             raise Unreadable(line, f"nested more than {DEPTH_MAX} levels deep, with aliases expanded")
         self._add(node)
 
-    def _add(self, node: Node) -> None:
+    def _add(self, node: TreeNode) -> None:
         if not self._open:
             self.root = node
             return
@@ -269,36 +274,36 @@ class TreeBuilder:
         if not frame.is_mapping:
             parent.items.append(node)
             parent.value.append(node.value)
-            self._count(parent, node)
+            self._add_size(parent, node)
             return
         key = frame.key or ""
         if frame.key_merges:
             self._merge(frame, node)
         else:
             if key in parent.members:
-                self._duplicate(frame, key)
-            self._join(parent, key, frame.key_line, node)
+                self._report_duplicate(frame, key)
+            self._set_member(parent, key, frame.key_line, node)
         frame.key = None
 
-    def _join(self, parent: Node, key: str, line: int, node: Node) -> None:
+    def _set_member(self, parent: TreeNode, key: str, line: int, node: TreeNode) -> None:
         parent.members[key] = node
         parent.keys[key] = line
         parent.value[key] = node.value
-        self._count(parent, node)
+        self._add_size(parent, node)
 
     @staticmethod
-    def _count(parent: Node, node: Node) -> None:
+    def _add_size(parent: TreeNode, node: TreeNode) -> None:
         parent.values += node.values + 1
         parent.text_bytes += node.text_bytes
         parent.height = max(parent.height, node.height + 1)
 
-    def _merge(self, frame: _Open, node: Node) -> None:
+    def _merge(self, frame: _OpenContainer, node: TreeNode) -> None:
         sources = node.items if isinstance(node.value, list) else [node]
         if any(not isinstance(source.value, dict) for source in sources):
             raise Unreadable(frame.key_line, f'"{MERGE_KEY}" merges mappings only')
         frame.merges.extend(sources)
 
-    def _duplicate(self, frame: _Open, key: str) -> None:
+    def _report_duplicate(self, frame: _OpenContainer, key: str) -> None:
         if len(self._problems) >= PROBLEMS_MAX:
             raise Unreadable(frame.key_line, f"more than {PROBLEMS_MAX} mistakes: the rest was not read")
         first = frame.node.keys[key]

@@ -1,8 +1,8 @@
-"""Reads YAML into trees.
+"""Parses YAML manifests into trees in which every value has its line number. `documents` calls it.
 
-Unquoted words mean what they mean to kubectl (sigs.k8s.io/yaml): `yes`, `no`, `on` and `off` are booleans,
-`0777` is octal, a date stays a string. The trees are built from the parser's events: these have lines, and
-their values can be counted before they take memory.
+Unquoted scalars have the same meaning as for kubectl (sigs.k8s.io/yaml): `yes`, `no`, `on` and `off` are
+booleans, `0777` is octal, and a date stays a string. The trees are built from PyYAML's parser events, because
+events have line numbers, and can be counted against the limits in a `Budget` before they take up memory.
 """
 
 import re
@@ -22,6 +22,7 @@ _SEPARATOR = re.compile(r"^---(?=[ \t\r\n]|\Z)", re.MULTILINE)
 _DIRECTIVES = re.compile(r"(?:[ \t\r]*+(?:[%#][^\n]*+)?(?:\n|\Z))*+")
 _INTEGER = re.compile(r"[-+]?(0[xX][0-9a-fA-F]+|0[bB][01]+|0[oO]?[0-7]+|0|[1-9][0-9]*)", re.ASCII)
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?", re.ASCII)
+# A longer number stays a string.
 _DIGITS_MAX = 40
 _WORDS: dict[str, bool | None] = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
@@ -32,20 +33,21 @@ _TAG = "tag:yaml.org,2002:"
 _RESOLVED_TAGS = tuple(_TAG + name for name in ("int", "float", "bool", "null"))
 # Characters that YAML allows only as escapes.
 _CONTROL = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-# Tabs on empty lines and before comments, which editors leave. No line of a text block can begin with one.
-_IDLE_TAB = re.compile(r"^\t[ \t]*+(?=#|$)", re.MULTILINE)
+# Tabs on blank lines and before comments, which editors leave behind. Removing them is safe, because no line
+# of a block scalar can begin with a tab.
+_HARMLESS_TAB = re.compile(r"^\t[ \t]*+(?=#|$)", re.MULTILINE)
 _TAB_AFTER_MARKER = re.compile(r"^(---|\.\.\.)[ \t]++", re.MULTILINE)
 
 
 def read_yaml(text: str, budget: Budget) -> Iterator[Document]:
-    """Yields every document of a stream, also after one that cannot be read."""
+    """Yields every document of a YAML stream. A document with a syntax error does not affect later ones."""
     control = _CONTROL.search(text)
     if control is not None:
         line = text.count("\n", 0, control.start()) + 1
         message = f"control character U+{ord(control[0]):04X} is not allowed: remove it"
         yield unreadable_document(Unreadable(line, message))
         return
-    for line_offset, chunk in _chunks(without_idle_tabs(text)):
+    for line_offset, chunk in _chunks(without_harmless_tabs(text)):
         if chunk and not chunk.isspace():
             budget.next_document()
             yield from _read_chunk(chunk, line_offset, budget)
@@ -53,15 +55,15 @@ def read_yaml(text: str, budget: Budget) -> Iterator[Document]:
             break
 
 
-def without_idle_tabs(text: str) -> str:
-    """Takes out the tabs that mean nothing and that YAML's parsers refuse."""
-    return _IDLE_TAB.sub("", _TAB_AFTER_MARKER.sub(r"\1 ", text)) if "\t" in text else text
+def without_harmless_tabs(text: str) -> str:
+    """Removes tabs that have no meaning but that YAML parsers reject, such as those on blank lines."""
+    return _HARMLESS_TAB.sub("", _TAB_AFTER_MARKER.sub(r"\1 ", text)) if "\t" in text else text
 
 
 def _chunks(text: str) -> Iterator[tuple[int, str]]:
     """Splits a stream into documents, each with the number of lines before it.
 
-    A `---` at the start of a line always separates: YAML does not allow it inside a text. The rest of that
+    A `---` at the start of a line is always a separator: YAML does not allow it in a scalar. The rest of that
     line belongs to the document (`--- {a: b}`). Directives (`%YAML 1.1`) are ignored.
     """
     start = line = 0
@@ -94,7 +96,7 @@ def _read_chunk(text: str, offset: int, budget: Budget) -> Iterator[Document]:
 
 
 def _check_first_line(text: str, offset: int) -> None:
-    """Raises Unreadable for a comment of another language, which would turn the document into one string."""
+    """Raises Unreadable if the text begins with `//` or the like, which YAML would read as one string."""
     start = text[: len(text) - len(text.lstrip())].count("\n")
     message = explain_foreign_syntax(text.lstrip()[:3])
     if message:
@@ -102,6 +104,7 @@ def _check_first_line(text: str, offset: int) -> None:
 
 
 def _feed(builder: TreeBuilder, event: Any, offset: int) -> None:
+    """Passes one event of PyYAML's parser to the builder."""
     line = event.start_mark.line + 1 + offset
     if isinstance(event, yaml.ScalarEvent):
         _scalar(builder, event, line)
@@ -116,6 +119,7 @@ def _feed(builder: TreeBuilder, event: Any, offset: int) -> None:
 
 
 def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
+    # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag.
     if builder.wants_key():
         if event.anchor:
             raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')
@@ -133,19 +137,20 @@ def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
 
 
 def _check_visible(character: str, line: int) -> None:
+    """Raises Unreadable if an invisible character was found, that is, unless `character` is ""."""
     if character:
         raise Unreadable(line, invisible.error_message(character))
 
 
-def _check_tag(tag: str | None, known: tuple[str, ...], line: int) -> None:
-    if tag is None or tag == "!" or (tag.startswith(_TAG) and tag[len(_TAG) :] in known):
+def _check_tag(tag: str | None, allowed: tuple[str, ...], line: int) -> None:
+    if tag is None or tag == "!" or (tag.startswith(_TAG) and tag[len(_TAG) :] in allowed):
         return
     shown = tag.replace(_TAG, "!!")[:64]
     raise Unreadable(line, f"tag {shown} is not supported: leave it out")
 
 
 def plain_value(text: str) -> Any:
-    """The value of an unquoted word: null, a boolean, a number, or the text itself."""
+    """Returns the value of an unquoted scalar: None, a boolean, a number, or the text itself."""
     if text in _WORDS:
         return _WORDS[text]
     if not text[0].isdigit() and text[0] not in "+-.":

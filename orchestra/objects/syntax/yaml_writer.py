@@ -1,6 +1,6 @@
-"""Writes YAML that every common parser reads as the same values.
+"""Writes YAML for `-o yaml`, REST responses and kubeconfigs, so that every common parser reads it alike.
 
-Parsers disagree about unquoted words: `08`, `y`, `0o644`, `1:30` and `2001-01-01` are numbers, booleans or
+Parsers disagree about unquoted scalars: `08`, `y`, `0o644`, `1:30` and `2001-01-01` are numbers, booleans or
 dates to some of them. A string that this package's reader, PyYAML, Go's yaml.v2 and yaml.v3 (kubectl) or
 ruamel.yaml would read as something else is quoted.
 
@@ -22,11 +22,13 @@ _KEY_LENGTH_MAX = 1000
 # YAML allows only as escapes.
 _ESCAPED = "\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ud800-\udfff\ufffe\uffff"
 _ESCAPE_NEEDED = re.compile(f"[{_ESCAPED}\t\n]")
+# Matches strings that are not written as a block scalar: those that need escapes, have white space at the end
+# of a line, or consist only of line breaks.
 _NO_BLOCK = re.compile(rf"[{_ESCAPED}]|[ \t](?:\n|\Z)|\A\n*+\Z")
 _ESCAPED_IN_QUOTES = re.compile(rf'[{_ESCAPED}\t\n"\\]')
 _SHORT_ESCAPES = {"\n": "\\n", "\t": "\\t", "\r": "\\r", '"': '\\"', "\\": "\\\\"}
 
-# For strings without line breaks and tabs.
+# Matches single-line strings that need quotes because they would be read as YAML syntax.
 _NOT_PLAIN = re.compile(
     r"""\A(?:[ ,\[\]{}#&*!|>'"%@`?:]|-(?:[ ]|\Z)|---|\.\.\.)"""  # begins like something else
     r"|:(?:[ ]|\Z)"  # looks like a key
@@ -39,35 +41,36 @@ _NUMBER = re.compile(
     r"[-+]|[-+]?(?:"
     r"[0-9.]+(?:e[-+]?[0-9]*)?"  # whole numbers, fractions, exponents
     r"|0(?:x[0-9a-f.]*(?:p[-+]?[0-9]*)?|o[-+]?[0-7]*|b[-+]?[01]*)"
-    r"|[0-9]+(?::[0-9]{1,2})+(?:\.[0-9]*)?"  # YAML 1.1 counts in sixties too
+    r"|[0-9]+(?::[0-9]{1,2})+(?:\.[0-9]*)?"  # YAML 1.1's base-60 numbers
     r"|\.?(?:inf|infinity|nan)"
     r")",
     re.ASCII | re.IGNORECASE,
 )
+# IP addresses and versions such as 1.2.3 match _NUMBER, but every parser reads them as strings.
 _ADDRESS = re.compile(r"[0-9]+(?:\.[0-9]+){2,}", re.ASCII)
 _DATE = re.compile(r"[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}(?:[Tt ].*)?", re.ASCII)
 
 
 def yaml_text(data: Any) -> str:
-    """A JSON value as a YAML document."""
+    """Returns a JSON-like value as the text of a YAML document."""
     out: list[str] = []
-    _value(out, data, "")
+    _write_value(out, data, "")
     return "".join(out)
 
 
-def _value(out: list[str], value: Any, indent: str) -> None:
+def _write_value(out: list[str], value: Any, indent: str) -> None:
     """Writes the lines of a value. The first line's indentation is already written."""
     if isinstance(value, dict) and value:
-        _mapping(out, value, indent)
+        _write_mapping(out, value, indent)
     elif isinstance(value, list | tuple) and value:
         for number, item in enumerate(value):
             out.append(f"{indent}- " if number else "- ")
-            _value(out, item, indent + _INDENT)
+            _write_value(out, item, indent + _INDENT)
     else:
         out.append(_scalar(value, indent or _INDENT) + "\n")
 
 
-def _mapping(out: list[str], mapping: dict[str, Any], indent: str) -> None:
+def _write_mapping(out: list[str], mapping: dict[str, Any], indent: str) -> None:
     for number, key in enumerate(sorted(mapping)):
         if number:
             out.append(indent)
@@ -76,14 +79,14 @@ def _mapping(out: list[str], mapping: dict[str, Any], indent: str) -> None:
         out.append(f"{written}:" if len(written) <= _KEY_LENGTH_MAX else f"? {written}\n{indent}:")
         if isinstance(value, list | tuple) and value:
             out.append(f"\n{indent}")
-            _value(out, value, indent)
+            _write_value(out, value, indent)
         else:
             out.append(f"\n{indent}{_INDENT}" if isinstance(value, dict) and value else " ")
-            _value(out, value, indent + _INDENT)
+            _write_value(out, value, indent + _INDENT)
 
 
 def _scalar(value: Any, indent: str) -> str:
-    """A scalar or an empty list or object. indent: for the lines of a block."""
+    """Formats a scalar, or an empty list or object. `indent` is for the lines of a block scalar."""
     match value:
         case str():
             return _block(value, indent) if _fits_block(value) else _on_one_line(value)
@@ -103,7 +106,7 @@ def _scalar(value: Any, indent: str) -> str:
 
 
 def _fits_block(text: str) -> bool:
-    """Whether a string has several lines and survives as a block.
+    """Whether a string has several lines, and can be written as a block scalar without loss.
 
     Strings with spaces at the ends of lines are quoted instead, because editors remove such spaces.
     """
@@ -111,23 +114,28 @@ def _fits_block(text: str) -> bool:
 
 
 def _block(text: str, indent: str) -> str:
-    # A block whose first line begins with a space needs its indentation stated.
+    """Formats a string as a literal block scalar (`|`)."""
+    # A block that begins with white space needs an explicit indentation indicator.
     width = str(len(_INDENT)) if text[0] in " \t\n" else ""
-    chomp = "-" if text[-1] != "\n" else "+" if text[-2] == "\n" else ""
+    # The chomping indicator: "-" for no final line break, none for one, and "+" for several.
+    if text[-1] != "\n":
+        chomp = "-"
+    else:
+        chomp = "+" if text[-2] == "\n" else ""
     lines = text.removesuffix("\n").split("\n")
     return f"|{width}{chomp}\n" + "\n".join(indent + line if line else "" for line in lines)
 
 
 def _on_one_line(text: str) -> str:
-    """The string, in quotes if some parser would read it as something else."""
-    if _ESCAPE_NEEDED.search(text) or _is_other_word(text):
+    """Formats a string on one line, in quotes if some parser would otherwise read it as something else."""
+    if _ESCAPE_NEEDED.search(text) or _reads_as_non_string(text):
         return '"' + _ESCAPED_IN_QUOTES.sub(_escape, text) + '"'
     if _NOT_PLAIN.search(text) or invisible.in_key(text):
         return "'" + text.replace("'", "''") + "'"
     return text
 
 
-def _is_other_word(text: str) -> bool:
+def _reads_as_non_string(text: str) -> bool:
     """Whether some parser reads the unquoted string as null, a boolean, a number, a date or a merge key."""
     if text.lower() in _WORDS:
         return True

@@ -1,8 +1,11 @@
-"""Lets the egress rules that are meant for Kubernetes' API reach the masters, whatever port those have.
+"""Makes NetworkPolicy egress rules for the Kubernetes API work with whatever port the masters listen on.
 
-A policy sees an endpoint's port, not the Service's. That of the API is 443 in the clouds and 6443 elsewhere,
-so charts allow these two. A rule that allows either at a master's address therefore also allows that master's
-own port. The leader adds such rules before it compiles a policy, and `verdicts` reads policies alike.
+A policy sees the port of the Service's endpoint, and not that of the Service. For the API server this is 443
+at cloud providers and 6443 elsewhere, so Helm charts allow those two ports. We therefore let a rule that
+allows either of them at a master's address also allow that master's real port.
+
+The leading master adds such rules to a policy before it compiles the policy for the nodes. `verdicts`, which
+evaluates policies for single connections, implements the same behavior.
 """
 
 from collections.abc import Collection
@@ -14,7 +17,8 @@ from orchestra.objects.copying import copy_of
 from orchestra.pb import core, networking
 
 USUAL_API_PORTS: Final = (443, 6443)
-# No cluster has more masters. A longer list is not the leader's, and would add as many rules to each policy.
+# No cluster has more masters than this. A longer list was not written by the leading master, and would add as
+# many rules to each policy.
 _SERVERS_MAX: Final = 64
 
 # The IP address of a master, in its shortest form, and the TCP port of its API.
@@ -22,10 +26,11 @@ ApiServer = tuple[str, int]
 
 
 def api_servers(endpoints: core.Endpoints | None) -> frozenset[ApiServer]:
-    """Returns the masters that the Endpoints `kubernetes` list. Pods are no masters.
+    """Returns the masters that the Endpoints object `kubernetes` lists, ignoring addresses of pods.
 
-    The leader undoes every edit of that object. EndpointSlices would be no safe source: whoever may write
-    one in `default` can label it for that Service, and would open its ports in every namespace's policies.
+    That object is safe to trust because the leading master reverts every edit of it. EndpointSlices are not:
+    any user who may write one in the namespace `default` could label it for that Service, and so open its
+    ports in the policies of every namespace.
     """
     if endpoints is None:
         return frozenset()
@@ -43,9 +48,11 @@ def api_servers(endpoints: core.Endpoints | None) -> frozenset[ApiServer]:
 def with_api_rules(
     policy: networking.NetworkPolicy, servers: Collection[ApiServer]
 ) -> networking.NetworkPolicy:
-    """Returns the policy with a further egress rule for each master that it allows at a usual port."""
+    """Returns the policy with an extra egress rule for each master that it allows on port 443 or 6443."""
     rules = [rule for rule in policy.spec.egress if any(map(_has_usual_port, rule.ports))]
-    allowed = [server for server in sorted(servers) if any(_leads_to(rule, server[0]) for rule in rules)]
+    allowed = [
+        server for server in sorted(servers) if any(_includes_address(rule, server[0]) for rule in rules)
+    ]
     if not allowed:
         return policy
     extended: networking.NetworkPolicy = copy_of(policy)
@@ -63,12 +70,12 @@ def _has_usual_port(port: networking.NetworkPolicyPort) -> bool:
     return any(first <= usual <= (port.endPort or first) for usual in USUAL_API_PORTS)
 
 
-def _leads_to(rule: networking.NetworkPolicyEgressRule, address: str) -> bool:
-    """Whether a rule's peers include a master, which no selector matches."""
+def _includes_address(rule: networking.NetworkPolicyEgressRule, address: str) -> bool:
+    """Whether a rule's peers include a master's address. Only an ipBlock can, since a master is not a pod."""
     ip = ip_address(address)
     blocks = [peer.ipBlock for peer in rule.to if peer.HasField("ipBlock")]
     return not rule.to or any(
         ip in ip_network(block.cidr, strict=False)
-        and not any(ip in ip_network(gap, strict=False) for gap in getattr(block, "except"))
+        and not any(ip in ip_network(excepted, strict=False) for excepted in getattr(block, "except"))
         for block in blocks
     )

@@ -1,9 +1,17 @@
-"""Compiles a NetworkPolicy into what a node is sent, and into the definitions of the groups that it names."""
+"""Compiles a NetworkPolicy into the message that the leading master sends to the nodes' agents.
+
+In the compiled policy, a peer's selectors are replaced by the id of a *group*: the set of addresses that the
+selectors match. This module only defines the groups. `groups` keeps track of their members, which are sent to
+the nodes separately, so that a pod's arrival does not change the policy.
+
+Selectors match not only pods. Each node's ingress proxy and DNS server count as pods in kube-system with the
+labels PROXY_LABELS and DNS_LABELS; see `Role`.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from typing import Any, Final
+from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.objects import intstr
@@ -20,81 +28,97 @@ from orchestra.objects.traffic.peers import (
 from orchestra.pb import networking
 from orchestra.pb import policies_v1_pb2 as wire
 
-# A first and a last number, of ports or of addresses.
+# An inclusive range (first, last) of port numbers, or of addresses as `address_number` numbers them.
 Span = tuple[int, int]
 
 _ALL_PORTS: Final = (0, 65535)
-# Addresses of both families are on one line of numbers, on which those of IPv6 begin here.
-_IPV6: Final = 1 << 33
+# IPv6 addresses are offset by this number, so that ranges of both IP families can be sorted in one list, and
+# are never adjacent.
+_IPV6_OFFSET: Final = 1 << 33
 
 
 @dataclass(frozen=True, slots=True)
-class Scope:
-    """The pods that a peer selects."""
+class PeerSelection:
+    """The pods that a NetworkPolicyPeer selects."""
 
-    # The name of one namespace, or a selector of several.
+    # The name of one namespace, or a selector of namespaces.
     namespaces: str | Selector
     pods: Selector
 
-    def may_have(self, labels: dict[str, str]) -> bool:
-        """Whether it selects a pod with these labels in kube-system, if that namespace's own labels fit."""
-        is_near = isinstance(self.namespaces, Selector) or self.namespaces == SYSTEM
-        return is_near and self.pods.matches(labels)
+    def may_select_system_pod(self, labels: dict[str, str]) -> bool:
+        """Whether this may select a pod with these labels in kube-system.
+
+        A namespace selector is assumed to match, because the namespace's labels are not known here.
+        """
+        may_include_namespace = isinstance(self.namespaces, Selector) or self.namespaces == SYSTEM
+        return may_include_namespace and self.pods.matches(labels)
 
 
-_ALL_PODS: Final = Scope(EVERYTHING, EVERYTHING)
+_ALL_PODS: Final = PeerSelection(EVERYTHING, EVERYTHING)
 
 
 @dataclass(frozen=True, slots=True)
-class Definition:
-    """What the members of a group are."""
+class GroupDefinition:
+    """Defines which addresses are the members of a group."""
 
-    scope: Scope
+    scope: PeerSelection
+    # The types of endpoint that can be members.
     roles: tuple[Role, ...]
-    # If there are any, each member is an address with the number of one of these ports.
+    # If this is not empty, each member is an address together with the number of one of these named ports.
     names: frozenset[PortName] = frozenset()
-    # If there are any, only addresses within them count.
+    # If this is not empty, only addresses within these sorted ranges are members. It is used only with
+    # `names`.
     spans: tuple[Span, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Compiled:
-    """A compiled policy."""
+class CompiledPolicy:
+    """A compiled policy, and the groups to which it refers."""
 
     policy: wire.Policy
-    # By their ids.
-    groups: dict[str, Definition]
+    # The key is the group's id.
+    groups: dict[str, GroupDefinition]
 
 
-def compile_policy(policy: networking.NetworkPolicy) -> Compiled:
+def compile_policy(policy: networking.NetworkPolicy) -> CompiledPolicy:
     """Compiles a valid policy. The work is proportional to its size."""
     meta = policy.metadata
     spec = policy.spec
-    made = Compiled(wire.Policy(namespace=meta.namespace, name=meta.name, pod_selector=spec.podSelector), {})
+    compiled = CompiledPolicy(
+        wire.Policy(namespace=meta.namespace, name=meta.name, pod_selector=spec.podSelector), {}
+    )
     if "Ingress" in spec.policyTypes:
-        rules = [_rule(made, getattr(each, "from"), each.ports, is_egress=False) for each in spec.ingress]
-        made.policy.ingress.CopyFrom(wire.Direction(rules=rules))
+        rules = [
+            _compile_rule(compiled, getattr(each, "from"), each.ports, is_egress=False)
+            for each in spec.ingress
+        ]
+        compiled.policy.ingress.CopyFrom(wire.Direction(rules=rules))
     if "Egress" in spec.policyTypes:
-        rules = [_rule(made, each.to, each.ports, is_egress=True) for each in spec.egress]
-        made.policy.egress.CopyFrom(wire.Direction(rules=rules))
-    return made
+        rules = [_compile_rule(compiled, each.to, each.ports, is_egress=True) for each in spec.egress]
+        compiled.policy.egress.CopyFrom(wire.Direction(rules=rules))
+    return compiled
 
 
-def number_of(address: str | IPv4Address | IPv6Address) -> int:
-    """Returns the number of an address, as Definition.spans has it."""
+def address_number(address: str | IPv4Address | IPv6Address) -> int:
+    """Converts an IP address to the integer by which `GroupDefinition.spans` represents it."""
     parsed = ip_address(address) if isinstance(address, str) else address
-    return int(parsed) + (_IPV6 if parsed.version == 6 else 0)
+    return int(parsed) + (_IPV6_OFFSET if parsed.version == 6 else 0)
 
 
-def _rule(
-    made: Compiled,
+def _compile_rule(
+    compiled: CompiledPolicy,
     peers: Sequence[networking.NetworkPolicyPeer],
     ports: Sequence[networking.NetworkPolicyPort],
     *,
     is_egress: bool,
 ) -> wire.Rule:
-    home = made.policy.namespace
-    scopes = list(dict.fromkeys(_scope(peer, home) for peer in peers if not peer.HasField("ipBlock")))
+    """Compiles one rule, and adds the groups that it needs to `compiled`."""
+    policy_namespace = compiled.policy.namespace
+    scopes = list(
+        dict.fromkeys(
+            _peer_selection(peer, policy_namespace) for peer in peers if not peer.HasField("ipBlock")
+        )
+    )
     spans = _merged(span for peer in peers if peer.HasField("ipBlock") for span in _spans(peer.ipBlock))
     numbered, names = _ports(ports)
     rule = wire.Rule(any_port=not ports, ports=numbered)
@@ -103,47 +127,61 @@ def _rule(
             wire.NamedPort(protocol=protocol, name=name) for protocol, name in sorted(names)
         )
     elif names:
+        # A named port of an egress rule has a different number in each destination pod. So it becomes a
+        # target: a group whose members are addresses with port numbers.
         roles = (Role.POD, Role.DNS)
         digest = _digest(sorted(names))
         for scope in scopes if peers else [_ALL_PODS]:
-            rule.targets.append(_group(made, Definition(scope, roles, names), digest))
+            rule.targets.append(_add_group(compiled, GroupDefinition(scope, roles, names), digest))
         if spans:
-            rule.targets.append(_group(made, Definition(_ALL_PODS, roles, names, spans), digest))
+            rule.targets.append(_add_group(compiled, GroupDefinition(_ALL_PODS, roles, names, spans), digest))
+    # An egress rule with only named ports is fully described by its targets.
     if not (rule.any_port or rule.ports or rule.named_ports):
         return rule
     rule.any_peer = not peers
-    rule.ranges.extend(wire.AddressRange(first=_text(first), last=_text(last)) for first, last in spans)
-    of_dns = _dns_ports(rule) if is_egress else frozenset()
+    rule.ranges.extend(
+        wire.AddressRange(first=_address_text(first), last=_address_text(last)) for first, last in spans
+    )
+    dns_ports = _dns_ports(rule) if is_egress else frozenset()
     for scope in scopes:
-        has_proxy = not is_egress and scope.may_have(PROXY_LABELS)
+        has_proxy = not is_egress and scope.may_select_system_pod(PROXY_LABELS)
         rule.groups.append(
-            _group(made, Definition(scope, (Role.POD, Role.PROXY) if has_proxy else (Role.POD,)))
+            _add_group(compiled, GroupDefinition(scope, (Role.POD, Role.PROXY) if has_proxy else (Role.POD,)))
         )
-        if of_dns and scope.may_have(DNS_LABELS):
-            rule.targets.append(_group(made, Definition(scope, (Role.DNS,), of_dns), _digest(sorted(of_dns))))
+        if dns_ports and scope.may_select_system_pod(DNS_LABELS):
+            rule.targets.append(
+                _add_group(
+                    compiled, GroupDefinition(scope, (Role.DNS,), dns_ports), _digest(sorted(dns_ports))
+                )
+            )
     return rule
 
 
-def _scope(peer: networking.NetworkPolicyPeer, home: str) -> Scope:
-    namespaces = selector_from(peer.namespaceSelector) if peer.HasField("namespaceSelector") else home
-    return Scope(namespaces, selector_from(peer.podSelector))
+def _peer_selection(peer: networking.NetworkPolicyPeer, policy_namespace: str) -> PeerSelection:
+    namespaces = (
+        selector_from(peer.namespaceSelector) if peer.HasField("namespaceSelector") else policy_namespace
+    )
+    return PeerSelection(namespaces, selector_from(peer.podSelector))
 
 
-def _digest(value: Any) -> str:
+def _digest(value: object) -> str:
     return sha256(repr(value).encode()).hexdigest()[:24]
 
 
-def _group(made: Compiled, definition: Definition, names_digest: str = "") -> str:
-    """Adds a group, and returns its id. The groups of a rule share the digest of its names."""
+def _add_group(compiled: CompiledPolicy, definition: GroupDefinition, names_digest: str = "") -> str:
+    """Adds a group to `compiled`, and returns its id, which depends only on the definition.
+
+    `names_digest` is the digest of `definition.names`. The caller computes it once for all groups of a rule.
+    """
     scope = definition.scope
     where = scope.namespaces if isinstance(scope.namespaces, str) else [str(scope.namespaces)]
     group = _digest((where, str(scope.pods), " ".join(definition.roles), names_digest, definition.spans))
-    made.groups[group] = definition
+    compiled.groups[group] = definition
     return group
 
 
 def _ports(ports: Iterable[networking.NetworkPolicyPort]) -> tuple[list[wire.PortRange], frozenset[PortName]]:
-    """Returns the numbered ports, merged, and the named ones."""
+    """Returns a rule's numeric ports as merged ranges, and its named ports."""
     spans: dict[str, list[Span]] = {}
     names = set()
     for port in ports:
@@ -162,19 +200,19 @@ def _ports(ports: Iterable[networking.NetworkPolicyPort]) -> tuple[list[wire.Por
 
 
 def _dns_ports(rule: wire.Rule) -> frozenset[PortName]:
-    """Returns the ports of a DNS server that a rule allows by number."""
+    """Returns the named ports of the DNS server (53/UDP and 53/TCP) that a rule allows by their number."""
     allowed = {each.protocol for each in rule.ports if each.first <= DNS_PORT <= each.last}
     return frozenset(each for each in DNS_NAMES.items() if rule.any_port or each[0] in allowed)
 
 
 def _span(block: str) -> Span:
     network = ip_network(block, strict=False)
-    first = number_of(network.network_address)
+    first = address_number(network.network_address)
     return first, first + (1 << network.max_prefixlen - network.prefixlen) - 1
 
 
 def _spans(block: networking.IPBlock) -> Iterator[Span]:
-    """Yields what is left of a block without its exceptions, which are within it."""
+    """Yields the address ranges of an ipBlock without its exceptions, which must lie within its CIDR."""
     first, last = _span(block.cidr)
     for gap_first, gap_last in _merged(map(_span, getattr(block, "except"))):
         if first < gap_first:
@@ -185,6 +223,7 @@ def _spans(block: networking.IPBlock) -> Iterator[Span]:
 
 
 def _merged(spans: Iterable[Span]) -> tuple[Span, ...]:
+    """Sorts ranges, and merges those that overlap or are adjacent."""
     merged: list[Span] = []
     for first, last in sorted(spans):
         if merged and first <= merged[-1][1] + 1:
@@ -194,5 +233,5 @@ def _merged(spans: Iterable[Span]) -> tuple[Span, ...]:
     return tuple(merged)
 
 
-def _text(number: int) -> str:
-    return str(IPv4Address(number) if number < _IPV6 else IPv6Address(number - _IPV6))
+def _address_text(number: int) -> str:
+    return str(IPv4Address(number) if number < _IPV6_OFFSET else IPv6Address(number - _IPV6_OFFSET))

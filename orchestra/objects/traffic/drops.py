@@ -1,12 +1,16 @@
-"""The events that say what NetworkPolicies have dropped. Agents know addresses, and the leader adds names."""
+"""The message of the Event that reports packets which NetworkPolicies have dropped.
+
+A node's agent writes the message, but knows only the IP address of the remote side. The leading master then
+adds the name of the pod or node that has this address.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Final
 
 from orchestra.base.lazy_patterns import lazy_pattern
-from orchestra.objects.traffic.peers import DNS_PORT, End, Role
+from orchestra.objects.traffic.peers import DNS_PORT, Role, TrafficEndpoint
 
-# The events' reason. Their count is the number of packets.
+# The reason of these Events. Their count is the number of dropped packets.
 DROPPED: Final = "PolicyDropped"
 _NAMES_SHOWN: Final = 3
 _PROTOCOLS: Final = {1: "ICMP", 6: "TCP", 17: "UDP", 58: "ICMPv6", 132: "SCTP"}
@@ -14,31 +18,38 @@ _PEER: Final = lazy_pattern(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})
 
 
 def drop_message(direction: str, peer: str, protocol: int, port: int, policies: Sequence[str]) -> str:
-    """Returns an event's message. `direction` is "ingress" or "egress".
+    """Returns the Event's message. `direction` is "ingress" or "egress".
 
-    `peer` is "" for many addresses, and the number `protocol` is 0 for many ports.
+    `peer` is the remote IP address, or "" if the Event sums up many addresses. `protocol` is the IP protocol
+    number, or 0 if the Event sums up many ports. `policies` names the policies that isolate the pod.
     """
     name = _PROTOCOLS.get(protocol, f"protocol {protocol}")
-    what = "many ports" if not protocol else f"port {port}/{name}" if port else name
+    if not protocol:
+        ports = "many ports"
+    else:
+        ports = f"port {port}/{name}" if port else name
     names = ", ".join(policies[:_NAMES_SHOWN])
     if len(policies) > _NAMES_SHOWN:
         names += f" and {len(policies) - _NAMES_SHOWN} more"
     kind = "NetworkPolicy" if len(policies) == 1 else "NetworkPolicies"
     return (
-        f"Dropped packets {'from' if direction == 'ingress' else 'to'} {peer or 'other addresses'}, {what}: "
+        f"Dropped packets {'from' if direction == 'ingress' else 'to'} {peer or 'other addresses'}, {ports}: "
         f"no {direction} rule of {kind} {names} allows them"
     )
 
 
-def with_name(message: str, end_at: Callable[[str], End | None]) -> str:
-    """Puts the name of the other end into a message, if `end_at` knows what has its address."""
+def with_peer_name(message: str, endpoint_at: Callable[[str], TrafficEndpoint | None]) -> str:
+    """Adds the name of the remote pod or node to a message, if `endpoint_at` finds it by its IP address."""
     found = _PEER.search(message)
-    if found is None or (end := end_at(found[2])) is None:
+    if found is None:
         return message
-    name = f"node {end.node}"
-    if end.role is Role.POD:
-        name = f"pod {end.namespace}/{end.name}"
-    elif end.role is Role.PROXY and found[1] == "from":
+    endpoint = endpoint_at(found[2])
+    if endpoint is None:
+        return message
+    name = f"node {endpoint.node}"
+    if endpoint.role is Role.POD:
+        name = f"pod {endpoint.namespace}/{endpoint.name}"
+    elif endpoint.role is Role.PROXY and found[1] == "from":
         name = f"the proxy of {name}"
     elif found[1] == "to" and message.startswith(f", port {DNS_PORT}/", found.end()):
         name = f"the DNS server of {name}"

@@ -1,4 +1,10 @@
-"""The members of the groups that nodes need, kept current while pods, nodes and namespaces change."""
+"""Keeps the members of NetworkPolicy address groups current, and sends their changes to the nodes.
+
+A *group* is the set of IP addresses that a peer's selectors match (see `compiling`). The addresses belong to
+*endpoints*: pods, and each node's ingress proxy and DNS server. A node *has* a group while it enforces a
+policy that refers to the group. `node_needs` decides that, and is the only user of this module. It runs on
+the leading master.
+"""
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
@@ -9,116 +15,128 @@ from typing import NamedTuple
 from orchestra.base.records import dataclass
 from orchestra.base.varint import varint
 from orchestra.objects.selectors import Selector
-from orchestra.objects.traffic.compiling import Definition, number_of
+from orchestra.objects.traffic.compiling import GroupDefinition, address_number
 from orchestra.objects.traffic.indexes import ALL_NAMESPACES, LabelIndex, SelectorIndex
-from orchestra.objects.traffic.peers import End, holder
+from orchestra.objects.traffic.peers import TrafficEndpoint, address_owner
 from orchestra.pb import policies_v1_pb2 as wire
 
-# Work that is done by iterating. It yields often, so that its caller can let other work run. No other change
-# may begin before it has ended.
+# A generator that does its work while it is iterated. It yields often, so that the caller can let other tasks
+# run. The caller must exhaust it before it starts another change.
 Steps = Iterator[None]
 
 
-class Order(NamedTuple):
-    """An encoded wire.Piece. A later order with the same key makes an earlier one needless."""
+class PolicyUpdate(NamedTuple):
+    """One update for a node's agent: a policy, a whole group, or one member of a group."""
 
+    # Identifies the subject. A later update with the same key supersedes an earlier one.
     key: Hashable
+    # A serialized wire.Piece.
     piece: bytes
+    # Whether the subject is removed, and not added or replaced.
     removed: bool = False
 
 
-# Sends an order to some nodes.
-Send = Callable[[Collection[str], Order], None]
+# Sends an update to the nodes with the given names.
+Send = Callable[[Collection[str], PolicyUpdate], None]
 
 
 @dataclass(slots=True, eq=False)
 class _Group:
+    """The state of one group. Dicts whose values are None serve as sets with a stable order."""
+
     id: str
-    definition: Definition
-    # The namespaces that it selects now.
+    definition: GroupDefinition
+    # The namespaces that the group currently selects, or just ALL_NAMESPACES.
     namespaces: dict[str, None] = field(default_factory=dict)
-    # Each is an encoded wire.Group with one member and nothing else.
+    # Each member is a serialized wire.Group with only that member, so concatenating them merges them.
     members: dict[bytes, None] = field(default_factory=dict)
-    # The nodes that have it, each with the number of its policies that name it.
+    # The nodes that have the group, each with the number of its policies that refer to the group.
     nodes: dict[str, int] = field(default_factory=dict)
 
-    def order(self) -> Order:
+    def update(self) -> PolicyUpdate:
+        """Returns the update that sends the whole group."""
         body = b"".join((wire.Group(id=self.id).SerializeToString(), *self.members))
-        return Order(("group", self.id), b"\x12" + varint(len(body)) + body)  # Piece.group
+        # 0x12 is the protobuf tag of Piece.group.
+        return PolicyUpdate(("group", self.id), b"\x12" + varint(len(body)) + body)
 
-    def selects(self, end: End) -> bool:
-        return end.role in self.definition.roles and self.definition.scope.pods.matches(end.labels)
+    def selects(self, endpoint: TrafficEndpoint) -> bool:
+        return endpoint.role in self.definition.roles and self.definition.scope.pods.matches(endpoint.labels)
 
-    def members_at(self, address: str, end: End) -> list[bytes]:
-        """Returns the members that one address of a selected end makes."""
+    def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:
+        """Returns the serialized members for one address of an endpoint that the group selects."""
         names = self.definition.names
         spans = self.definition.spans
         if not names:
-            # Group.members, and in it Member.address.
+            # Encoded by hand for speed: the tag and length of Group.members, and then of Member.address.
             return [b"\x12%c\x0a%c%b" % (len(address) + 2, len(address), address.encode())]
         if spans:
-            number = number_of(address)
-            at = bisect_right(spans, (number, inf))
-            if not at or spans[at - 1][1] < number:
+            number = address_number(address)
+            index = bisect_right(spans, (number, inf))
+            if not index or spans[index - 1][1] < number:
                 return []
         return [
             wire.Group(
                 members=[wire.Member(address=address, protocol=name[0], port=port)]
             ).SerializeToString()
-            for name, port in end.ports.items()
+            for name, port in endpoint.ports.items()
             if name in names
         ]
 
 
-class Groups:
-    """All ends and namespaces of the cluster, and the groups that at least one node has."""
+class GroupTracker:
+    """Tracks all endpoints and namespaces of the cluster, and the groups that at least one node has."""
 
     def __init__(self, send: Send) -> None:
         self._send = send
-        self._ends: dict[Hashable, End] = {}
+        # The caller chooses each endpoint's key.
+        self._endpoints: dict[Hashable, TrafficEndpoint] = {}
         self._by_labels = LabelIndex[Hashable]()
-        self._claimants: dict[str, dict[Hashable, End]] = {}
+        # The endpoints that claim each IP address. There can be several, because the status of an old pod may
+        # still list an address that a new pod has got.
+        self._claimants: dict[str, dict[Hashable, TrafficEndpoint]] = {}
+        # The labels of each namespace.
         self._namespaces: dict[str, Mapping[str, str]] = {}
         self._namespaces_by_labels = LabelIndex[str]()
         self._groups: dict[str, _Group] = {}
+        # Each group is in this index once for each of its `namespaces`.
         self._by_pod_selector = SelectorIndex[_Group]()
         self._by_namespace_selector = SelectorIndex[_Group]()
 
-    def end(self, key: Hashable) -> End | None:
-        """Returns the end that was last set under a key."""
-        return self._ends.get(key)
+    def get_endpoint(self, key: Hashable) -> TrafficEndpoint | None:
+        """Returns the endpoint that was last set under a key, or None."""
+        return self._endpoints.get(key)
 
-    def candidates(self, namespace: str, selector: Selector) -> list[End]:
-        """Returns all ends of a namespace that match a selector, and some others."""
-        return [self._ends[key] for key in self._by_labels.candidates(namespace, selector)]
+    def candidates(self, namespace: str, selector: Selector) -> list[TrafficEndpoint]:
+        """Returns a superset of the endpoints in a namespace that match a selector."""
+        return [self._endpoints[key] for key in self._by_labels.candidates(namespace, selector)]
 
-    def orders_of(self, node: str) -> list[Order]:
-        """Returns the groups that a node has."""
-        return [group.order() for group in self._groups.values() if node in group.nodes]
+    def updates_for(self, node: str) -> list[PolicyUpdate]:
+        """Returns an update for each group that a node has, with all its current members."""
+        return [group.update() for group in self._groups.values() if node in group.nodes]
 
-    def give(self, group_id: str, definition: Definition, nodes: Collection[str]) -> Steps:
-        """Counts one more policy that names a group on each of these nodes, and sends it where it is new."""
+    def acquire(self, group_id: str, definition: GroupDefinition, nodes: Collection[str]) -> Steps:
+        """Adds a reference to a group on each of these nodes, and sends the group to those that lacked it."""
         if (group := self._groups.get(group_id)) is None:
             group = self._groups[group_id] = _Group(group_id, definition)
             for namespace in self._namespaces_of(group):
-                yield from self._enter(group, namespace)
-        fresh = [node for node in nodes if node not in group.nodes]
+                yield from self._add_namespace(group, namespace)
+        new_nodes = [node for node in nodes if node not in group.nodes]
         for node in nodes:
             group.nodes[node] = group.nodes.get(node, 0) + 1
-        if fresh:
-            self._send(fresh, group.order())
+        if new_nodes:
+            self._send(new_nodes, group.update())
         yield
 
-    def take(self, group_id: str, nodes: Collection[str]) -> Steps:
-        """Undoes give()."""
+    def release(self, group_id: str, nodes: Collection[str]) -> Steps:
+        """Undoes `acquire`. A group is removed from a node with its last reference there."""
         group = self._groups[group_id]
         for node in nodes:
             group.nodes[node] -= 1
-        if done := [node for node in nodes if not group.nodes[node]]:
-            for node in done:
+        if unneeded_on := [node for node in nodes if not group.nodes[node]]:
+            for node in unneeded_on:
                 del group.nodes[node]
-            gone = wire.Piece(group=wire.Group(id=group_id)).SerializeToString()
-            self._send(done, Order(("group", group_id), gone, removed=True))
+            removal = wire.Piece(group=wire.Group(id=group_id)).SerializeToString()
+            self._send(unneeded_on, PolicyUpdate(("group", group_id), removal, removed=True))
         if not group.nodes:
             del self._groups[group_id]
             for namespace in group.namespaces:
@@ -127,48 +145,57 @@ class Groups:
                 self._by_namespace_selector.remove(group, ALL_NAMESPACES)
         yield
 
-    def set_end(self, key: Hashable, new: End | None) -> Steps:
-        """Adds, replaces or removes an end, and sends the members that come and go."""
-        old = self._ends.pop(key, None)
-        both = [end for end in (old, new) if end is not None]
-        before = {address: self.holder_of(address) for end in both for address in end.addresses}
+    def set_endpoint(self, key: Hashable, new: TrafficEndpoint | None) -> Steps:
+        """Adds, replaces or (with None) removes an endpoint, and sends the resulting changes of members."""
+        old = self._endpoints.pop(key, None)
+        old_and_new = [endpoint for endpoint in (old, new) if endpoint is not None]
+        before = {
+            address: self.owner_of(address) for endpoint in old_and_new for address in endpoint.addresses
+        }
         if old is not None:
             self._by_labels.remove(key, old.namespace, old.labels)
             for address in old.addresses:
                 self._claimants[address].pop(key, None)
         if new is not None:
-            self._ends[key] = new
+            self._endpoints[key] = new
             self._by_labels.add(key, new.namespace, new.labels)
             for address in new.addresses:
                 self._claimants.setdefault(address, {})[key] = new
         for address, earlier in before.items():
-            if (later := self.holder_of(address)) is None:
+            if (later := self.owner_of(address)) is None:
                 del self._claimants[address]
-            was = self._memberships(address, earlier)
-            now = self._memberships(address, later)
-            for changed, others, removed in ((was, now, True), (now, was, False)):
-                for group, member in changed:
-                    if (group, member) not in others:
-                        self._change(group, member, removed=removed)
-                        yield
+            old_memberships = self._memberships(address, earlier)
+            new_memberships = self._memberships(address, later)
+            for group, member in old_memberships:
+                if (group, member) not in new_memberships:
+                    self._change_member(group, member, removed=True)
+                    yield
+            for group, member in new_memberships:
+                if (group, member) not in old_memberships:
+                    self._change_member(group, member, removed=False)
+                    yield
 
     def set_namespace(self, name: str, labels: Mapping[str, str] | None) -> Steps:
-        """Adds, changes or removes a namespace, and sends the members that come and go."""
+        """Adds, changes or (with None) removes a namespace, and sends the resulting changes of members."""
         old = self._namespaces.pop(name, None)
         if old is not None:
             self._namespaces_by_labels.remove(name, ALL_NAMESPACES, old)
         if labels is not None:
             self._namespaces[name] = labels
             self._namespaces_by_labels.add(name, ALL_NAMESPACES, labels)
-        near = (self._by_namespace_selector.candidates(ALL_NAMESPACES, each or {}) for each in (old, labels))
-        for group in dict.fromkeys(group for groups in near for group in groups):
+        candidate_lists = (
+            self._by_namespace_selector.candidates(ALL_NAMESPACES, each or {}) for each in (old, labels)
+        )
+        for group in dict.fromkeys(group for groups in candidate_lists for group in groups):
             selector = _namespace_selector(group)
             is_selected = selector is not None and labels is not None and selector.matches(labels)
             if is_selected != (name in group.namespaces):
-                yield from self._enter(group, name) if is_selected else self._leave(group, name)
+                yield from (
+                    self._add_namespace(group, name) if is_selected else self._remove_namespace(group, name)
+                )
 
     def _namespaces_of(self, group: _Group) -> list[str]:
-        """Returns the namespaces that a new group selects, and follows their labels for it from now on."""
+        """Returns the namespaces that a new group selects, and indexes its namespace selector, if any."""
         if (selector := _namespace_selector(group)) is None:
             where = group.definition.scope.namespaces
             return [where if isinstance(where, str) else ALL_NAMESPACES]
@@ -176,38 +203,44 @@ class Groups:
         names = self._namespaces_by_labels.candidates(ALL_NAMESPACES, selector)
         return [name for name in names if selector.matches(self._namespaces[name])]
 
-    def _enter(self, group: _Group, namespace: str) -> Steps:
+    def _add_namespace(self, group: _Group, namespace: str) -> Steps:
         group.namespaces[namespace] = None
         self._by_pod_selector.add(group, namespace, group.definition.scope.pods)
         yield from self._change_all(group, namespace, removed=False)
 
-    def _leave(self, group: _Group, namespace: str) -> Steps:
+    def _remove_namespace(self, group: _Group, namespace: str) -> Steps:
         del group.namespaces[namespace]
         self._by_pod_selector.remove(group, namespace)
         yield from self._change_all(group, namespace, removed=True)
 
     def _change_all(self, group: _Group, namespace: str, *, removed: bool) -> Steps:
+        """Adds or removes all members that a group has in one namespace."""
         yield
-        for end in self.candidates(namespace, group.definition.scope.pods):
-            for address in end.addresses if group.selects(end) else ():
-                if len(self._claimants[address]) == 1 or self.holder_of(address) is end:
-                    for member in group.members_at(address, end):
-                        self._change(group, member, removed=removed)
+        for endpoint in self.candidates(namespace, group.definition.scope.pods):
+            if group.selects(endpoint):
+                for address in endpoint.addresses:
+                    if len(self._claimants[address]) == 1 or self.owner_of(address) is endpoint:
+                        for member in group.members_at(address, endpoint):
+                            self._change_member(group, member, removed=removed)
             yield
 
-    def holder_of(self, address: str) -> End | None:
-        """Returns the end that has an address."""
-        return holder(self._claimants.get(address, {}).values())
+    def owner_of(self, address: str) -> TrafficEndpoint | None:
+        """Returns the endpoint that owns an IP address, or None."""
+        return address_owner(self._claimants.get(address, {}).values())
 
-    def _memberships(self, address: str, end: End | None) -> dict[tuple[_Group, bytes], None]:
-        if end is None:
+    def _memberships(
+        self, address: str, endpoint: TrafficEndpoint | None
+    ) -> dict[tuple[_Group, bytes], None]:
+        """Returns the (group, member) pairs that result if this endpoint owns the address."""
+        if endpoint is None:
             return {}
         groups = filter(
-            lambda group: group.selects(end), self._by_pod_selector.candidates(end.namespace, end.labels)
+            lambda group: group.selects(endpoint),
+            self._by_pod_selector.candidates(endpoint.namespace, endpoint.labels),
         )
-        return {(group, member): None for group in groups for member in group.members_at(address, end)}
+        return {(group, member): None for group in groups for member in group.members_at(address, endpoint)}
 
-    def _change(self, group: _Group, member: bytes, *, removed: bool) -> None:
+    def _change_member(self, group: _Group, member: bytes, *, removed: bool) -> None:
         if removed:
             group.members.pop(member, None)
         else:
@@ -215,10 +248,10 @@ class Groups:
         if group.nodes:
             piece = wire.Piece(members=wire.Group(id=group.id))
             piece.members.MergeFromString(member)
-            self._send(group.nodes, Order((group.id, member), piece.SerializeToString(), removed))
+            self._send(group.nodes, PolicyUpdate((group.id, member), piece.SerializeToString(), removed))
 
 
 def _namespace_selector(group: _Group) -> Selector | None:
-    """Returns a group's selector of namespaces, unless their labels make no difference."""
+    """Returns a group's namespace selector, or None if the group is for one named namespace or for all."""
     where = group.definition.scope.namespaces
     return None if isinstance(where, str) or where.everything else where

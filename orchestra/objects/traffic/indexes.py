@@ -1,4 +1,8 @@
-"""Finds the selectors that match some labels, and the labels that match a selector, without trying all."""
+"""Indexes that match label selectors and labeled objects to each other without testing every pair.
+
+`SelectorIndex` finds the selectors that may match some labels, and `LabelIndex` the objects that may match a
+selector. Both return a superset, which the caller filters. NetworkPolicies are their main use.
+"""
 
 from collections.abc import Hashable, Iterator, Mapping
 from itertools import chain
@@ -7,14 +11,18 @@ from typing import Final, Generic, TypeVar
 from orchestra.objects.selectors import EXISTS, IN, Selector
 
 K = TypeVar("K", bound=Hashable)
-# A namespace, a label's key and its value. The value, or both key and value, may be None for "any".
-_Place = tuple[str, str | None, str | None]
+# A bucket of an index: (namespace, label key, label value). The value, or both key and value, may be None,
+# which means any.
+_Bucket = tuple[str, str | None, str | None]
 
 ALL_NAMESPACES: Final = ""
 
 
-def _choices(namespace: str, selector: Selector) -> Iterator[list[_Place]]:
-    """Yields lists of places. Labels that match the selector are at exactly one place of each list."""
+def _requirement_buckets(namespace: str, selector: Selector) -> Iterator[list[_Bucket]]:
+    """Yields a list of buckets for each requirement of a selector that an index can use.
+
+    Labels that match the selector fall into exactly one bucket of each list.
+    """
     for each in selector.requirements:
         if each.operator == IN:
             yield [(namespace, each.key, value) for value in each.values]
@@ -22,7 +30,8 @@ def _choices(namespace: str, selector: Selector) -> Iterator[list[_Place]]:
             yield [(namespace, each.key, None)]
 
 
-def _places(namespace: str, labels: Mapping[str, str]) -> Iterator[_Place]:
+def _label_buckets(namespace: str, labels: Mapping[str, str]) -> Iterator[_Bucket]:
+    """Yields every bucket into which an object with these labels falls."""
     for where in dict.fromkeys((namespace, ALL_NAMESPACES)):
         yield where, None, None
         for key, value in labels.items():
@@ -30,65 +39,69 @@ def _places(namespace: str, labels: Mapping[str, str]) -> Iterator[_Place]:
             yield where, key, value
 
 
-class _Shelves(Generic[K]):
-    """Keys by place, in the order in which they came."""
+class _BucketStore(Generic[K]):
+    """The storage of both indexes: the callers' keys by bucket, in the order of insertion."""
 
     def __init__(self) -> None:
-        self._keys: dict[_Place, dict[K, None]] = {}
+        self._keys: dict[_Bucket, dict[K, None]] = {}
 
-    def _put(self, key: K, place: _Place) -> None:
-        self._keys.setdefault(place, {})[key] = None
+    def _put(self, key: K, bucket: _Bucket) -> None:
+        self._keys.setdefault(bucket, {})[key] = None
 
-    def _take(self, key: K, place: _Place) -> None:
-        del self._keys[place][key]
-        if not self._keys[place]:
-            del self._keys[place]
+    def _delete(self, key: K, bucket: _Bucket) -> None:
+        del self._keys[bucket][key]
+        if not self._keys[bucket]:
+            del self._keys[bucket]
 
-    def _emptiest(self, namespace: str, selector: Selector) -> list[_Place]:
+    def _least_used_buckets(self, namespace: str, selector: Selector) -> list[_Bucket]:
+        """Returns the buckets of the requirement with the fewest keys, or else the namespace's own bucket."""
         return min(
-            _choices(namespace, selector),
-            key=lambda places: sum(len(self._keys.get(place, ())) for place in places),
+            _requirement_buckets(namespace, selector),
+            key=lambda buckets: sum(len(self._keys.get(bucket, ())) for bucket in buckets),
             default=[(namespace, None, None)],
         )
 
 
-class SelectorIndex(_Shelves[K]):
-    """Selectors, each filed under the one of its requirements that has the fewest selectors so far."""
+class SelectorIndex(_BucketStore[K]):
+    """An index of selectors. Each is stored under just one of its requirements, the least used one."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._filed: dict[tuple[K, str], list[_Place]] = {}
+        # The buckets in which each (key, namespace) is stored.
+        self._buckets_by_key: dict[tuple[K, str], list[_Bucket]] = {}
 
     def add(self, key: K, namespace: str, selector: Selector) -> None:
-        """Files a selector for one more namespace, or for ALL_NAMESPACES."""
-        places = self._filed[key, namespace] = self._emptiest(namespace, selector)
-        for place in places:
-            self._put(key, place)
+        """Adds a selector for one namespace, or for ALL_NAMESPACES. A key may be added for several."""
+        buckets = self._buckets_by_key[key, namespace] = self._least_used_buckets(namespace, selector)
+        for bucket in buckets:
+            self._put(key, bucket)
 
     def remove(self, key: K, namespace: str) -> None:
         """Undoes add()."""
-        for place in self._filed.pop((key, namespace)):
-            self._take(key, place)
+        for bucket in self._buckets_by_key.pop((key, namespace)):
+            self._delete(key, bucket)
 
     def candidates(self, namespace: str, labels: Mapping[str, str]) -> list[K]:
-        """Returns the keys of all selectors that match these labels, and of some others."""
-        return list(chain.from_iterable(self._keys.get(place, ()) for place in _places(namespace, labels)))
+        """Returns a superset of the keys whose selectors match these labels in this namespace."""
+        return list(
+            chain.from_iterable(self._keys.get(bucket, ()) for bucket in _label_buckets(namespace, labels))
+        )
 
 
-class LabelIndex(_Shelves[K]):
-    """Objects, each filed under all its labels."""
+class LabelIndex(_BucketStore[K]):
+    """An index of objects. Each is stored under all its labels."""
 
     def add(self, key: K, namespace: str, labels: Mapping[str, str]) -> None:
-        """Files an object."""
-        for place in _places(namespace, labels):
-            self._put(key, place)
+        """Adds an object."""
+        for bucket in _label_buckets(namespace, labels):
+            self._put(key, bucket)
 
     def remove(self, key: K, namespace: str, labels: Mapping[str, str]) -> None:
         """Undoes add()."""
-        for place in _places(namespace, labels):
-            self._take(key, place)
+        for bucket in _label_buckets(namespace, labels):
+            self._delete(key, bucket)
 
     def candidates(self, namespace: str, selector: Selector) -> list[K]:
-        """Returns the keys of all objects in a namespace that match a selector, and of some others."""
-        places = self._emptiest(namespace, selector)
-        return list(chain.from_iterable(self._keys.get(place, ()) for place in places))
+        """Returns a superset of the keys of the objects in a namespace that match a selector."""
+        buckets = self._least_used_buckets(namespace, selector)
+        return list(chain.from_iterable(self._keys.get(bucket, ()) for bucket in buckets))

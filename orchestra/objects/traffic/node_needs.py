@@ -1,7 +1,11 @@
-"""Which policies and groups each node needs, kept current while the cluster changes.
+"""Tracks which NetworkPolicies each node needs, and produces the updates for the nodes' agents.
 
-Policies with the same selector share their count of pods, and selectors are indexed, so the cost of a pod's
-change depends on what selects that pod, and not on the number of policies.
+A node needs the policies that select one of its pods, and the *groups* to which those refer. A group is the
+set of IP addresses that a peer's selectors match (see `groups`). The leading master passes every change of
+pods, nodes, namespaces and policies to `NodePolicyTracker` (`control.agents.feeds.policies`).
+
+Policies with the same selector share their count of pods, and selectors are indexed. So the cost of a pod's
+change depends on the policies that select that pod, and not on the total number of policies.
 """
 
 from collections import deque
@@ -11,10 +15,16 @@ from itertools import chain
 
 from orchestra.base.records import dataclass
 from orchestra.objects.selectors import Selector, selector_from
-from orchestra.objects.traffic.compiling import Compiled, compile_policy
-from orchestra.objects.traffic.groups import Groups, Order, Send, Steps
+from orchestra.objects.traffic.compiling import CompiledPolicy, compile_policy
+from orchestra.objects.traffic.groups import GroupTracker, PolicyUpdate, Send, Steps
 from orchestra.objects.traffic.indexes import SelectorIndex
-from orchestra.objects.traffic.peers import End, Role, is_selectable, node_ends, pod_end
+from orchestra.objects.traffic.peers import (
+    Role,
+    TrafficEndpoint,
+    is_selectable,
+    pod_endpoint,
+    proxy_and_dns_endpoints,
+)
 from orchestra.pb import core, networking
 from orchestra.pb import policies_v1_pb2 as wire
 
@@ -23,50 +33,56 @@ Name = tuple[str, str]
 
 
 @dataclass(slots=True, eq=False)
-class _Subject:
-    """The pods that the policies with one selector apply to."""
+class _SelectedPods:
+    """The pods that one podSelector selects in a namespace, and all policies that have this selector."""
 
     namespace: str
     selector: Selector
     policies: dict[Name, "_Policy"] = field(default_factory=dict)
-    # The number of these pods on each node. It is 0 on a node that has yet to be swept.
+    # The number of selected pods on each node. An entry with 0 stays until `sweep` removes it.
     pods: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)
 class _Policy:
-    compiled: Compiled
-    order: Order
-    subject: _Subject
-    # The nodes that have it.
+    compiled: CompiledPolicy
+    # The update that sends the policy to a node.
+    update: PolicyUpdate
+    selection: _SelectedPods
+    # The nodes to which the policy has been sent.
     nodes: set[str] = field(default_factory=set)
 
 
-class Needs:
-    """Takes the cluster's changes, one at a time, and sends the orders that follow from them."""
+class NodePolicyTracker:
+    """Takes the cluster's changes one at a time, and sends the resulting updates to the nodes.
+
+    Methods that return `Steps` are generators, which the caller must exhaust before it makes another change.
+    In the `set_*` methods, None removes the object.
+    """
 
     def __init__(self, send: Send) -> None:
         self._send = send
-        self._groups = Groups(send)
+        self._groups = GroupTracker(send)
         self._policies: dict[Name, _Policy] = {}
-        self._subjects: dict[tuple[str, Selector], _Subject] = {}
-        self._index = SelectorIndex[_Subject]()
-        # Subjects that have lost their last pod on a node, each with whether a sweep has seen that.
-        self._unused: dict[tuple[_Subject, str], bool] = {}
+        self._selections: dict[tuple[str, Selector], _SelectedPods] = {}
+        self._index = SelectorIndex[_SelectedPods]()
+        # The (selection, node) pairs without any pod left. The value is True once a sweep has seen
+        # the pair, which makes the next sweep remove it.
+        self._unused: dict[tuple[_SelectedPods, str], bool] = {}
 
     @property
     def has_unused(self) -> bool:
         """Whether sweep() has anything to do."""
         return bool(self._unused)
 
-    def end_at(self, address: str) -> End | None:
-        """Returns what has an address."""
-        return self._groups.holder_of(address)
+    def endpoint_at(self, address: str) -> TrafficEndpoint | None:
+        """Returns the pod, or the node's proxy or DNS server, that owns an IP address."""
+        return self._groups.owner_of(address)
 
-    def orders_of(self, node: str) -> list[Order]:
-        """Returns all that a node has been sent, groups first. It may be called between any two steps."""
-        policies = [policy.order for policy in self._policies.values() if node in policy.nodes]
-        return self._groups.orders_of(node) + policies
+    def updates_for(self, node: str) -> list[PolicyUpdate]:
+        """Returns a snapshot of a node's groups and then its policies. It is valid between two steps."""
+        policies = [policy.update for policy in self._policies.values() if node in policy.nodes]
+        return self._groups.updates_for(node) + policies
 
     def set_namespace(self, name: str, labels: Mapping[str, str] | None) -> Steps:
         """Adds, changes or removes a namespace."""
@@ -74,33 +90,36 @@ class Needs:
 
     def set_node(self, name: str, node: core.Node | None) -> Steps:
         """Adds, changes or removes a node's proxy and DNS server."""
-        ends = {} if node is None else {end.role: end for end in node_ends(node)}
+        endpoints = (
+            {} if node is None else {endpoint.role: endpoint for endpoint in proxy_and_dns_endpoints(node)}
+        )
         for role in (Role.PROXY, Role.DNS):
-            yield from self._groups.set_end((role, "", name), ends.get(role))
+            yield from self._groups.set_endpoint((role, "", name), endpoints.get(role))
 
     def set_pod(self, name: Name, pod: core.Pod | None) -> Steps:
         """Adds, changes or removes a pod."""
-        old = self._groups.end(name)
-        new = pod_end(pod) if pod is not None and pod.spec.nodeName and is_selectable(pod) else None
+        old = self._groups.get_endpoint(name)
+        new = pod_endpoint(pod) if pod is not None and pod.spec.nodeName and is_selectable(pod) else None
         if old == new:
             return
-        yield from self._groups.set_end(name, new)
+        yield from self._groups.set_endpoint(name, new)
         if old is not None and new is not None and (old.node, old.labels) == (new.node, new.labels):
             return
-        for subject, node in self._selecting(new):
-            is_new = node not in subject.pods
-            subject.pods[node] = subject.pods.get(node, 0) + 1
-            self._unused.pop((subject, node), None)
-            for policy in subject.policies.values() if is_new else ():
-                yield from self._give_groups(policy, [node])
-                self._give(policy, [node])
-                yield
-        for subject, node in self._selecting(old):
-            subject.pods[node] -= 1
-            if not subject.pods[node]:
-                self._unused[subject, node] = False
+        for selection, node in self._selecting(new):
+            is_new = node not in selection.pods
+            selection.pods[node] = selection.pods.get(node, 0) + 1
+            self._unused.pop((selection, node), None)
+            if is_new:
+                for policy in selection.policies.values():
+                    yield from self._acquire_groups(policy, [node])
+                    self._send_policy(policy, [node])
+                    yield
+        for selection, node in self._selecting(old):
+            selection.pods[node] -= 1
+            if not selection.pods[node]:
+                self._unused[selection, node] = False
 
-    def set_policy(self, name: Name, compiled: Compiled | None) -> Steps:
+    def set_policy(self, name: Name, compiled: CompiledPolicy | None) -> Steps:
         """Adds, replaces or removes a policy."""
         old = self._policies.get(name)
         new = None
@@ -108,75 +127,84 @@ class Needs:
             return
         if compiled is not None:
             key = name[0], selector_from(compiled.policy.pod_selector)
-            if key not in self._subjects:
-                yield from self._add_subject(*key)
+            if key not in self._selections:
+                yield from self._add_selection(*key)
             piece = wire.Piece(policy=compiled.policy).SerializeToString(deterministic=True)
-            new = _Policy(compiled, Order(("policy", *name), piece), self._subjects[key])
-            yield from self._give_groups(new, new.subject.pods)
-            self._policies[name] = new.subject.policies[name] = new
-            self._give(new, new.subject.pods)
+            new = _Policy(compiled, PolicyUpdate(("policy", *name), piece), self._selections[key])
+            yield from self._acquire_groups(new, new.selection.pods)
+            self._policies[name] = new.selection.policies[name] = new
+            self._send_policy(new, new.selection.pods)
         else:
             self._policies.pop(name, None)
         if old is None:
             return
-        self._take(old, sorted(old.nodes if new is None else old.nodes - new.nodes))
-        yield from self._take_groups(old, old.subject.pods)
-        if new is None or new.subject is not old.subject:
-            del old.subject.policies[name]
-            if not old.subject.policies:
-                self._remove_subject(old.subject)
+        self._remove_policy(old, sorted(old.nodes if new is None else old.nodes - new.nodes))
+        yield from self._release_groups(old, old.selection.pods)
+        if new is None or new.selection is not old.selection:
+            del old.selection.policies[name]
+            if not old.selection.policies:
+                self._remove_selection(old.selection)
 
     def sweep(self) -> Steps:
-        """Takes those policies from the nodes that have selected no pod there since the last sweep.
+        """Removes from each node the policies that have selected no pod there since the previous sweep.
 
-        A policy stays that long because a pod that was deleted by force still runs, and because the next pod
-        often needs it again.
+        The delay is there because a force-deleted pod may still be running, and because the node's next pod
+        often needs the same policy.
         """
-        for (subject, node), is_due in tuple(self._unused.items()):
-            self._unused[subject, node] = True
+        for (selection, node), is_due in tuple(self._unused.items()):
+            self._unused[selection, node] = True
             if is_due:
-                del self._unused[subject, node], subject.pods[node]
-                for policy in subject.policies.values():
-                    self._take(policy, [node])
-                    yield from self._take_groups(policy, [node])
+                del self._unused[selection, node], selection.pods[node]
+                for policy in selection.policies.values():
+                    self._remove_policy(policy, [node])
+                    yield from self._release_groups(policy, [node])
                     yield
 
-    def _selecting(self, end: End | None) -> list[tuple[_Subject, str]]:
-        if end is None:
+    def _selecting(self, endpoint: TrafficEndpoint | None) -> list[tuple[_SelectedPods, str]]:
+        """Returns each selection that includes a pod, paired with the pod's node."""
+        if endpoint is None:
             return []
-        subjects = self._index.candidates(end.namespace, end.labels)
-        return [(subject, end.node) for subject in subjects if subject.selector.matches(end.labels)]
+        selections = self._index.candidates(endpoint.namespace, endpoint.labels)
+        return [
+            (selection, endpoint.node)
+            for selection in selections
+            if selection.selector.matches(endpoint.labels)
+        ]
 
-    def _add_subject(self, namespace: str, selector: Selector) -> Steps:
-        subject = self._subjects[namespace, selector] = _Subject(namespace, selector)
-        self._index.add(subject, namespace, selector)
-        for end in self._groups.candidates(namespace, selector):
-            if end.role is Role.POD and selector.matches(end.labels):
-                subject.pods[end.node] = subject.pods.get(end.node, 0) + 1
+    def _add_selection(self, namespace: str, selector: Selector) -> Steps:
+        selection = self._selections[namespace, selector] = _SelectedPods(namespace, selector)
+        self._index.add(selection, namespace, selector)
+        for endpoint in self._groups.candidates(namespace, selector):
+            if endpoint.role is Role.POD and selector.matches(endpoint.labels):
+                selection.pods[endpoint.node] = selection.pods.get(endpoint.node, 0) + 1
             yield
 
-    def _remove_subject(self, subject: _Subject) -> None:
-        del self._subjects[subject.namespace, subject.selector]
-        self._index.remove(subject, subject.namespace)
-        for node in subject.pods:
-            self._unused.pop((subject, node), None)
+    def _remove_selection(self, selection: _SelectedPods) -> None:
+        del self._selections[selection.namespace, selection.selector]
+        self._index.remove(selection, selection.namespace)
+        for node in selection.pods:
+            self._unused.pop((selection, node), None)
 
-    def _give_groups(self, policy: _Policy, nodes: Collection[str]) -> Steps:
-        for group, definition in policy.compiled.groups.items() if nodes else ():
-            yield from self._groups.give(group, definition, nodes)
+    def _acquire_groups(self, policy: _Policy, nodes: Collection[str]) -> Steps:
+        if nodes:
+            for group, definition in policy.compiled.groups.items():
+                yield from self._groups.acquire(group, definition, nodes)
 
-    def _take_groups(self, policy: _Policy, nodes: Collection[str]) -> Steps:
-        for group in policy.compiled.groups if nodes else ():
-            yield from self._groups.take(group, nodes)
+    def _release_groups(self, policy: _Policy, nodes: Collection[str]) -> Steps:
+        if nodes:
+            for group in policy.compiled.groups:
+                yield from self._groups.release(group, nodes)
 
-    def _give(self, policy: _Policy, nodes: Collection[str]) -> None:
+    def _send_policy(self, policy: _Policy, nodes: Collection[str]) -> None:
         policy.nodes.update(nodes)
-        self._send(nodes, policy.order)
+        self._send(nodes, policy.update)
 
-    def _take(self, policy: _Policy, nodes: Collection[str]) -> None:
+    def _remove_policy(self, policy: _Policy, nodes: Collection[str]) -> None:
         policy.nodes.difference_update(nodes)
         named = wire.Policy(namespace=policy.compiled.policy.namespace, name=policy.compiled.policy.name)
-        self._send(nodes, Order(policy.order.key, wire.Piece(policy=named).SerializeToString(), removed=True))
+        self._send(
+            nodes, PolicyUpdate(policy.update.key, wire.Piece(policy=named).SerializeToString(), removed=True)
+        )
 
 
 def pieces_for(
@@ -187,7 +215,7 @@ def pieces_for(
     nodes: Iterable[core.Node] = (),
 ) -> list[wire.Piece]:
     """Returns the initial snapshot that a node gets in a cluster with these objects."""
-    needs = Needs(lambda _nodes, _order: None)
+    needs = NodePolicyTracker(lambda _nodes, _update: None)
     changes = chain(
         (needs.set_namespace(each.metadata.name, dict(each.metadata.labels)) for each in namespaces),
         (needs.set_node(each.metadata.name, each) for each in nodes),
@@ -197,5 +225,6 @@ def pieces_for(
             for each in policies
         ),
     )
+    # Exhaust all generators.
     deque(chain.from_iterable(changes), maxlen=0)
-    return [wire.Piece.FromString(order.piece) for order in needs.orders_of(node)]
+    return [wire.Piece.FromString(update.piece) for update in needs.updates_for(node)]

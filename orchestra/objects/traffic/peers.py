@@ -1,4 +1,10 @@
-"""The ends of connections as policies see them: pods, the nodes' proxies and DNS servers, and addresses."""
+"""The endpoints of connections as NetworkPolicies see them: pods, nodes, and addresses outside the cluster.
+
+In Orchestra, the ingress proxy and the DNS server are not pods, but run on every node. So that policies can
+select them anyway, they count as pods in kube-system with the labels PROXY_LABELS and DNS_LABELS.
+
+Both the compilation of policies for the nodes and their evaluation for one connection use this module.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field, replace
@@ -24,55 +30,59 @@ PortName = tuple[str, str]
 
 
 class Role(StrEnum):
-    """What is at an end."""
+    """The type of a connection's endpoint."""
 
     POD = "pod"
-    # A node's proxy. Selectors match it as a source.
+    # A node's ingress proxy. Selectors match it only as a source.
     PROXY = "proxy"
-    # Port 53 of a node's gateway address. Selectors match it as a destination.
+    # A node's DNS server: port 53 at the first host address of the node's pod range, which is its pods'
+    # gateway. Selectors match it only as a destination.
     DNS = "dns"
-    # Anything else in a node's own network, such as a pod with hostNetwork.
+    # Anything else in a node's own network namespace, such as a pod with hostNetwork.
     NODE = "node"
     OUTSIDE = "outside"
 
 
 @dataclass(frozen=True, slots=True)
-class End:
-    """One end of a connection."""
+class TrafficEndpoint:
+    """The source or the destination of a connection."""
 
     role: Role
+    # The name of the pod, or else of the node.
     name: str = ""
     node: str = ""
-    # At most one of each IP family, in its shortest form.
+    # At most one address of each IP family, in canonical form.
     addresses: tuple[str, ...] = ()
     namespace: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
+    # The number of each named port.
     ports: Mapping[PortName, int] = field(default_factory=dict)
-    # Among pods that claim one address, the highest rank has it: see holder().
+    # If several pods claim one address, the one with the highest rank owns it. The elements are the pod's
+    # start time, whether it is not being deleted, and its creation time.
     rank: tuple[int, bool, int] = (0, False, 0)
 
 
 # The proxy and the DNS server of no particular node.
-PROXY_END: Final = End(Role.PROXY, namespace=SYSTEM, labels=PROXY_LABELS)
-DNS_END: Final = End(
+PROXY_ENDPOINT: Final = TrafficEndpoint(Role.PROXY, namespace=SYSTEM, labels=PROXY_LABELS)
+DNS_ENDPOINT: Final = TrafficEndpoint(
     Role.DNS, namespace=SYSTEM, labels=DNS_LABELS, ports=dict.fromkeys(DNS_NAMES.items(), DNS_PORT)
 )
 
 
 def is_selectable(pod: core.Pod) -> bool:
-    """Whether policies apply to a pod, which they do not if it has ended or asks for its node's network."""
+    """Whether policies apply to a pod. They do not if it has finished, or uses hostNetwork."""
     return not pod.spec.hostNetwork and pod.status.phase not in FINISHED
 
 
 def own_addresses(pod: core.Pod) -> tuple[str, ...]:
-    """Returns the addresses of a pod that has not ended, unless they are its node's."""
+    """Returns a pod's IP addresses, or () if it has finished or shares the address of its node."""
     status = pod.status
     if not is_selectable(pod) or status.podIP in ("", status.hostIP):
         return ()
-    return tuple(map(shortest, [each.ip for each in status.podIPs] or [status.podIP]))
+    return tuple(map(canonical_address, [each.ip for each in status.podIPs] or [status.podIP]))
 
 
-def shortest(address: str) -> str:
+def canonical_address(address: str) -> str:
     """Returns the canonical text of a valid address."""
     return str(ip_address(address)) if ":" in address else address
 
@@ -86,10 +96,10 @@ def named_ports(pod: core.Pod) -> dict[PortName, int]:
     return found
 
 
-def pod_end(pod: core.Pod) -> End:
-    """Returns the end of a pod for which is_selectable() holds."""
+def pod_endpoint(pod: core.Pod) -> TrafficEndpoint:
+    """Returns the endpoint for a pod. `is_selectable(pod)` must hold."""
     meta = pod.metadata
-    return End(
+    return TrafficEndpoint(
         Role.POD,
         meta.name,
         pod.spec.nodeName,
@@ -105,23 +115,30 @@ def pod_end(pod: core.Pod) -> End:
     )
 
 
-def machine_end(node: core.Node) -> End:
-    """Returns the end of the programs in a node's own network."""
-    own = tuple(shortest(each.address) for each in node.status.addresses if each.type == "InternalIP")
-    return End(Role.NODE, node.metadata.name, node.metadata.name, own)
+def host_endpoint(node: core.Node) -> TrafficEndpoint:
+    """Returns the endpoint for the processes in a node's own network namespace."""
+    own = tuple(
+        canonical_address(each.address) for each in node.status.addresses if each.type == "InternalIP"
+    )
+    return TrafficEndpoint(Role.NODE, node.metadata.name, node.metadata.name, own)
 
 
-def node_ends(node: core.Node) -> Iterator[End]:
-    """Yields the proxy and the DNS server of a node that has a pod range, whether they run or not."""
+def proxy_and_dns_endpoints(node: core.Node) -> Iterator[TrafficEndpoint]:
+    """Yields the endpoints of a node's proxy and DNS server, running or not, if the node has a pod range."""
     name = node.metadata.name
     ranges = [ip_network(each, strict=False) for each in node.spec.podCIDRs]
     if ranges := [each for each in ranges if each.num_addresses > 2]:
         yield replace(
-            PROXY_END, name=name, node=name, addresses=tuple(str(proxy_address(own)) for own in ranges)
+            PROXY_ENDPOINT, name=name, node=name, addresses=tuple(str(proxy_address(own)) for own in ranges)
         )
-        yield replace(DNS_END, name=name, node=name, addresses=tuple(str(own[1]) for own in ranges))
+        yield replace(DNS_ENDPOINT, name=name, node=name, addresses=tuple(str(own[1]) for own in ranges))
 
 
-def holder(claimants: Iterable[End]) -> End | None:
-    """Returns the end that has an address. A pod's status may still name one that a newer pod has got."""
-    return max(claimants, key=lambda end: (end.rank, end.namespace, end.name), default=None)
+def address_owner(claimants: Iterable[TrafficEndpoint]) -> TrafficEndpoint | None:
+    """Returns the endpoint that owns an address, out of all that claim it.
+
+    There can be several, because an old pod's status may still list an address that a newer pod has got.
+    """
+    return max(
+        claimants, key=lambda endpoint: (endpoint.rank, endpoint.namespace, endpoint.name), default=None
+    )

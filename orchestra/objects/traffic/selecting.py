@@ -1,4 +1,7 @@
-"""Finds the NetworkPolicies that select a pod, for those who only need to know whether there are any."""
+"""Finds the names of the NetworkPolicies that select a pod, without evaluating their rules.
+
+The scheduler uses it to keep such pods off nodes that cannot enforce policies.
+"""
 
 from collections.abc import Iterable, Iterator
 
@@ -19,7 +22,7 @@ class PolicySelections:
     def policy_changed(
         self, old: networking.NetworkPolicy | None, new: networking.NetworkPolicy | None
     ) -> None:
-        """Updates the index. It is a handler for the informer of policies."""
+        """Updates the index. It can serve as the handler of an informer for NetworkPolicies."""
         if old is not None:
             key = old.metadata.namespace, old.metadata.name
             del self._selectors[key]
@@ -29,8 +32,8 @@ class PolicySelections:
             self._selectors[key] = selector_from(new.spec.podSelector)
             self._index.add(key, key[0], self._selectors[key])
 
-    def of(self, pod: core.Pod) -> Iterator[str]:
-        """Yields the names of the policies that select a pod. None selects a pod with hostNetwork."""
+    def policy_names(self, pod: core.Pod) -> Iterator[str]:
+        """Yields the names of the policies that select a pod. No policy selects a pod with hostNetwork."""
         if self._selectors and not pod.spec.hostNetwork:
             labels = dict(pod.metadata.labels)
             for key in self._index.candidates(pod.metadata.namespace, labels):
@@ -39,4 +42,4 @@ class PolicySelections:
 
     def first_of(self, pod: core.Pod) -> str:
         """Returns the name of a policy that selects a pod, or ""."""
-        return next(self.of(pod), "")
+        return next(self.policy_names(pod), "")

@@ -1,6 +1,9 @@
-"""Decides whether NetworkPolicies let a connection pass, and says which rule decides.
+"""Decides whether NetworkPolicies allow a connection, and reports which rule is responsible.
 
-It reads policies as they are written, and shares no logic with `compiling`, so that tests compare two ways.
+`orchestra can-reach` and the route checks use it to explain traffic; it plays no part in enforcement. It
+evaluates the policies as they are written, and shares no logic with `compiling`, so tests can compare the two
+implementations. Start with `PolicyEvaluator`. `Role` lists the types of endpoint that a connection can have.
+
 Source: Kubernetes, "Network Policies".
 """
 
@@ -8,7 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from ipaddress import ip_address, ip_network
-from typing import Any, Final
+from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.objects import intstr
@@ -17,56 +20,61 @@ from orchestra.objects.traffic.api_access import USUAL_API_PORTS, ApiServer
 from orchestra.objects.traffic.peers import (
     DNS_NAMES,
     DNS_PORT,
-    End,
     Role,
-    holder,
+    TrafficEndpoint,
+    address_owner,
+    canonical_address,
     is_selectable,
-    node_ends,
-    pod_end,
-    shortest,
+    pod_endpoint,
+    proxy_and_dns_endpoints,
 )
 from orchestra.pb import core, networking
 
 INGRESS: Final = "Ingress"
 EGRESS: Final = "Egress"
 
+Rule = networking.NetworkPolicyIngressRule | networking.NetworkPolicyEgressRule
+
 
 class Reason(StrEnum):
-    """Why one direction lets a connection pass, or does not."""
+    """Why the policies of one direction allow or deny a connection. All but DENIED allow it."""
 
-    # Policies apply only to pods that have a network of their own.
+    # The endpoint is not a pod with its own network, so no policy applies to it.
     NO_POD = "NoPod"
+    # A pod can always reach itself, and its own node can always reach it.
     SAME_POD = "SamePod"
     OWN_NODE = "OwnNode"
+    # No policy selects the pod for this direction.
     NOT_ISOLATED = "NotIsolated"
     ALLOWED = "Allowed"
     DENIED = "Denied"
 
 
-class Fit(StrEnum):
-    """How well a peer of a rule fits an end, from the best fit to the worst."""
+class PeerFit(StrEnum):
+    """How closely a peer of a rule matches an endpoint, from the best to the worst."""
 
     MATCH = "Match"
-    # The address is in the block, but also in one of its exceptions.
+    # The address is in the ipBlock, but also in one of its exceptions.
     EXCEPTED = "Excepted"
-    # The pod has the labels, but its namespace does not fit.
+    # The pod has the labels, but its namespace does not match.
     OTHER_NAMESPACE = "OtherNamespace"
-    # The namespace fits, but the pod lacks the labels.
+    # The namespace matches, but the pod lacks the labels.
     OTHER_LABELS = "OtherLabels"
-    # The address is outside the block.
+    # The address is outside the ipBlock.
     OTHER_ADDRESS = "OtherAddress"
+    # Neither the namespace nor the labels match, or selectors cannot match this type of endpoint.
     NONE = "None"
 
 
-_FITS: Final = tuple(Fit)
+_FITS: Final = tuple(PeerFit)
 
 
 @dataclass(frozen=True, slots=True)
-class Connection:
+class PolicyConnection:
     """A new connection, after its destination has been translated from a Service to an endpoint."""
 
-    source: End
-    destination: End
+    source: TrafficEndpoint
+    destination: TrafficEndpoint
     protocol: str
     port: int
     # The IP version.
@@ -74,33 +82,34 @@ class Connection:
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
-    """What one rule says of a connection."""
+class RuleMatch:
+    """The result of checking a connection against one rule."""
 
     policy: networking.NetworkPolicy
-    # The rule's index in its list, and the rule itself.
+    # The rule's index in spec.ingress or spec.egress, and the rule itself.
     index: int
-    rule: Any
-    # How the best of its peers fits, and that peer, which is None if the rule names no peers.
-    fit: Fit
+    rule: Rule
+    # How closely the rule's best peer matches, and that peer. The peer is None if the rule lists no peers.
+    fit: PeerFit
     peer: networking.NetworkPolicyPeer | None
+    # Whether the rule allows the connection's protocol and port.
     has_port: bool
 
     @property
     def allows(self) -> bool:
         """Whether both a peer and a port match."""
-        return self.fit is Fit.MATCH and self.has_port
+        return self.fit is PeerFit.MATCH and self.has_port
 
 
 @dataclass(frozen=True, slots=True)
-class Side:
+class SideVerdict:
     """The verdict of the source's egress policies, or of the destination's ingress policies."""
 
     reason: Reason
-    # The policies that isolate the pod in this direction, by name.
+    # The policies that isolate the pod in this direction, sorted by name.
     policies: tuple[networking.NetworkPolicy, ...] = ()
-    # The first rule that allows the connection, or else the one that comes nearest, if there is any rule.
-    trial: Trial | None = None
+    # The first rule that allows the connection, or else the closest miss. It is None if there are no rules.
+    best_rule: RuleMatch | None = None
 
     @property
     def passes(self) -> bool:
@@ -109,11 +118,11 @@ class Side:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class ConnectionVerdict:
     """The verdicts of both directions."""
 
-    egress: Side
-    ingress: Side
+    egress: SideVerdict
+    ingress: SideVerdict
 
     @property
     def passes(self) -> bool:
@@ -121,8 +130,8 @@ class Verdict:
         return self.egress.passes and self.ingress.passes
 
 
-class World:
-    """The objects on which verdicts depend. Pods and nodes are needed only to find the ends at addresses."""
+class PolicyEvaluator:
+    """Evaluates a set of policies. `pods` and `nodes` are needed only to find endpoints by their address."""
 
     def __init__(
         self,
@@ -134,48 +143,59 @@ class World:
     ) -> None:
         self._api_servers = api_servers
         self._policies = sorted(policies, key=lambda each: each.metadata.name)
+        # The labels of each namespace.
         self._labels = {each.metadata.name: dict(each.metadata.labels) for each in namespaces}
-        ends = [pod_end(pod) for pod in pods if is_selectable(pod) and pod.spec.nodeName]
+        endpoints = [pod_endpoint(pod) for pod in pods if is_selectable(pod) and pod.spec.nodeName]
         for node in nodes:
             name = node.metadata.name
             known = node.status.addresses
-            own = [shortest(each.address) for each in known if each.type in ("InternalIP", "ExternalIP")]
-            ends += (*node_ends(node), *(End(Role.NODE, name, name, (address,)) for address in own))
-        self._claimants: dict[str, list[End]] = {}
-        for end in ends:
-            for address in end.addresses:
-                self._claimants.setdefault(address, []).append(end)
+            own = [
+                canonical_address(each.address) for each in known if each.type in ("InternalIP", "ExternalIP")
+            ]
+            endpoints += (
+                *proxy_and_dns_endpoints(node),
+                *(TrafficEndpoint(Role.NODE, name, name, (address,)) for address in own),
+            )
+        # The endpoints that claim each IP address.
+        self._claimants: dict[str, list[TrafficEndpoint]] = {}
+        for endpoint in endpoints:
+            for address in endpoint.addresses:
+                self._claimants.setdefault(address, []).append(endpoint)
 
-    def end_at(self, address: str) -> End:
-        """Returns what has an address."""
-        address = shortest(address)
-        return holder(self._claimants.get(address, ())) or End(Role.OUTSIDE, addresses=(address,))
+    def endpoint_at(self, address: str) -> TrafficEndpoint:
+        """Returns the pod or node that owns an IP address. An unknown address is outside the cluster."""
+        address = canonical_address(address)
+        return address_owner(self._claimants.get(address, ())) or TrafficEndpoint(
+            Role.OUTSIDE, addresses=(address,)
+        )
 
-    def between(self, source: str, destination: str, protocol: str, port: int) -> Verdict:
+    def between(self, source: str, destination: str, protocol: str, port: int) -> ConnectionVerdict:
         """Returns the verdict on a connection between two addresses of one IP family."""
         version = ip_address(source).version
         return self.verdict(
-            Connection(self.end_at(source), self.end_at(destination), protocol, port, version)
+            PolicyConnection(self.endpoint_at(source), self.endpoint_at(destination), protocol, port, version)
         )
 
-    def verdict(self, connection: Connection) -> Verdict:
-        """Returns the verdict on a connection. Its answers pass if it does."""
+    def verdict(self, connection: PolicyConnection) -> ConnectionVerdict:
+        """Returns the verdict on a connection. Replies are always allowed if the connection is."""
         source = connection.source
         destination = connection.destination
         is_dns = connection.port == DNS_PORT and connection.protocol in DNS_NAMES
+        # The DNS server counts as a pod only as the destination of DNS queries, and the proxy only as a
+        # source. Otherwise both are just their node.
         if source.role is Role.DNS:
             source = replace(source, role=Role.NODE)
         if destination.role is Role.PROXY or (destination.role is Role.DNS and not is_dns):
             destination = replace(destination, role=Role.NODE, ports={})
         connection = replace(connection, source=source, destination=destination)
         if source.role is Role.POD and source.addresses and source == destination:
-            return Verdict(Side(Reason.SAME_POD), Side(Reason.SAME_POD))
+            return ConnectionVerdict(SideVerdict(Reason.SAME_POD), SideVerdict(Reason.SAME_POD))
         egress = self._side(EGRESS, source, destination, connection)
         if source.role is Role.NODE and destination.role is Role.POD and source.node == destination.node:
-            return Verdict(egress, Side(Reason.OWN_NODE))
-        return Verdict(egress, self._side(INGRESS, destination, source, connection))
+            return ConnectionVerdict(egress, SideVerdict(Reason.OWN_NODE))
+        return ConnectionVerdict(egress, self._side(INGRESS, destination, source, connection))
 
-    def isolating(self, pod: End, direction: str) -> tuple[networking.NetworkPolicy, ...]:
+    def isolating(self, pod: TrafficEndpoint, direction: str) -> tuple[networking.NetworkPolicy, ...]:
         """Returns the policies that isolate a pod in a direction."""
         return tuple(
             each
@@ -185,71 +205,94 @@ class World:
             and selector_from(each.spec.podSelector).matches(pod.labels)
         )
 
-    def _side(self, direction: str, pod: End, other: End, connection: Connection) -> Side:
+    def _side(
+        self, direction: str, pod: TrafficEndpoint, other: TrafficEndpoint, connection: PolicyConnection
+    ) -> SideVerdict:
+        """Evaluates the policies that select `pod` in one direction. `other` is the remote endpoint."""
         if pod.role is not Role.POD:
-            return Side(Reason.NO_POD)
+            return SideVerdict(Reason.NO_POD)
         if not (policies := self.isolating(pod, direction)):
-            return Side(Reason.NOT_ISOLATED)
-        trials = [trial for each in policies for trial in self._trials(each, direction, other, connection)]
-        best = min(trials, key=_distance, default=None)
-        return Side(Reason.ALLOWED if best is not None and best.allows else Reason.DENIED, policies, best)
+            return SideVerdict(Reason.NOT_ISOLATED)
+        rule_matches = [
+            rule_match
+            for each in policies
+            for rule_match in self._match_rules(each, direction, other, connection)
+        ]
+        best = min(rule_matches, key=_distance, default=None)
+        return SideVerdict(
+            Reason.ALLOWED if best is not None and best.allows else Reason.DENIED, policies, best
+        )
 
-    def _trials(
-        self, policy: networking.NetworkPolicy, direction: str, other: End, connection: Connection
-    ) -> Iterator[Trial]:
-        rules: Sequence[Any] = policy.spec.ingress if direction == INGRESS else policy.spec.egress
+    def _match_rules(
+        self,
+        policy: networking.NetworkPolicy,
+        direction: str,
+        other: TrafficEndpoint,
+        connection: PolicyConnection,
+    ) -> Iterator[RuleMatch]:
+        rules: Sequence[Rule] = policy.spec.ingress if direction == INGRESS else policy.spec.egress
         address = address_of(other, connection.version)
-        # The connection, and those that it counts as.
-        forms = [connection]
+        # A connection to a master's API port also counts as one to port 443 or 6443; see `api_access`.
+        equivalents = [connection]
         if (
             direction == EGRESS
             and connection.protocol == "TCP"
             and (address, connection.port) in self._api_servers
         ):
-            forms += (replace(connection, port=port) for port in USUAL_API_PORTS)
+            equivalents += (replace(connection, port=port) for port in USUAL_API_PORTS)
         for index, rule in enumerate(rules):
             fits = [
                 (self._fit(peer, policy.metadata.namespace, other, address), peer) for peer in peers_of(rule)
             ]
-            fit, peer = min(fits, key=lambda each: _FITS.index(each[0]), default=(Fit.MATCH, None))
-            has_port = not rule.ports or any(_is_port(port, form) for port in rule.ports for form in forms)
-            yield Trial(policy, index, rule, fit, peer, has_port)
+            fit, peer = min(fits, key=lambda each: _FITS.index(each[0]), default=(PeerFit.MATCH, None))
+            has_port = not rule.ports or any(
+                _matches_port(port, equivalent) for port in rule.ports for equivalent in equivalents
+            )
+            yield RuleMatch(policy, index, rule, fit, peer, has_port)
 
-    def _fit(self, peer: networking.NetworkPolicyPeer, home: str, end: End, address: str) -> Fit:
+    def _fit(
+        self,
+        peer: networking.NetworkPolicyPeer,
+        policy_namespace: str,
+        endpoint: TrafficEndpoint,
+        address: str,
+    ) -> PeerFit:
         if peer.HasField("ipBlock"):
             if not is_within(address, peer.ipBlock.cidr):
-                return Fit.OTHER_ADDRESS
-            is_excepted = any(is_within(address, gap) for gap in getattr(peer.ipBlock, "except"))
-            return Fit.EXCEPTED if is_excepted else Fit.MATCH
-        if end.role in (Role.NODE, Role.OUTSIDE):
-            return Fit.NONE
-        has_labels = selector_from(peer.podSelector).matches(end.labels)
+                return PeerFit.OTHER_ADDRESS
+            is_excepted = any(is_within(address, excepted) for excepted in getattr(peer.ipBlock, "except"))
+            return PeerFit.EXCEPTED if is_excepted else PeerFit.MATCH
+        if endpoint.role in (Role.NODE, Role.OUTSIDE):
+            return PeerFit.NONE
+        has_labels = selector_from(peer.podSelector).matches(endpoint.labels)
         if peer.HasField("namespaceSelector"):
-            has_namespace = selector_from(peer.namespaceSelector).matches(self._labels.get(end.namespace, {}))
+            has_namespace = selector_from(peer.namespaceSelector).matches(
+                self._labels.get(endpoint.namespace, {})
+            )
         else:
-            has_namespace = end.namespace == home
+            has_namespace = endpoint.namespace == policy_namespace
         if has_labels:
-            return Fit.MATCH if has_namespace else Fit.OTHER_NAMESPACE
-        return Fit.OTHER_LABELS if has_namespace else Fit.NONE
+            return PeerFit.MATCH if has_namespace else PeerFit.OTHER_NAMESPACE
+        return PeerFit.OTHER_LABELS if has_namespace else PeerFit.NONE
 
 
-def peers_of(rule: Any) -> Sequence[networking.NetworkPolicyPeer]:
+def peers_of(rule: Rule) -> Sequence[networking.NetworkPolicyPeer]:
     """Returns the peers of an ingress or an egress rule."""
     peers: Sequence[networking.NetworkPolicyPeer] = rule.to if hasattr(rule, "to") else getattr(rule, "from")
     return peers
 
 
-def address_of(end: End, version: int) -> str:
-    """Returns an end's address of one IP version, or "" if it has none."""
-    return next((each for each in end.addresses if (":" in each) == (version == 6)), "")
+def address_of(endpoint: TrafficEndpoint, version: int) -> str:
+    """Returns an endpoint's address of one IP version, or "" if it has none."""
+    return next((each for each in endpoint.addresses if (":" in each) == (version == 6)), "")
 
 
 def is_within(address: str, block: str) -> bool:
-    """Whether an address, which may be "", is in a block."""
+    """Whether an address is in a CIDR. The address "" is in none."""
     return bool(address) and ip_address(address) in ip_network(block, strict=False)
 
 
-def _is_port(port: networking.NetworkPolicyPort, connection: Connection) -> bool:
+def _matches_port(port: networking.NetworkPolicyPort, connection: PolicyConnection) -> bool:
     if (port.protocol or "TCP") != connection.protocol:
         return False
     if not port.HasField("port"):
@@ -260,6 +303,7 @@ def _is_port(port: networking.NetworkPolicyPort, connection: Connection) -> bool
     return first <= connection.port <= (port.endPort or first)
 
 
-def _distance(trial: Trial) -> tuple[int, int]:
-    """A rule that allows comes first, then one that misses in one respect, then one that misses in both."""
-    return (trial.fit is not Fit.MATCH) + (not trial.has_port), _FITS.index(trial.fit)
+def _distance(rule_match: RuleMatch) -> tuple[int, int]:
+    """Sorts rules: first those that allow, then those that miss the peer or the port, then both."""
+    misses = [rule_match.fit is PeerFit.MATCH, rule_match.has_port].count(False)
+    return misses, _FITS.index(rule_match.fit)

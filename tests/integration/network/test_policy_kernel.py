@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from orchestra.objects.traffic.verdicts import World
+from orchestra.objects.traffic.verdicts import PolicyEvaluator
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter.conntrack import ConntrackEntry
 from orchestra_agent.network.policies import flows, table
@@ -159,7 +159,7 @@ def probes(trial, rng, count):
 
 def disagreements(trial, rng, count, tally):
     """Returns the probes that pass although they should not. It fails if one is lost that should pass."""
-    world, sent, verdicts = World(*trial.cluster.objects), {}, {}
+    world, sent, verdicts = PolicyEvaluator(*trial.cluster.objects), {}, {}
     judges = [
         (each, flows.FlowChecker(each.layout, each.installer.model)) for each in trial.rig.nodes.values()
     ]

@@ -1,8 +1,9 @@
 """Sends each agent the NetworkPolicies that its pods need, and holds a pod back until they have been sent.
 
-`dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it. The *model* (`Needs`, from
-`objects/traffic`) works out which compiled policies and groups of addresses each node needs. It exists only
-while the cluster has policies. Changes of objects are collected, and applied to the model in *passes*.
+`dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it. The *model*
+(`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and groups of addresses each
+node needs. It exists only while the cluster has policies. Changes of objects are collected, and applied to
+the model in *passes*.
 
 Informers of different kinds are not synchronized, so a pod may be seen before a policy that was stored
 earlier. The pod is then *held* until the informer of policies has reached the pod's revision. In a cluster
@@ -28,9 +29,9 @@ from orchestra.pb import core, networking
 from orchestra.store.informer import BY_NODE, Informers, latest
 
 if TYPE_CHECKING:
-    from orchestra.objects.traffic.groups import Order
-    from orchestra.objects.traffic.node_needs import Needs
-    from orchestra.objects.traffic.peers import End
+    from orchestra.objects.traffic.groups import PolicyUpdate
+    from orchestra.objects.traffic.node_needs import NodePolicyTracker
+    from orchestra.objects.traffic.peers import TrafficEndpoint
 
 log = get_logger("agents")
 
@@ -58,7 +59,7 @@ class PolicyFeed:
         self._release = release
         self.informers = (self._policies, self._namespaces, self._endpoints)
         # The model. It is None while the cluster has no policies.
-        self._model: Needs | None = None
+        self._model: NodePolicyTracker | None = None
         # The changes for the next pass. A deleted pod has the value None; the other three are ordered sets.
         self._changed_pods: dict[Key, core.Pod | None] = {}
         self._changed_policies: dict[Key, None] = {}
@@ -102,12 +103,12 @@ class PolicyFeed:
     def send_all(self, node: str) -> None:
         """Queues all policy updates that a newly connected agent needs."""
         if self._model is not None:
-            for update in self._model.orders_of(node):
+            for update in self._model.updates_for(node):
                 self._send([node], update)
 
-    def owner_of_address(self, address: str) -> "End | None":
+    def owner_of_address(self, address: str) -> "TrafficEndpoint | None":
         """Returns the pod, proxy or DNS server that owns an IP address. Always None without policies."""
-        return self._model.end_at(address) if self._model is not None else None
+        return self._model.endpoint_at(address) if self._model is not None else None
 
     def visible_state(self, pod: core.Pod) -> core.Pod | None:
         """Returns the newest state of a pod that its node may see, or None if the node may not see it yet."""
@@ -174,9 +175,9 @@ class PolicyFeed:
 
     def _reset_model(self) -> None:
         """Starts with an empty model, to which the next pass adds all objects."""
-        from orchestra.objects.traffic.node_needs import Needs
+        from orchestra.objects.traffic.node_needs import NodePolicyTracker
 
-        self._model = Needs(self._send)
+        self._model = NodePolicyTracker(self._send)
         self._lacks_pods = True
         self._changed_policies = dict.fromkeys(map(key_of, self._policies.list()))
         self._changed_namespaces = dict.fromkeys(each.metadata.name for each in self._namespaces.list())
@@ -248,13 +249,13 @@ class PolicyFeed:
             self._held[pod.metadata.uid] = pod
             self._release(pod)
 
-    async def _apply(self, model: "Needs", pods: dict[Key, core.Pod | None]) -> None:
+    async def _apply(self, model: "NodePolicyTracker", pods: dict[Key, core.Pod | None]) -> None:
         from orchestra.objects.traffic.api_access import api_servers, with_api_rules
-        from orchestra.objects.traffic.compiling import Compiled, compile_policy
+        from orchestra.objects.traffic.compiling import CompiledPolicy, compile_policy
 
         masters = api_servers(self._endpoints.get(*API_SERVICE))
 
-        def compile_one(policy: networking.NetworkPolicy) -> Compiled:
+        def compile_one(policy: networking.NetworkPolicy) -> CompiledPolicy:
             return compile_policy(with_api_rules(policy, masters))
 
         policies, self._changed_policies = self._changed_policies, {}
@@ -288,7 +289,7 @@ class PolicyFeed:
         for _ in chain(steps, [None]):
             await yield_if_due()
 
-    def _send(self, nodes: Collection[str], order: "Order") -> None:
+    def _send(self, nodes: Collection[str], order: "PolicyUpdate") -> None:
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:
             sent = agent.Order(object=agent.OrderedObject(policy=order.piece), removed=order.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()

@@ -5,8 +5,8 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject, kind_for
-from orchestra.objects.traffic.drops import DROPPED, with_name
-from orchestra.objects.traffic.peers import End
+from orchestra.objects.traffic.drops import DROPPED, with_peer_name
+from orchestra.objects.traffic.peers import TrafficEndpoint
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.events import Recorder
@@ -24,7 +24,7 @@ def record_events(
     node_uid: str,
     report: agent.EventReport,
     is_own_pod: Callable[[str, str], bool],
-    owner_of_address: Callable[[str], End | None],
+    owner_of_address: Callable[[str], TrafficEndpoint | None],
 ) -> None:
     """Records an agent's events about its own pods, its own node and Services; others are ignored.
 
@@ -52,7 +52,9 @@ def record_events(
         # An agent does not know its Node's uid, which `describe` and the dashboard use to find events.
         subject.metadata.uid = node_uid if kind is NODE else involved.uid
         is_warning = event.type == "Warning"
-        message = with_name(event.message, owner_of_address) if event.reason == DROPPED else event.message
+        message = (
+            with_peer_name(event.message, owner_of_address) if event.reason == DROPPED else event.message
+        )
         times = max(1, event.series.count)
         recorder.record(
             subject,

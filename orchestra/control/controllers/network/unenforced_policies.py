@@ -94,7 +94,7 @@ class UnenforcedPoliciesReconciler:
 
     def _warn(self, pod: core.Pod, why: str, warned: set[str]) -> None:
         where = f'pod "{pod.metadata.name}" on node "{pod.spec.nodeName}"'
-        for name in self._policy_index.of(pod):
+        for name in self._policy_index.policy_names(pod):
             policy = self._policies.get(pod.metadata.namespace, name)
             for obj in (pod, policy):
                 if obj is not None and obj.metadata.uid not in warned:

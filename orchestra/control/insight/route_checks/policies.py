@@ -1,8 +1,8 @@
 """Checks whether NetworkPolicies let the nodes' HTTP proxy reach a pod.
 
 This is part of the diagnosis of why a site is down. `services.py` calls it for the backends of Ingresses and
-routes. The policies are evaluated by `objects/traffic`, in which a `World` is a set of policies and
-namespaces, and an `End` is the source or the destination of a connection.
+routes. The policies are evaluated by `objects/traffic`, in which a `PolicyEvaluator` is a set of policies and
+namespaces, and a `TrafficEndpoint` is the source or the destination of a connection.
 """
 
 from functools import cached_property, partial
@@ -15,9 +15,16 @@ from orchestra.control.insight.route_checks.observations import Observation
 from orchestra.control.insight.sources import InsightSources
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import kinds
-from orchestra.objects.traffic.peers import PROXY_END, SYSTEM, End, node_ends, own_addresses, pod_end
+from orchestra.objects.traffic.peers import (
+    PROXY_ENDPOINT,
+    SYSTEM,
+    TrafficEndpoint,
+    own_addresses,
+    pod_endpoint,
+    proxy_and_dns_endpoints,
+)
 from orchestra.objects.traffic.selecting import PolicySelections
-from orchestra.objects.traffic.verdicts import Connection, Reason, World
+from orchestra.objects.traffic.verdicts import PolicyConnection, PolicyEvaluator, Reason
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
@@ -44,10 +51,10 @@ class ProxyPolicies:
     async def check(self, pod: core.Pod, address: str, port: int) -> Observation | None:
         """Returns a fault if the policies block the proxy from a TCP port of a pod, and otherwise None."""
         namespace = pod.metadata.namespace
-        names = sorted((await self._selections_of(namespace)).of(pod))
+        names = sorted((await self._selections_of(namespace)).policy_names(pod))
         if not names or len(names) > _POLICIES_MAX or not own_addresses(pod):
             return None
-        connection = Connection(self._proxy, pod_end(pod), "TCP", port, 6 if ":" in address else 4)
+        connection = PolicyConnection(self._proxy, pod_endpoint(pod), "TCP", port, 6 if ":" in address else 4)
         system = self._informers.find(kinds.NAMESPACE, "", SYSTEM)
         isolating = []
         # NetworkPolicies are additive, so they can be evaluated one at a time.
@@ -55,7 +62,9 @@ class ProxyPolicies:
             await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
-            evaluate = partial(World([policy], (), () if system is None else [system]).verdict, connection)
+            evaluate = partial(
+                PolicyEvaluator([policy], (), () if system is None else [system]).verdict, connection
+            )
             verdict = await compute_in_thread_if(policy.ByteSize() > _SMALL_POLICY_BYTES, evaluate, "insight")
             if verdict.ingress.reason is Reason.ALLOWED:
                 return None
@@ -77,12 +86,12 @@ class ProxyPolicies:
         return self._selections[namespace]
 
     @cached_property
-    def _proxy(self) -> End:
+    def _proxy(self) -> TrafficEndpoint:
         """The source of the connection: a node's proxy, with the addresses that an ipBlock may allow."""
         edge = self._sources.edge()
         proxy_nodes = [] if edge is None else edge.proxies.selected_nodes
         for name in proxy_nodes:
             node = self._informers.find(kinds.NODE, "", name)
             if node is not None and node.spec.podCIDRs:
-                return next(node_ends(node), PROXY_END)
-        return PROXY_END
+                return next(proxy_and_dns_endpoints(node), PROXY_ENDPOINT)
+        return PROXY_ENDPOINT

@@ -18,7 +18,7 @@ from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import intstr, kinds
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.printers.ages import time_ns
-from orchestra.objects.traffic.peers import named_ports, shortest
+from orchestra.objects.traffic.peers import canonical_address, named_ports
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
@@ -38,7 +38,7 @@ class ProbedEndpoint(NamedTuple):
     @property
     def open_ports(self) -> list[int]:
         """The ports that accept connections at the endpoint's address."""
-        accepting = shortest(self.address), "::" if ":" in self.address else "0.0.0.0"
+        accepting = canonical_address(self.address), "::" if ":" in self.address else "0.0.0.0"
         return sorted({each.port for each in self.pod_sockets.sockets if each.address in accepting})
 
     @property

@@ -2,7 +2,7 @@
 
 It supports the INI and the YAML format, with the folders group_vars and host_vars beside the file. Groups
 with well-known names give hosts their roles: "master" (control plane) and "agent" (node). Only the variables
-in `_KEYS` are read. A `Node` here is a parsed YAML value with its line number, not a Kubernetes Node.
+in `_KEYS` are read. A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node.
 """
 
 import graphlib
@@ -31,7 +31,7 @@ from orchestra.hosts.fleet.inventory.values import (
     text_of,
     with_setting,
 )
-from orchestra.objects.syntax.tree import Node
+from orchestra.objects.syntax.tree import TreeNode
 
 _ROLE_OF_GROUP = {
     **dict.fromkeys(("master", "masters", "server"), "master"),
@@ -54,7 +54,7 @@ _SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*([#;].*)?")
 _SUFFIXES = ("", ".yml", ".yaml", ".json")
 
 # Variables by name, each with the file that sets it.
-_Variables = dict[str, tuple[Path, Node]]
+_Variables = dict[str, tuple[Path, TreeNode]]
 
 
 @dataclass
@@ -76,13 +76,13 @@ class AnsibleInventory:
         self._hosts: dict[str, _HostOrGroup] = {}
         self._groups: dict[str, _HostOrGroup] = defaultdict(_HostOrGroup, all=_HostOrGroup())
 
-    def read_yaml(self, root: Node) -> Inventory:
+    def read_yaml(self, root: TreeNode) -> Inventory:
         """Reads an inventory in the YAML format, given its parsed document."""
         for name, node in root.members.items():
             self._read_group(name, node, "all")
         return self._inventory()
 
-    def _read_group(self, name: str, node: Node, parent: str) -> None:
+    def _read_group(self, name: str, node: TreeNode, parent: str) -> None:
         self._add_group(name, parent, node.line)
         for part, entries in mapping_entries(
             node, f'the group "{name}"', ("hosts", "children", "vars")
@@ -138,13 +138,13 @@ class AnsibleInventory:
         if name != "all":
             group.parents.add(parent)
 
-    def _add_hosts(self, pattern: str, group: str, variables: Mapping[str, Node], line: int) -> None:
+    def _add_hosts(self, pattern: str, group: str, variables: Mapping[str, TreeNode], line: int) -> None:
         """Adds the hosts of a pattern such as pi@pi[1:3] to a group, and sets their variables."""
         for host in parse_host_pattern(pattern, line):
             member = self._hosts.setdefault(host.target, _HostOrGroup(line))
             member.parents.add(group)
             in_pattern = {"ansible_user": host.user, "ansible_port": host.port}
-            implied = {key: Node(line, value) for key, value in in_pattern.items() if value}
+            implied = {key: TreeNode(line, value) for key, value in in_pattern.items() if value}
             member.variables |= _supported(self._path, {**implied, **variables})
         if len(self._hosts) > HOSTS_MAX:
             raise InventoryError(line, f"a fleet has at most {HOSTS_MAX} hosts")
@@ -212,17 +212,17 @@ class AnsibleInventory:
         return variables
 
 
-def _assignment(text: str, line: int) -> tuple[str, Node]:
+def _assignment(text: str, line: int) -> tuple[str, TreeNode]:
     """Parses `key=value` of the INI format, where the value may be quoted or followed by a comment."""
     key, equals, value = map(str.strip, text.partition("="))
     if not equals:
         # The text is not shown: it may be part of a password.
         raise InventoryError(line, "a variable is written key=value, with quotes if the value has spaces")
     quoted = re.fullmatch(r"""(['"])(.*)\1(\s+#.*)?""", value)
-    return key, Node(line, quoted[2] if quoted else value.partition(" #")[0].rstrip())
+    return key, TreeNode(line, quoted[2] if quoted else value.partition(" #")[0].rstrip())
 
 
-def _supported(path: Path, variables: Mapping[str, Node]) -> _Variables:
+def _supported(path: Path, variables: Mapping[str, TreeNode]) -> _Variables:
     """Returns the supported variables that have a value, each paired with `path`, the file that sets it."""
     renamed = {name.replace("ansible_ssh_", "ansible_"): node for name, node in variables.items()}
     return {name: (path, node) for name, node in renamed.items() if name in _KEYS and node.value is not None}

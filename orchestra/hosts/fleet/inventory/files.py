@@ -1,8 +1,8 @@
 """Reads and writes the inventory, which is the list of hosts that `orchestra fleet` manages.
 
 The hosts come from command-line arguments, from a YAML file in Orchestra's own format, or from an Ansible
-inventory, which `ansible.py` reads. `docs/inventory.md` describes the formats. A `Node` here is a parsed YAML
-value with its line number, not a Kubernetes Node.
+inventory, which `ansible.py` reads. `docs/inventory.md` describes the formats. A `TreeNode` here is a parsed
+YAML value with its line number, not a Kubernetes Node.
 """
 
 import re
@@ -29,7 +29,7 @@ from orchestra.hosts.fleet.inventory.values import (
     with_setting,
 )
 from orchestra.hosts.services.layout import ROLES
-from orchestra.objects.syntax.tree import Node
+from orchestra.objects.syntax.tree import TreeNode
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
 # In Orchestra's own format, these keys may be set at the top for all hosts, and also for a single host.
@@ -96,19 +96,19 @@ def _is_yaml(path: Path, text: str) -> bool:
     return path.suffix in (".yaml", ".yml", ".json") or bool(_YAML_START.match(first))
 
 
-def _is_ansible(root: Node) -> bool:
+def _is_ansible(root: TreeNode) -> bool:
     """Whether a YAML document is an Ansible inventory, whose top-level keys are the names of groups."""
     groups = root.members
     has_group = any({"hosts", "children", "vars"} & each.members.keys() for each in groups.values())
     return "hosts" not in groups and (has_group or "all" in groups)
 
 
-def _read_orchestra_format(root: Node) -> Inventory:
+def _read_orchestra_format(root: TreeNode) -> Inventory:
     """Reads an inventory in Orchestra's own format."""
     given = mapping_entries(root, "the inventory", ("name", "hosts", *_SHARED_KEYS))
     # This template carries the settings that apply to all hosts.
     shared = _with_settings(InventoryHost(""), root, _SHARED_KEYS)
-    entries = given.get("hosts", Node(0, None))
+    entries = given.get("hosts", TreeNode(0, None))
     if not isinstance(entries.value, list | None):
         raise InventoryError(root.line_at(("hosts",)), "hosts must be a list, like [pi@pi1, pi@pi2]")
     hosts: dict[tuple[object, ...], InventoryHost] = {}
@@ -118,7 +118,7 @@ def _read_orchestra_format(root: Node) -> Inventory:
     return Inventory(name_of(given["name"]) if "name" in given else "", tuple(hosts.values()))
 
 
-def _read_entry(entry: Node, shared: InventoryHost) -> Iterable[InventoryHost]:
+def _read_entry(entry: TreeNode, shared: InventoryHost) -> Iterable[InventoryHost]:
     """Yields the hosts of one entry of the list `hosts`. An entry with a range names several."""
     pattern = mapping_entries(entry, "a host", ("host", *_HOST_KEYS)).get("host") if entry.members else entry
     if pattern is None:
@@ -130,7 +130,7 @@ def _read_entry(entry: Node, shared: InventoryHost) -> Iterable[InventoryHost]:
         yield _with_settings(host, entry, _HOST_KEYS)
 
 
-def _with_settings(host: InventoryHost, node: Node, keys: Iterable[str]) -> InventoryHost:
+def _with_settings(host: InventoryHost, node: TreeNode, keys: Iterable[str]) -> InventoryHost:
     for key in keys:
         if key in node.members:
             host = with_setting(host, key, node.members[key])

@@ -1,8 +1,8 @@
 """Reads and validates the values in an inventory, the file that lists the hosts for `orchestra fleet`.
 
 The readers of Orchestra's own format (`files.py`) and of Ansible's (`ansible.py`) share these functions. A
-`Node` here is a parsed YAML value with its line number, not a Kubernetes Node. The parameter `what` names the
-value in error messages.
+`TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. The parameter `what` names
+the value in error messages.
 """
 
 import shlex
@@ -24,7 +24,7 @@ from orchestra.objects import names
 from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.syntax.documents import read_documents
 from orchestra.objects.syntax.encodings import decode_text
-from orchestra.objects.syntax.tree import Budget, Node, Unreadable
+from orchestra.objects.syntax.tree import Budget, TreeNode, Unreadable
 
 _BYTES_MAX = 4 << 20
 
@@ -48,9 +48,9 @@ def read_text(path: Path) -> str:
     return decode_text(data)
 
 
-def read_tree(text: str) -> Node:
+def read_tree(text: str) -> TreeNode:
     """Parses a YAML or JSON text that holds one document, and returns its root."""
-    root = Node(1, None)
+    root = TreeNode(1, None)
     # The parser rejects Ansible's YAML tags, so they are removed. They mostly mark variables that are
     # ignored.
     text = text.replace(": !vault |", ": |").replace(": !unsafe ", ": ")
@@ -64,7 +64,7 @@ def read_tree(text: str) -> Node:
     return root
 
 
-def mapping_entries(node: Node, what: str, known: Sequence[str] = ()) -> Mapping[str, Node]:
+def mapping_entries(node: TreeNode, what: str, known: Sequence[str] = ()) -> Mapping[str, TreeNode]:
     """Returns the entries of a mapping. If `known` is given, any other key is an error."""
     if node.value is not None and not isinstance(node.value, dict):
         raise InventoryError(node.line, f'{what} must be a mapping of "key: value"')
@@ -80,14 +80,14 @@ def _hint(word: str, known: Sequence[str]) -> str:
     return f', did you mean "{similar}"?' if similar else f": choose from {', '.join(known)}"
 
 
-def text_of(node: Node, what: str) -> str:
+def text_of(node: TreeNode, what: str) -> str:
     """Returns a scalar as it is written, so that `1.10` and `no` stay strings."""
     if node.value is None or isinstance(node.value, dict | list):
         raise InventoryError(node.line, f"{what} needs a single value")
     return node.text or str(node.value)
 
 
-def name_of(node: Node) -> str:
+def name_of(node: TreeNode) -> str:
     """Returns the name of a fleet or a node, which has to be a DNS subdomain."""
     name = text_of(node, "name")
     if names.dns_subdomain(name):
@@ -102,7 +102,7 @@ def split_words(text: str, line: int, *, comments: bool = False) -> list[str]:
         raise InventoryError(line, "a quote is not closed, or the line ends in a backslash") from None
 
 
-def with_setting(host: InventoryHost, key: str, node: Node) -> InventoryHost:
+def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost:
     """Returns the host with one key of Orchestra's own format applied.
 
     Flags, labels and ssh options are added to the ones that the host already has.
@@ -137,11 +137,11 @@ def with_setting(host: InventoryHost, key: str, node: Node) -> InventoryHost:
     raise KeyError(key)
 
 
-def _flag_values(flags: Mapping[str, Node]) -> dict[str, object]:
+def _flag_values(flags: Mapping[str, TreeNode]) -> dict[str, object]:
     return {name: _plain_value(node) for name, node in flags.items()}
 
 
-def _plain_value(node: Node) -> object:
+def _plain_value(node: TreeNode) -> object:
     """Returns a flag's value as plain data. A number whose spelling would change (1.10) stays text."""
     if node.members:
         return {key: _plain_value(each) for key, each in node.members.items()}
@@ -151,14 +151,14 @@ def _plain_value(node: Node) -> object:
     return node.text if is_changed else node.value
 
 
-def _list(node: Node, what: str) -> list[str]:
+def _list(node: TreeNode, what: str) -> list[str]:
     """Returns the items of a YAML list, or of a text in which commas separate them."""
     if isinstance(node.value, list):
         return [text_of(each, f"each of {what}") for each in node.items]
     return [each.strip() for each in text_of(node, what).split(",") if each.strip()]
 
 
-def _roles(node: Node) -> frozenset[str]:
+def _roles(node: TreeNode) -> frozenset[str]:
     roles = _list(node, "roles")
     for role in roles:
         if role not in ROLES:
@@ -166,7 +166,7 @@ def _roles(node: Node) -> frozenset[str]:
     return frozenset(roles)
 
 
-def _ssh_options(node: Node) -> list[str]:
+def _ssh_options(node: TreeNode) -> list[str]:
     """Returns the arguments for ssh, which are given as a list or as one line of shell words."""
     if isinstance(node.value, list):
         words = _list(node, "ssh-options")
@@ -181,7 +181,7 @@ def _ssh_options(node: Node) -> list[str]:
     return words
 
 
-def _labels(node: Node) -> dict[str, str]:
+def _labels(node: TreeNode) -> dict[str, str]:
     if isinstance(node.value, dict):
         labels = {key: text_of(each, f'the label "{key}"') for key, each in node.members.items()}
     else:

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.objects.traffic.api_access import api_servers, with_api_rules
-from orchestra.objects.traffic.verdicts import World
+from orchestra.objects.traffic.verdicts import PolicyEvaluator
 from orchestra.pb import core
 from tests.unit.objects.traffic.making import pod, policy
 
@@ -29,8 +29,8 @@ def test_the_added_rules_and_the_verdicts_open_the_same_masters_and_nothing_else
         pod("default/c", "a=b"),
     )
     client.status.podIP = "10.244.1.2"
-    as_compiled = World([with_api_rules(written, MASTERS)], [client], ())
-    as_explained = World([written], [client], (), api_servers=MASTERS)
+    as_compiled = PolicyEvaluator([with_api_rules(written, MASTERS)], [client], ())
+    as_explained = PolicyEvaluator([written], [client], (), api_servers=MASTERS)
     for world in (as_compiled, as_explained):
 
         def passes(number, port, world=world):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.objects.traffic.verdicts import Fit, Reason, World
+from orchestra.objects.traffic.verdicts import PeerFit, PolicyEvaluator, Reason
 from tests.unit.objects.traffic.making import namespace, node, pod, policy
 
 WEB, DB, MONITOR, DB6 = "10.1.1.5", "10.1.2.5", "10.1.1.6", "fd00:2::5"
@@ -16,39 +16,51 @@ def world(spec, *more):
         pod("ops/monitor", "app=web", MONITOR),
     ]
     namespaces = [namespace("shop"), namespace("ops", "team=ops"), namespace("kube-system")]
-    return World([policy("shop/p", spec)], [*pods, *more], namespaces, [node(1), node(2)])
+    return PolicyEvaluator([policy("shop/p", spec)], [*pods, *more], namespaces, [node(1), node(2)])
 
 
 @pytest.mark.parametrize(
     ("rule", "source", "port", "fit", "has_port"),
     [
-        ("{}", "203.0.113.1", "TCP 1", Fit.MATCH, True),
-        ("{from: [{podSelector: {matchLabels: {app: web}}}]}", WEB, "UDP 1", Fit.MATCH, True),
-        ("{from: [{podSelector: {matchLabels: {app: web}}}]}", MONITOR, "TCP 1", Fit.OTHER_NAMESPACE, True),
-        ("{from: [{podSelector: {matchLabels: {app: api}}}]}", WEB, "TCP 1", Fit.OTHER_LABELS, True),
-        ("{from: [{namespaceSelector: {matchLabels: {team: ops}}}]}", MONITOR, "TCP 1", Fit.MATCH, True),
-        ("{from: [{namespaceSelector: {}}]}", "192.0.2.1", "TCP 1", Fit.NONE, True),
-        ("{from: [{namespaceSelector: {}}]}", "10.1.1.1", "TCP 1", Fit.NONE, True),
-        (f"{{from: [{SYSTEM}}}]}}", "10.1.2.255", "TCP 1", Fit.MATCH, True),
-        ("{from: [{podSelector: {}}]}", "10.1.2.255", "TCP 1", Fit.OTHER_NAMESPACE, True),
-        ("{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}", WEB, "TCP 1", Fit.MATCH, True),
-        ("{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.1.1.0/24]}}]}", WEB, "TCP 1", Fit.EXCEPTED, True),
-        ("{from: [{ipBlock: {cidr: 0.0.0.0/0}}]}", "fd00:1::5", "TCP 1", Fit.OTHER_ADDRESS, True),
-        ("{ports: [{port: sql}]}", WEB, "TCP 5432", Fit.MATCH, True),
-        ("{ports: [{port: http}]}", WEB, "TCP 8080", Fit.MATCH, False),
-        ("{ports: [{port: sql, protocol: UDP}]}", WEB, "UDP 5432", Fit.MATCH, False),
-        ("{ports: [{port: 80, endPort: 90}]}", WEB, "TCP 90", Fit.MATCH, True),
-        ("{ports: [{port: 80, endPort: 90}]}", WEB, "TCP 91", Fit.MATCH, False),
-        ("{ports: [{protocol: SCTP}]}", WEB, "SCTP 9", Fit.MATCH, True),
-        ("{ports: [{protocol: SCTP}]}", WEB, "TCP 9", Fit.MATCH, False),
+        ("{}", "203.0.113.1", "TCP 1", PeerFit.MATCH, True),
+        ("{from: [{podSelector: {matchLabels: {app: web}}}]}", WEB, "UDP 1", PeerFit.MATCH, True),
+        (
+            "{from: [{podSelector: {matchLabels: {app: web}}}]}",
+            MONITOR,
+            "TCP 1",
+            PeerFit.OTHER_NAMESPACE,
+            True,
+        ),
+        ("{from: [{podSelector: {matchLabels: {app: api}}}]}", WEB, "TCP 1", PeerFit.OTHER_LABELS, True),
+        ("{from: [{namespaceSelector: {matchLabels: {team: ops}}}]}", MONITOR, "TCP 1", PeerFit.MATCH, True),
+        ("{from: [{namespaceSelector: {}}]}", "192.0.2.1", "TCP 1", PeerFit.NONE, True),
+        ("{from: [{namespaceSelector: {}}]}", "10.1.1.1", "TCP 1", PeerFit.NONE, True),
+        (f"{{from: [{SYSTEM}}}]}}", "10.1.2.255", "TCP 1", PeerFit.MATCH, True),
+        ("{from: [{podSelector: {}}]}", "10.1.2.255", "TCP 1", PeerFit.OTHER_NAMESPACE, True),
+        ("{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}", WEB, "TCP 1", PeerFit.MATCH, True),
+        (
+            "{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.1.1.0/24]}}]}",
+            WEB,
+            "TCP 1",
+            PeerFit.EXCEPTED,
+            True,
+        ),
+        ("{from: [{ipBlock: {cidr: 0.0.0.0/0}}]}", "fd00:1::5", "TCP 1", PeerFit.OTHER_ADDRESS, True),
+        ("{ports: [{port: sql}]}", WEB, "TCP 5432", PeerFit.MATCH, True),
+        ("{ports: [{port: http}]}", WEB, "TCP 8080", PeerFit.MATCH, False),
+        ("{ports: [{port: sql, protocol: UDP}]}", WEB, "UDP 5432", PeerFit.MATCH, False),
+        ("{ports: [{port: 80, endPort: 90}]}", WEB, "TCP 90", PeerFit.MATCH, True),
+        ("{ports: [{port: 80, endPort: 90}]}", WEB, "TCP 91", PeerFit.MATCH, False),
+        ("{ports: [{protocol: SCTP}]}", WEB, "SCTP 9", PeerFit.MATCH, True),
+        ("{ports: [{protocol: SCTP}]}", WEB, "TCP 9", PeerFit.MATCH, False),
     ],
 )
 def test_an_ingress_rule(rule, source, port, fit, has_port):
     protocol, number = port.split()
     made = world(f"{{podSelector: {{}}, ingress: [{rule}]}}")
     verdict = made.between(source, DB6 if ":" in source else DB, protocol, int(number))
-    assert (verdict.ingress.trial.fit, verdict.ingress.trial.has_port) == (fit, has_port)
-    assert verdict.passes == (fit is Fit.MATCH and has_port)
+    assert (verdict.ingress.best_rule.fit, verdict.ingress.best_rule.has_port) == (fit, has_port)
+    assert verdict.passes == (fit is PeerFit.MATCH and has_port)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +112,7 @@ def test_the_nearest_miss_is_the_rule_that_fails_in_one_respect():
     assert (
         world(f"{{podSelector: {{}}, ingress: [{far}, {near}]}}")
         .between(WEB, DB, "TCP", 1)
-        .ingress.trial.index
+        .ingress.best_rule.index
         == 1
     )
 
@@ -113,7 +125,7 @@ def test_only_the_newest_live_pod_with_a_network_of_its_own_has_an_address():
     ended.status.phase, on_host.spec.hostNetwork = "Succeeded", True
     stopping.metadata.deletionTimestamp.seconds = newer.status.startTime.seconds = 1
     made = world("{podSelector: {}}", ended, on_host, stopping, newer)
-    assert [made.end_at(each).name for each in ("10.1.1.7", "192.0.2.1", "10.1.1.8", WEB)] == [
+    assert [made.endpoint_at(each).name for each in ("10.1.1.7", "192.0.2.1", "10.1.1.8", WEB)] == [
         "",
         "n1",
         "stopping",

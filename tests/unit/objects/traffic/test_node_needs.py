@@ -6,9 +6,9 @@ from collections import defaultdict
 import pytest
 
 from orchestra.objects.traffic.compiling import compile_policy
-from orchestra.objects.traffic.node_needs import Needs, pieces_for
+from orchestra.objects.traffic.node_needs import NodePolicyTracker, pieces_for
 from orchestra.objects.traffic.peers import Role
-from orchestra.objects.traffic.verdicts import Reason, World
+from orchestra.objects.traffic.verdicts import PolicyEvaluator, Reason
 from orchestra.pb import policies_v1_pb2 as wire
 from tests.unit.objects.traffic.making import Receiver, namespace, node, pod, policy
 
@@ -35,7 +35,7 @@ class Cluster:
     def __init__(self):
         self.policies, self.pods, self.namespaces, self.nodes = {}, {}, {}, {}
         self.received, self.sent, self.steps = defaultdict(Receiver), [], 0
-        self.needs = Needs(self._send)
+        self.needs = NodePolicyTracker(self._send)
 
     def _send(self, nodes, order):
         for name in nodes:
@@ -117,11 +117,11 @@ def random_object(rng):
 
 def compare(cluster, rng):
     """Compares the nodes' orders with the verdicts on some connections of each pod."""
-    world = World(*cluster.objects)
+    world = PolicyEvaluator(*cluster.objects)
     hosts = [f"10.1.{n}.{host}" for n in (1, 2) for host in (1, 2, 3, 4, 5, 255)]
     hosts += [f"fd00:{n}::{host}" for n in (1, 2) for host in (1, 2, 3, 4, 5, "ffff:ffff:ffff:ffff")]
     for address in hosts:
-        if (end := world.end_at(address)).role is not Role.POD:
+        if (end := world.endpoint_at(address)).role is not Role.POD:
             continue
         own, received = cluster.pods[end.namespace, end.name], cluster.received[end.node]
         for peer in rng.sample([each for each in hosts if (":" in each) == (":" in address)], 4):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.objects.traffic.drops import drop_message, with_name
-from orchestra.objects.traffic.verdicts import World
+from orchestra.objects.traffic.drops import drop_message, with_peer_name
+from orchestra.objects.traffic.verdicts import PolicyEvaluator
 from orchestra_agent.network.policies.drops import Drop, DropAggregator
 from tests.unit.objects.traffic.making import node, pod
 
@@ -47,9 +47,9 @@ def test_an_hours_scan_makes_few_reports_and_hides_no_other_pods_drop():
     ],
 )
 def test_a_message_names_the_other_end_and_the_policies(drop, said):
-    world = World([], [pod("a/web", "", "10.1.2.2 fd00:2::2", "n2")], [], [node(1)])
-    message = with_name(
-        drop_message(*drop, "abcde"), lambda ip: end if (end := world.end_at(ip)).name else None
+    world = PolicyEvaluator([], [pod("a/web", "", "10.1.2.2 fd00:2::2", "n2")], [], [node(1)])
+    message = with_peer_name(
+        drop_message(*drop, "abcde"), lambda ip: end if (end := world.endpoint_at(ip)).name else None
     )
     why = f"no {drop.direction} rule of NetworkPolicies a, b, c and 2 more allows them"
     assert message == f"Dropped packets {said}: {why}"
