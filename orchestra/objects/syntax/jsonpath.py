@@ -202,6 +202,9 @@ def _parse_brackets(text: str, template: str) -> _Step:
             _parse_operand(right, template) if right is not None else None,
         ]
         return _Step("filter", (sides[0], operator, sides[1]))
+    if not text:
+        # As in kubectl, `[]` is the first item.
+        return _Step("index", 0)
     if re.fullmatch(r"-?\d{1,9}", text):
         return _Step("index", int(text))
     if re.fullmatch(r"(-?\d{0,9}):(-?\d{0,9})(:\d{0,9})?", text):

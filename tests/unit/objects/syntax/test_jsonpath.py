@@ -21,6 +21,7 @@ DATA = {
         ("{kind}", "List"),
         ("{.items[*].metadata.name}", "a b"),
         ("{.items[0].metadata.name}", "a"),
+        ("{.items[].metadata.name}", "a"),
         ("{.items[-1].metadata.name}", "b"),
         ("{.items[0:1].metadata.name}", "a"),
         ("{.items[5].metadata.name}", ""),
