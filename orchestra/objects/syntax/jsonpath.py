@@ -113,8 +113,12 @@ def _split_action(action: str) -> list[str]:
     piece = ""
     quote = ""
     depth = 0
+    is_escaped = False
     for character in action:
-        if quote:
+        if is_escaped:
+            is_escaped = False
+        elif quote:
+            is_escaped = character == "\\"
             quote = "" if character == quote else quote
         elif character in "'\"":
             quote = character

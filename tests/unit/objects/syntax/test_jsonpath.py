@@ -38,6 +38,7 @@ DATA = {
         ('{.items[?(@.metadata.name!="b")].n}', "10"),
         ('{range .items[*]}{.metadata.name}={.n}{"\\n"}{end}', "a=10\nb=9\n"),
         ("{range .items[*]}{.metadata.name}{'\\t'}{end}", "a\tb\t"),
+        (r'{"\""}{.kind}{"\": \""}', '"List": "'),
         ("n: {.items[0].n}!", "n: 10!"),
         ("{.nothing.at.all}", ""),
         ("", ""),
