@@ -14,8 +14,8 @@ from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.http2.server import Http2Server
 from tests.integration.api_master import Master, serving
+from tests.integration.installed_tools import program
 from tests.integration.interop import METHODS
-from tests.integration.judges import program
 from tests.integration.rpc.certificates import Authority
 from tests.needs import needs
 from tests.waiting import DEADLINE_SECONDS

@@ -15,7 +15,7 @@ from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2 import client_connection
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.server import Http2Server
-from tests.integration.judges import program
+from tests.integration.installed_tools import program
 from tests.integration.rpc.certificates import Authority
 from tests.waiting import DEADLINE_SECONDS
 

@@ -12,6 +12,7 @@ from orchestra.aio.rpc.contract import Channel, Code
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2, new_channel, new_server
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX
 from tests.integration.cuttable import Cuttable
+from tests.integration.installed_tools import program
 from tests.integration.interop import (
     CASES,
     COMPRESSED_REQUESTS,
@@ -21,7 +22,6 @@ from tests.integration.interop import (
     error_of,
     pb,
 )
-from tests.integration.judges import program
 from tests.waiting import DEADLINE_SECONDS
 
 GRPC_GO = "grpc-go"

@@ -8,10 +8,10 @@ import pytest
 from orchestra.base.clock import ManualClock
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from tests.contract.apis.door import Door
-from tests.contract.apis.grpc_door import grpc_door
-from tests.contract.apis.rest_door import json_door, protobuf_door
-from tests.contract.apis.store_door import store_door
+from tests.contract.apis.grpc_api import grpc_door
+from tests.contract.apis.object_api import Door
+from tests.contract.apis.rest_api import json_door, protobuf_door
+from tests.contract.apis.store_api import store_door
 
 DOORS = {"store": store_door, "grpc": grpc_door, "json": json_door, "protobuf": protobuf_door}
 

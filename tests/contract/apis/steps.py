@@ -9,7 +9,7 @@ import pytest
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, Kind
-from tests.contract.apis.door import Door
+from tests.contract.apis.object_api import Door
 from tests.unit.store.samples import NAMED_BY_SPEC
 
 # The name of an IPAddress is an address. The conformance tests run every verb on it.

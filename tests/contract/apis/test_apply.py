@@ -13,7 +13,7 @@ from orchestra.objects.kinds import DEPLOYMENT, Kind
 from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects.verbs.patching import LAST_APPLIED
-from tests.contract.apis.door import Door
+from tests.contract.apis.object_api import Door
 from tests.contract.apis.steps import (
     EVERY_KIND,
     NOT_OVER_REST,

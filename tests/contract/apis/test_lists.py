@@ -13,7 +13,7 @@ from orchestra.base.errors import (
 from orchestra.objects.kinds import POD, Kind
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects.lists.lister import CHUNK_KEYS
-from tests.contract.apis.door import Door
+from tests.contract.apis.object_api import Door
 from tests.contract.apis.steps import (
     EVERY_KIND_ON_TWO_APIS,
     NOT_OVER_REST,

@@ -5,7 +5,7 @@ import pytest
 from orchestra.base.errors import Conflict, Invalid, NotFound, PreconditionFailed
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET, Kind
 from orchestra.pb import autoscaling
-from tests.contract.apis.door import Door
+from tests.contract.apis.object_api import Door
 from tests.unit.store.samples import deployment, sample
 
 

@@ -11,7 +11,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, POD, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.kv.memory import MemoryStore
-from tests.contract.apis.door import Door
+from tests.contract.apis.object_api import Door
 from tests.contract.apis.steps import (
     EVERY_KIND,
     EVERY_KIND_ON_TWO_APIS,

@@ -12,7 +12,7 @@ from orchestra.base.errors import (
 from orchestra.client.types import WatchEvent
 from orchestra.objects.kinds import NAMESPACE, NODE, POD, Kind
 from orchestra.store.kv.memory import MemoryStore
-from tests.contract.apis.door import Door
+from tests.contract.apis.object_api import Door
 from tests.contract.apis.steps import (
     EVERY_KIND_ON_TWO_APIS,
     annotated,

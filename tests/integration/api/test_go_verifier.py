@@ -14,7 +14,7 @@ import pytest
 from orchestra.base.go_x509.pem import bundle_problem
 from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
 from tests.generated_chains import NOW, Case, Generator, pem
-from tests.integration.judges import program
+from tests.integration.installed_tools import program
 
 NO_ROOTS = "unable to load root certificates"
 

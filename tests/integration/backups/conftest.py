@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.cli.daemons.backup_flags import S3_FLAGS, location_of
 from orchestra.cli.flags import parse
-from tests.integration.judges import program
+from tests.integration.installed_tools import program
 
 
 class Where:

@@ -14,7 +14,7 @@ from dnslib.server import DNSLogger, DNSServer
 
 from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
-from tests.integration.judges import program
+from tests.integration.installed_tools import program
 from tests.waiting import until
 
 BINDING = "ada", "c2VjcmV0LXNlY3JldC1zZWNyZXQtc2VjcmV0LXNlY3JldC0x"

@@ -17,7 +17,7 @@ from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from scripts.programs import TOOLS, how_to_get
-from tests.contract.apis.grpc_door import grpc_door
+from tests.contract.apis.grpc_api import grpc_door
 from tests.unit.control.controllers.cluster import World
 from tests.unit.control.edge.gateways.planning import HTTP, TO_WEB, said
 from tests.waiting import until

@@ -8,7 +8,7 @@ import yaml
 from tests.integration.access.secure_master import secure_master
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.needs import needs
-from tests.unit.objects.unheeded import manifest
+from tests.unit.objects.inert_kinds import manifest
 from tests.waiting import until
 
 pytestmark = needs("kubectl")

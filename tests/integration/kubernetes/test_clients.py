@@ -13,7 +13,7 @@ import yaml
 from orchestra.objects.kinds import POD
 from tests.conformance.place import config_map, container, keeper, message, pod, shell
 from tests.integration.clusters import cluster_of, until_objects
-from tests.integration.judges import program
+from tests.integration.installed_tools import program
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.needs import needs, needs_pod_network
 from tests.waiting import DEADLINE_SECONDS, until

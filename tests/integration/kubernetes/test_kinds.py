@@ -8,7 +8,7 @@ from orchestra.objects.strategies.strategy import strategy_of
 from tests.integration.access.secure_master import secure_master
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.needs import needs
-from tests.unit.objects.unheeded import PATH, manifests
+from tests.unit.objects.inert_kinds import PATH, manifests
 
 pytestmark = needs("kubectl")
 

@@ -5,7 +5,7 @@ import re
 import subprocess
 
 from tests.integration.access.secure_master import secure_master
-from tests.integration.judges import program
+from tests.integration.installed_tools import program
 
 
 async def test_pull_push_discovery_and_management(tmp_path):

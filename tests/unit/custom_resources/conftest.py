@@ -10,7 +10,7 @@ import pytest
 from orchestra.cli.main import run
 from orchestra.client import Client
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from tests.contract.apis.grpc_door import grpc_door
+from tests.contract.apis.grpc_api import grpc_door
 from tests.unit.control.controllers.cluster import World
 from tests.webhook_servers import Servers
 

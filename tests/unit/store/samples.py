@@ -11,7 +11,7 @@ from orchestra.objects.strategies.strategy import WorkloadStrategy, strategy_of
 from orchestra.pb import apps, core, discovery, meta, networking, rbac, resource, scheduling, storage
 from orchestra.pb import node as node_pb
 from tests.signing_requests import signing_request, trust_bundle
-from tests.unit.objects import unheeded
+from tests.unit.objects import inert_kinds
 
 
 def metadata(
@@ -189,7 +189,7 @@ MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], Any]] = {
 
 
 def _unheeded(kind: Kind, name: str, labels: Mapping[str, str]) -> Any:
-    made = unheeded.decoded(unheeded.manifests()[kind.kind])
+    made = inert_kinds.decoded(inert_kinds.manifests()[kind.kind])
     made.metadata.CopyFrom(metadata(name, labels, "default" if kind.namespaced else ""))
     if kind in NAMED_BY_SPEC:
         first, _, made.spec.group = name.partition(".")
@@ -204,7 +204,7 @@ def sample(kind: Kind, name: str, **labels: str) -> Any:
     """An object of the kind that can be created."""
     if kind in MAKERS:
         return MAKERS[kind](name, labels)
-    if kind.kind in unheeded.manifests():
+    if kind.kind in inert_kinds.manifests():
         return _unheeded(kind, name, labels)
     made = kind.new()
     made.metadata.CopyFrom(metadata(name, labels, "default" if kind.namespaced else ""))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from tests.integration.judges import program
+from tests.integration.installed_tools import program
 from tests.integration.kubernetes.operators.sites import site_in
 from tests.needs import needs, needs_pod_network
 from tests.waiting import DEADLINE_SECONDS, until

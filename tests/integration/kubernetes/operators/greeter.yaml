@@ -1,4 +1,4 @@
-# What kubebuilder would write for tests/judges/controllers/greeter. The test fills in $CERTIFICATE and $KEY.
+# What kubebuilder would write for tests/external_tools/controllers/greeter. The test fills in $CERTIFICATE and $KEY.
 apiVersion: v1
 kind: Namespace
 metadata: {name: greeter}

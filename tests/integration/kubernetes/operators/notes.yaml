@@ -1,4 +1,4 @@
-# What kopf's manual asks for to run tests/judges/kopf.
+# What kopf's manual asks for to run tests/external_tools/kopf.
 apiVersion: v1
 kind: Namespace
 metadata: {name: notes}

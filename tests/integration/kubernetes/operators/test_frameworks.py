@@ -11,7 +11,7 @@ import pytest_asyncio
 
 from scripts.programs import JUDGES
 from tests.images import busybox, layer, with_libraries
-from tests.integration.judges import program
+from tests.integration.installed_tools import program
 from tests.integration.kubernetes.operators.sites import site_in
 from tests.needs import needs, needs_pod_network
 from tests.waiting import until

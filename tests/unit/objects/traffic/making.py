@@ -9,7 +9,7 @@ from orchestra.objects.selectors import selector_from
 from orchestra.objects.traffic.peers import named_ports
 from orchestra.pb import core
 from orchestra.pb import policies_v1_pb2 as wire
-from tests.unit.objects.unheeded import decoded
+from tests.unit.objects.inert_kinds import decoded
 
 
 def labels_of(text):

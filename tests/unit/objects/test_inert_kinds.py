@@ -18,7 +18,7 @@ from orchestra.objects.kinds import BY_NAME, EVENT, KINDS, POD, SERVICE_ACCOUNT
 from orchestra.objects.kinds.resources import view_named
 from orchestra.objects.manifests import load_documents
 from orchestra.pb import apiextensions, core, events
-from tests.unit.objects.unheeded import PATH, decoded, manifest, manifests
+from tests.unit.objects.inert_kinds import PATH, decoded, manifest, manifests
 
 NOW_NS = 1_700_000_000 * 10**9
 GONE = object()

@@ -7,7 +7,7 @@ from orchestra.client.types import ObjectList, WatchEvent
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectStore, ObjectWatch
-from tests.contract.apis.door import Door
+from tests.contract.apis.object_api import Door
 
 
 @asynccontextmanager

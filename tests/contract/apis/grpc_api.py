@@ -10,8 +10,8 @@ from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
 from orchestra.client import Client, Credentials
 from orchestra.store.objects import ObjectStore
-from tests.contract.apis.door import Door
 from tests.contract.apis.memory_sockets import unix_sockets_in_memory
+from tests.contract.apis.object_api import Door
 
 _ADDRESS = "unix:/nonexistent/master"
 

@@ -16,7 +16,7 @@ from orchestra.objects.kinds import Kind, kind_of
 from orchestra.pb import autoscaling, meta
 from orchestra.pb.rest_v1_pb2 import Status, Unknown
 from orchestra.store.objects import ObjectStore
-from tests.contract.apis.door import Door
+from tests.contract.apis.object_api import Door
 from tests.unit.api.rest.asking import Rest
 
 
