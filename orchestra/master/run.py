@@ -22,7 +22,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.failover import Deflection
+from orchestra.api.grpc.failover import FailoverGuard
 from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
@@ -211,7 +211,7 @@ async def assemble(
             actors=parts.actors,
             other_actors=lambda: parts.parent_actors(),  # noqa: PLW0108 - the attribute is replaced later
             add_metrics=backend.add_metrics,
-            turns=loop_monitor,
+            loop_monitor=loop_monitor,
             cluster_address=settings.cluster_address,
         )
         registry = _open_registry(backend, settings, stack)
@@ -223,7 +223,7 @@ async def assemble(
             leader_changed=election.changed,
             members=backend.members,
             # The outer guard sends callers to other masters while this master is cut off from its group.
-            guard=Deflection(PortGuard(gate, rules_for(objects.kinds)), backend.contact),
+            guard=FailoverGuard(PortGuard(gate, rules_for(objects.kinds)), backend.contact),
             tls=gate.keys.dial_tls,
             web=web.answer,
             registry=registry,

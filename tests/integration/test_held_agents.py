@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from orchestra.api.grpc.agent_service import retry_ms
+from orchestra.api.grpc.agent_service import retry_delay_ms
 from orchestra.control.agents.feeds import cluster_info
 from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE, Pace
 from orchestra.objects.kinds import POD
@@ -171,7 +171,7 @@ async def test_the_leader_tells_the_end_of_a_node_from_that_of_its_holder() -> N
 async def test_an_agent_leaves_a_holder_that_does_not_reach_the_leader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("orchestra.api.grpc.agent_service.HELD_SECONDS", 0.05)
+    monkeypatch.setattr("orchestra.api.grpc.agent_service.HELD_LEADER_WAIT_SECONDS", 0.05)
     async with masters() as every:
         one, two, _ = every
         one.lead(every)
@@ -183,7 +183,7 @@ async def test_an_agent_leaves_a_holder_that_does_not_reach_the_leader(
 async def test_an_agent_waits_at_an_elected_master_that_fills_its_caches(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("orchestra.api.grpc.agent_service.HELD_SECONDS", 0.5)
+    monkeypatch.setattr("orchestra.api.grpc.agent_service.HELD_LEADER_WAIT_SECONDS", 0.5)
     async with masters() as every:
         one = every[0]
         one.contest.set(Leader(one.name, one.address))
@@ -197,7 +197,7 @@ async def test_an_agent_waits_at_an_elected_master_that_fills_its_caches(
 
 @pytest.mark.parametrize(("waiting", "ms"), [(0, 100), (100, 100), (300, 4100), (5000, 10_000)])
 def test_many_agents_without_a_leader_dial_less_often(waiting: int, ms: int) -> None:
-    assert retry_ms(waiting) == ms
+    assert retry_delay_ms(waiting) == ms
 
 
 async def test_new_agents_spread_over_the_masters() -> None:
@@ -208,4 +208,7 @@ async def test_new_agents_spread_over_the_masters() -> None:
         async with running(*agents):
             await until(lambda: one.liveness.connected_count() == len(agents))
             assert {each.session.masters[0] for each in agents} == {each.address for each in every}
-            assert two.server._agents.relayed + three.server._agents.relayed < len(agents)
+            assert (
+                two.server._agents.relayed_session_count + three.server._agents.relayed_session_count
+                < len(agents)
+            )

@@ -156,7 +156,7 @@ async def test_an_agent_is_referred_to_the_leader_and_learns_all_addresses() -> 
 @pytest.fixture
 def held_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the end of the election ends an agent's waiting, not a timeout."""
-    monkeypatch.setattr("orchestra.api.grpc.agent_service.HOLD_SECONDS", 10 * DEADLINE_SECONDS)
+    monkeypatch.setattr("orchestra.api.grpc.agent_service.LEADER_WAIT_SECONDS", 10 * DEADLINE_SECONDS)
     monkeypatch.setattr(
         "orchestra_agent.masters.session.master_session._WELCOME_TIMEOUT_S", 10 * DEADLINE_SECONDS
     )
@@ -194,7 +194,7 @@ async def test_when_a_leader_steps_down_its_agents_move_to_the_next_one() -> Non
 async def test_without_a_leader_an_agent_is_refused_after_the_hold_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("orchestra.api.grpc.agent_service.HOLD_SECONDS", 0.01)
+    monkeypatch.setattr("orchestra.api.grpc.agent_service.LEADER_WAIT_SECONDS", 0.01)
     async with masters(1) as (one,), open_channel(one.address) as channel:
         agents = stub(channel, agent.DESCRIPTOR.services_by_name["Agents"])
         call = agents.Session()

@@ -1,5 +1,10 @@
-"""A master's gRPC services: Objects, Logs, Streams, Metrics, Cluster, Agents, and those of `security`.
+"""Orchestra's own gRPC API, as a master (a control-plane server) serves it.
 
-Thin adapters: they turn requests into calls of the ObjectStore and its changes into streams, within bounds.
-`agents` holds the sessions of the nodes' agents.
+Start with `server.py`, which puts the services on one port. Most other modules implement one service of
+`protos/orchestra/pb`: `objects.py` reads, watches and writes Kubernetes objects, and `agent_service.py` is
+what the node agents call. `security` has the permissions that each method needs, and the services that manage
+credentials.
+
+The services are thin adapters. The logic that they share with the REST API is in `orchestra.api.requests` and
+in the ObjectStore. A handler may return a response as `bytes`, which are sent as they are.
 """

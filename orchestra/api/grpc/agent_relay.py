@@ -1,10 +1,15 @@
-"""Relays agents' sessions to the leader as encoded messages.
+"""Relays node agents' sessions from a follower to the leading master, as encoded messages.
 
-A master that follows does so for the agents of a large cluster whose connections it holds, and for an agent
-that does not reach the leader.
+A session is an agent's long-lived `Agents.Session` stream, which only the leader can serve. A follower (any
+other master) relays it in two cases, between which `agent_service.py` chooses:
 
-The leader has to tell the end of the node from the end of this master. So when the agent's stream ends, this
-master closes its own to the leader in an orderly way; one that just breaks says nothing about the node.
+- The session is *held*: in a large cluster, agents spread their connections over all masters, and a follower
+  keeps the agent's connection to spare the leader its TLS and pings.
+- The agent cannot reach the leader directly.
+
+The leader must be able to distinguish the loss of the node from the loss of the relaying master. So when the
+agent's stream ends, the follower closes its stream to the leader gracefully. A relayed stream that just
+breaks does not mean that the node is down.
 """
 
 import asyncio
@@ -23,116 +28,139 @@ from orchestra.control.agents.heartbeat_intervals import keepalive_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
 
-# How long the leader has to take the end of a session.
+# How long to wait for the leader to finish a session after the agent's stream has ended.
 _END_SECONDS: Final = 2.0
-# Held sessions on one connection to the leader.
-LANE_SESSIONS_MAX: Final = STREAMS_PER_CONNECTION_MAX // 2
-# The first byte of a MasterMessage that is a Welcome.
-_WELCOME: Final = b"\x0a"
+# The most held sessions on one connection to the leader.
+CONNECTION_SESSIONS_MAX: Final = STREAMS_PER_CONNECTION_MAX // 2
+# The first byte of an encoded MasterMessage that contains a Welcome, with which the leader accepts an agent.
+_WELCOME_TAG: Final = b"\x0a"
 
 
 @dataclass(slots=True)
-class _Lane:
-    """A connection to the leader that carries only held sessions, so that logs do not delay them."""
+class _LeaderConnection:
+    """A connection to the leader. Held sessions get connections of their own, so logs cannot delay them."""
 
     forwarding: Forwarding
+    # The number of sessions that use the connection now.
     sessions: int = 0
 
 
-class _Relayed:
-    """One session: the agent's call here, and this master's call at the leader."""
+class _RelayedSession:
+    """One relayed session, which consists of two gRPC calls."""
 
     __slots__ = ("call", "context", "is_agent_gone", "is_held", "is_outdated", "leader")
 
     def __init__(self, call: Call, context: Context, leader: Leader, is_held: bool) -> None:
+        # This master's call to the leader.
         self.call = call
+        # The agent's call to this master.
         self.context = context
         self.leader = leader
         self.is_held = is_held
-        self.is_agent_gone = self.is_outdated = False
+        # The agent's call has ended, so further messages from the leader are dropped.
+        self.is_agent_gone = False
+        # The call to `leader` was cancelled because another master leads now.
+        self.is_outdated = False
 
-    async def pass_up(self, requests: AsyncIterator[bytes]) -> None:
-        # A broken stream ends the relay by itself: the agent's cancels it, the leader's fails its read.
+    async def forward_to_leader(self, requests: AsyncIterator[bytes]) -> None:
+        # Errors need no handling here. If the agent's stream breaks, the relay's task is cancelled. If the
+        # leader's stream breaks, the read in `forward_to_agent` fails.
         with contextlib.suppress(CallError):
             async for message in requests:
                 await self.call.write(message)
             await self.call.done_writing()
 
-    async def pass_down(self) -> None:
-        """Returns when the leader has ended the call. Raises: CallError."""
+    async def forward_to_agent(self) -> None:
+        """Forwards the leader's messages until the leader ends the call. Raises: CallError."""
         while (message := await self.call.read()) is not EOF:
             if not self.is_agent_gone:
                 with contextlib.suppress(CallError):
-                    await self.context.write(self._welcomed(message) if message[:1] == _WELCOME else message)
+                    await self.context.write(
+                        self._process_welcome(message) if message[:1] == _WELCOME_TAG else message
+                    )
 
-    def _welcomed(self, encoded: bytes) -> bytes:
-        """Follows the pace of a Welcome, and tells an agent that is not held of its detour."""
+    def _process_welcome(self, encoded: bytes) -> bytes:
+        """Applies a Welcome's ping intervals (its `pace`) to the agent's connection, and returns the message.
+
+        If the agent could not reach the leader, the returned message tells it that its session is relayed.
+        """
         message = agent.MasterMessage.FromString(encoded)
+        # A Welcome without this field only updates other settings, and leaves the intervals as they are.
         if message.welcome.heartbeat_interval_ms:
             self.context.origin().keepalive = keepalive_of(message.welcome.pace)
         if not self.is_held:
             message.welcome.relayed_to = self.leader.address
         return message.SerializeToString()
 
-    def outdate(self) -> None:
-        """Ends the session, because another master leads."""
+    def cancel_as_outdated(self) -> None:
+        """Ends the session because another master has become the leader."""
         self.is_outdated = True
         self.call.cancel()
 
 
 class AgentRelay:
-    """Passes the messages of sessions on, one at a time in each direction."""
+    """All sessions that this master relays. It buffers only one message in each direction of a session."""
 
     def __init__(self, forwarding: Forwarding) -> None:
         self._forwarding = forwarding
-        self._lanes: list[_Lane] = []
-        self._sessions: dict[_Relayed, None] = {}
-        # Set before this master ends the agents' calls because it stops.
+        self._connections: list[_LeaderConnection] = []
+        # Used as an ordered set.
+        self._sessions: dict[_RelayedSession, None] = {}
+        # Set when this master shuts down. Its calls to the leader then break instead of closing gracefully,
+        # because the nodes are still up.
         self.is_stopping = False
 
     def __len__(self) -> int:
         return len(self._sessions)
 
     async def reaches_leader(self, context: Context) -> bool:
-        """Whether a held session could be relayed now. Bound: forwarding.REACH_SECONDS."""
-        return await self._lane().forwarding.reaches_leader(context)
+        """Whether a held session could be relayed now. It waits for at most `forwarding.REACH_SECONDS`."""
+        return await self._available_connection().forwarding.reaches_leader(context)
 
-    def leader_is(self, leader: Leader) -> None:
-        """Ends the sessions at other masters. One that has lost its power would not end them itself."""
+    def end_outdated_sessions(self, leader: Leader) -> None:
+        """Ends the sessions that are relayed to any master other than `leader`.
+
+        A former leader that has lost power cannot end them itself.
+        """
         outdated = (each for each in self._sessions if each.leader != leader)
-        call_in_batches(outdated, _Relayed.outdate, LONG_PAUSE_SECONDS)
+        call_in_batches(outdated, _RelayedSession.cancel_as_outdated, LONG_PAUSE_SECONDS)
 
-    def _lane(self) -> _Lane:
-        lane = next((each for each in self._lanes if each.sessions < LANE_SESSIONS_MAX), None)
-        if lane is None:
-            self._lanes.append(lane := _Lane(self._forwarding.sibling(LARGE_CLUSTER_KEEPALIVE)))
-        return lane
+    def _available_connection(self) -> _LeaderConnection:
+        """Returns a connection that can take another held session. It adds a connection if all are full."""
+        connection = next(
+            (each for each in self._connections if each.sessions < CONNECTION_SESSIONS_MAX), None
+        )
+        if connection is None:
+            connection = _LeaderConnection(self._forwarding.sibling(LARGE_CLUSTER_KEEPALIVE))
+            self._connections.append(connection)
+        return connection
 
-    async def session(
+    async def relay_session(
         self, leader: Leader, requests: AsyncIterator[bytes], context: Context, *, is_held: bool
     ) -> None:
-        """Relays a session to its end. Raises: Unavailable, and the leader's errors."""
-        lane = self._lane() if is_held else _Lane(self._forwarding)
-        lane.sessions += 1
+        """Relays a session until it ends. Raises: Unavailable, and the leader's errors."""
+        connection = self._available_connection() if is_held else _LeaderConnection(self._forwarding)
+        connection.sessions += 1
         try:
-            async with lane.forwarding.session(
+            async with connection.forwarding.session(
                 context, ((RELAY_VIA_FOLLOWER, "true"),) if is_held else ()
             ) as call:
-                await self._run(_Relayed(call, context, leader, is_held), requests)
+                await self._run(_RelayedSession(call, context, leader, is_held), requests)
         finally:
-            lane.sessions -= 1
+            connection.sessions -= 1
 
-    async def _run(self, relayed: _Relayed, requests: AsyncIterator[bytes]) -> None:
+    async def _run(self, relayed: _RelayedSession, requests: AsyncIterator[bytes]) -> None:
         self._sessions[relayed] = None
-        up = asyncio.ensure_future(relayed.pass_up(requests))
-        down = asyncio.ensure_future(relayed.pass_down())
-        # It may end after this call, and nobody wants its error then.
-        down.add_done_callback(lambda done: done.cancelled() or done.exception())
+        to_leader = asyncio.ensure_future(relayed.forward_to_leader(requests))
+        to_agent = asyncio.ensure_future(relayed.forward_to_agent())
+        # The task may fail after this method has returned. Retrieving its error keeps asyncio from logging
+        # it.
+        to_agent.add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
-            # Shielded: a read that is cancelled would break the call.
-            await asyncio.shield(down)
+            # Shielded, because cancelling a read would break the call, which should close gracefully below.
+            await asyncio.shield(to_agent)
         except CallError as error:
-            # The call keeps its error, whose traceback would close a cycle.
+            # The call refers to its error, so the error's traceback would create a reference cycle.
             error.__traceback__ = None
             if relayed.is_outdated:
                 raise Unavailable("another master leads now: call again") from None
@@ -140,12 +168,12 @@ class AgentRelay:
         finally:
             del self._sessions[relayed]
             relayed.is_agent_gone = True
-            up.cancel()
+            to_leader.cancel()
             try:
-                if not down.done() and not self.is_stopping:
+                if not to_agent.done() and not self.is_stopping:
                     with contextlib.suppress(TimeoutError, CallError):
                         async with asyncio.timeout(_END_SECONDS):
                             await relayed.call.done_writing()
-                            await down
+                            await to_agent
             finally:
-                down.cancel()
+                to_agent.cancel()

@@ -1,7 +1,14 @@
-"""The Agents service: serves agents while this master leads, and refers them to the leader otherwise.
+"""The Agents gRPC service, which each node's agent calls. See `protos/orchestra/pb/agent_v1.proto`.
 
-In a large cluster it holds their connections instead, and relays their calls to the leader in their names. It
-does the same for an agent that does not reach the leader.
+Its main method is `Session`, an agent's long-lived stream for updates and status reports. Only the leading
+master serves sessions, with its `AgentHub` (the *hub*). Any other master, a follower, does one of these:
+
+- It redirects the agent to the leader. That is the normal case in a small cluster.
+- In a large cluster it *holds* the session: it keeps the agent's connection, which spares the leader a
+  connection, and relays the messages (see `agent_relay.py`).
+- It also relays the session of an agent that cannot reach the leader.
+
+A follower forwards calls of the other methods to the leader, impersonating the agent.
 """
 
 import asyncio
@@ -25,8 +32,7 @@ from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.agent_relay import AgentRelay
-from orchestra.api.grpc.leader_watch import Changed as Changed
-from orchestra.api.grpc.leader_watch import LeaderWatch
+from orchestra.api.grpc.leader_watch import LeaderWatch, WaitForLeaderChange
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
@@ -40,38 +46,41 @@ if TYPE_CHECKING:
 log = get_logger("agents")
 
 # How long an agent that connects during an election is kept waiting for the new leader.
-HOLD_SECONDS: Final = 1.0
-# The same for an agent whose connection this master holds. After that it tries another master.
-HELD_SECONDS: Final = 8.0
+LEADER_WAIT_SECONDS: Final = 1.0
+# The same for a held session. Afterwards the agent is refused, and tries another master.
+HELD_LEADER_WAIT_SECONDS: Final = 8.0
+# How long a refused agent should wait before it retries.
 RETRY_MS: Final = 100
-# An agent that is refused dials again, and the handshakes of thousands would keep a master from starting. So
-# the time until then grows with each agent that waits beyond those of a small cluster.
-_RETRY_MS_EACH: Final = 20
+# Each refused agent reconnects, and thousands of TLS handshakes would keep a master from starting. So the
+# retry delay grows by this much for each waiting agent beyond the size of a small cluster (LARGE_NODES).
+_RETRY_MS_PER_AGENT: Final = 20
 _RETRY_MS_MAX: Final = 10_000
 _SERVICE: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}"
 
 
 class AgentsService:
-    """Lives as long as the master's process; open() and close() follow its leadership.
+    """The service lives as long as the master's process. `open` and `close` follow the master's leadership.
 
-    name: this master's. leader: the current leader. leader_changed: waits until that changes; without it,
-    only this master's own election is waited for.
-    Bound: SESSIONS_MAX agents wait for a leader, HELD_SECONDS each unless this master is elected.
+    name: this master's name.
+    leader: returns the current leader.
+    leader_changed: waits until the leader changes. If it is None, only this master's own election wakes the
+        waiting agents at once.
     """
 
     def __init__(
         self,
         name: str,
         leader: Callable[[], Leader | None],
-        leader_changed: Changed | None = None,
+        leader_changed: WaitForLeaderChange | None = None,
         forwarding: Forwarding | None = None,
     ) -> None:
         self._forwarding = forwarding or Forwarding(name, leader)
-        self._sessions = AgentRelay(self._forwarding)
+        self._session_relay = AgentRelay(self._forwarding)
         self._name = name
         self._leader = leader
-        self._watch = LeaderWatch(leader_changed, self._end_outdated)
+        self._watch = LeaderWatch(leader_changed, self._end_outdated_sessions)
         self._hub: AgentHub | None = None
+        # The tasks of the streaming calls that must end when this master gains or loses the leadership.
         self._calls: set[asyncio.Task[Any]] = set()
 
     @property
@@ -80,67 +89,80 @@ class AgentsService:
         return self._hub
 
     @property
-    def relayed(self) -> int:
+    def relayed_session_count(self) -> int:
         """The number of sessions that this master relays to the leader."""
-        return len(self._sessions)
+        return len(self._session_relay)
 
     def open(self, hub: "AgentHub") -> None:
-        """This master leads: starts the hub and serves agents with it."""
+        """Starts the hub and serves agents with it. It is called when this master becomes the leader."""
         self.close()
         hub.start()
         self._hub = hub
         self._watch.notify()
 
     def close(self) -> None:
-        """This master does not lead: ends all agents' calls. Safe to call twice."""
+        """Stops the hub and ends the agents' calls, after a loss of the leadership. Safe to call twice."""
         hub, self._hub = self._hub, None
         if hub is not None:
             hub.stop()
-        # The hub ends most of them.
+        # Stopping the hub ends most of these calls already.
         call_in_batches(self._calls, end_call, LONG_PAUSE_SECONDS)
         self._watch.notify()
 
     def stop(self) -> None:
-        """This master stops: as close(), and the sessions that it relays are about to break."""
-        self._sessions.is_stopping = True
+        """Like `close`, for a master that shuts down. The sessions that it relays will break, too."""
+        self._session_relay.is_stopping = True
         self.close()
 
     @with_encoded_requests
-    async def Session(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[Any, None]:
+    async def Session(
+        self, requests: AsyncIterator[bytes], context: Context
+    ) -> AsyncGenerator[agent.MasterMessage | bytes, None]:
         metadata = {key: str(value) for key, value in context.invocation_metadata()}
-        lost = metadata.get(LOST_MASTER, "")
-        relay = metadata.get(FORWARDED_BY, "")
+        # The address of the master to which the agent has just lost its connection, or "".
+        lost_address = metadata.get(LOST_MASTER, "")
+        # The follower that relays this session to this master, or "" if the agent calls directly.
+        relayed_by = metadata.get(FORWARDED_BY, "")
         is_held = RELAY_VIA_FOLLOWER in metadata
         if is_held:
-            # The agent may wait in line. For its own connection, the Welcome then sets the keep-alive.
+            # The agent may have to queue for its registration. On the agent's own connection, the leader's
+            # Welcome message then sets the final keep-alive.
             context.origin().keepalive = LARGE_CLUSTER_KEEPALIVE
-        if not is_held and (other := await self._leader_to_relay_to(lost, context)):
-            log.info("relaying an agent that does not reach the leader", leader=lost)
+        elif unreached_leader := await self._leader_to_relay_to(lost_address, context):
+            log.info("relaying an agent that does not reach the leader", leader=lost_address)
             with self._watch:
-                await self._sessions.session(other, requests, context, is_held=False)
+                await self._session_relay.relay_session(unreached_leader, requests, context, is_held=False)
             return
-        leader = self._hub or await self._find_leader(context, "" if is_held else lost, is_held, relay)
+        leader = self._hub or await self._find_leader(
+            context, "" if is_held else lost_address, is_held, relayed_by
+        )
         if leader is None:
-            yield _refused("no master leads now: dial again", "", retry_ms=retry_ms(len(self._watch.waiting)))
+            yield _refusal_message(
+                "no master leads now: dial again", "", retry_ms=retry_delay_ms(len(self._watch.waiting))
+            )
         elif not isinstance(leader, Leader):
-            # It is this master's own hub.
+            # This master leads, and `leader` is its hub.
             with TrackedCall(self._calls):
-                async with aclosing(leader.Session(_Decoded(requests), context, relay)) as messages:
+                async with aclosing(
+                    leader.Session(_DecodedMessages(requests), context, relayed_by)
+                ) as messages:
                     async for message in messages:
                         yield message
         elif not is_held:
-            yield _refused(f'this master does not lead: "{leader.name}" does', leader.address, retry_ms=0)
-        elif relay:
-            # A redirect would take the agent away from the master that holds it.
+            yield _refusal_message(
+                f'this master does not lead: "{leader.name}" does', leader.address, retry_ms=0
+            )
+        elif relayed_by:
+            # A redirect would make the agent leave the follower that holds its session.
             raise Unavailable(f'this master does not lead: "{leader.name}" does', retry_after_ms=RETRY_MS)
         else:
             with self._watch:
-                await self._sessions.session(leader, requests, context, is_held=True)
+                await self._session_relay.relay_session(leader, requests, context, is_held=True)
 
-    async def _leader_to_relay_to(self, lost: str, context: Context) -> Leader | None:
-        """The master that an agent has lost, if it still leads and this one reaches it."""
+    async def _leader_to_relay_to(self, lost_address: str, context: Context) -> Leader | None:
+        """Returns the leader if the agent has lost it and asks for a relay, and this master can reach it."""
         leader = self._other_leader()
-        if leader is None or leader.address != lost or not _metadata(context, WANTS_RELAY):
+        if leader is None or leader.address != lost_address or not _metadata_value(context, WANTS_RELAY):
             return None
         is_reached = await self._forwarding.reaches_leader(context)
         return leader if is_reached and self._other_leader() == leader else None
@@ -149,29 +171,39 @@ class AgentsService:
         return await self._forwarding.unary(f"{_SERVICE}/{method}", request.SerializeToString(), context)
 
     @with_encoded_requests
-    async def PushLog(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
-        async with aclosing(self._relay("PushLog", requests, context)) as inputs:
+    async def PushLog(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
+        async with aclosing(self._relay_stream("PushLog", requests, context)) as inputs:
             async for message in inputs:
                 yield message
 
-    async def PushUsage(self, request: agent.UsageReport, context: Context) -> Any:
+    async def PushUsage(self, request: agent.UsageReport, context: Context) -> agent.UsageReceipt | bytes:
         if self._hub is None:
             return await self._forward("PushUsage", request, context)
         self._hub.usage_queries.answered(request)
         return agent.UsageReceipt()
 
-    async def FindImage(self, request: agent.FindImageRequest, context: Context) -> Any:
+    async def FindImage(
+        self, request: agent.FindImageRequest, context: Context
+    ) -> agent.FindImageResponse | bytes:
+        """Returns the URLs at which other nodes serve an image's layers."""
         if self._hub is None:
             return await self._forward("FindImage", request, context)
         return agent.FindImageResponse(urls=self._hub.image_peers.find(request.id))
 
-    async def Vouch(self, request: agent.VouchRequest, context: Context) -> Any:
+    async def Vouch(self, request: agent.VouchRequest, context: Context) -> agent.VouchReceipt | bytes:
+        """Records that a node's agent has died while its pods still run.
+
+        The caller is the node's spawner, the process that starts containers and outlives the agent.
+        """
         if self._hub is None:
             return await self._forward("Vouch", request, context)
         self._hub.vouch(request)
         return agent.VouchReceipt()
 
-    async def Attend(self, request: agent.VouchRequest, context: Context) -> AsyncGenerator[Any, None]:
+    async def Attend(
+        self, request: agent.VouchRequest, context: Context
+    ) -> AsyncGenerator[agent.VouchReceipt | bytes, None]:
+        """Like `Vouch`, but the call stays open until the next agent connects, as a sign of life."""
         if self._hub is None:
             forwarded = self._forwarding.stream(f"{_SERVICE}/Attend", request.SerializeToString(), context)
             async with aclosing(forwarded) as receipts:
@@ -183,54 +215,61 @@ class AgentsService:
         yield agent.VouchReceipt()
 
     @with_encoded_requests
-    async def PushStream(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
-        async with aclosing(self._relay("PushStream", requests, context)) as inputs:
+    async def PushStream(
+        self, requests: AsyncIterator[bytes], context: Context
+    ) -> AsyncGenerator[bytes, None]:
+        async with aclosing(self._relay_stream("PushStream", requests, context)) as inputs:
             async for message in inputs:
                 yield message
 
-    async def _relay(
+    async def _relay_stream(
         self, method: str, outputs: AsyncIterator[bytes], context: Context
     ) -> AsyncGenerator[bytes, None]:
-        """Sends an agent's output to the caller that waits for it, and yields what the caller sends."""
+        """Passes the output of a log or exec stream to the waiting user, and yields the user's input."""
         hub = self._hub
-        id_ = _metadata(context, OPEN_STREAM_ID)
+        stream_id = _metadata_value(context, OPEN_STREAM_ID)
         if hub is None:
             stream = self._forwarding.bidirectional(
-                f"{_SERVICE}/{method}", outputs, context, ((OPEN_STREAM_ID, id_),)
+                f"{_SERVICE}/{method}", outputs, context, ((OPEN_STREAM_ID, stream_id),)
             )
         else:
-            stream = hub.relays.accept(id_, outputs)
+            stream = hub.relays.accept(stream_id, outputs)
         with TrackedCall(self._calls):
             async with aclosing(stream) as inputs:
                 async for message in inputs:
                     yield message
 
     async def _find_leader(
-        self, context: Context, lost: str, is_held: bool, relay: str
+        self, context: Context, lost_address: str, is_held: bool, relayed_by: str
     ) -> "AgentHub | Leader | None":
-        """This master's hub, or another leader, as soon as there is one; None if the wait is in vain.
+        """Waits for a leader. Returns this master's hub if this master leads, or else the other master.
 
-        lost: the address of the master that the agent has just lost. It is returned only after HOLD_SECONDS,
-        if no other master has been elected. For an agent that it holds, this master has to reach the leader.
-        Such an agent waits on while this master is elected and fills its caches: no other would serve it.
+        Returns None after a timeout, or at once if too many agents are waiting already.
+
+        The master at `lost_address`, which the agent has just lost, is returned only if no other master is
+        elected within LEADER_WAIT_SECONDS. For a held session, a leader counts only if this master can reach
+        it. A held session waits without a timeout while this master is elected but still fills its caches,
+        because no other master could serve the agent.
         """
         if self._watch.is_full:
             return None
         try:
             with self._watch:
-                async with asyncio.timeout(HELD_SECONDS if is_held else HOLD_SECONDS) as patience:
+                async with asyncio.timeout(
+                    HELD_LEADER_WAIT_SECONDS if is_held else LEADER_WAIT_SECONDS
+                ) as timeout:
                     while True:
                         await yield_if_due()
                         if self._hub is not None:
                             return self._hub
                         if is_held and (leader := self._leader()) is not None and leader.name == self._name:
-                            patience.reschedule(None)
-                        elif patience.when() is None:
-                            patience.reschedule(asyncio.get_running_loop().time() + HELD_SECONDS)
+                            timeout.reschedule(None)
+                        elif timeout.when() is None:
+                            timeout.reschedule(asyncio.get_running_loop().time() + HELD_LEADER_WAIT_SECONDS)
                         other = self._other_leader()
-                        is_found = other is not None and other.address != lost
-                        if is_found and is_held and not relay:
-                            is_found = await self._sessions.reaches_leader(context)
+                        is_found = other is not None and other.address != lost_address
+                        if is_found and is_held and not relayed_by:
+                            is_found = await self._session_relay.reaches_leader(context)
                             if self._hub is not None or self._other_leader() != other:
                                 continue
                         if is_found:
@@ -240,17 +279,18 @@ class AgentsService:
             return self._hub or (None if is_held else self._other_leader())
 
     def _other_leader(self) -> Leader | None:
+        """Returns the leader if it is another master and its address is known."""
         leader = self._leader()
         return None if leader is None or leader.name == self._name or not leader.address else leader
 
-    def _end_outdated(self) -> None:
-        # While no leader is known, it may be this master that is behind.
+    def _end_outdated_sessions(self) -> None:
+        # Keep the relayed sessions while no leader is known: only this master may be cut off or lagging.
         if (leader := self._leader()) is not None:
-            self._sessions.leader_is(leader)
+            self._session_relay.end_outdated_sessions(leader)
 
 
-class _Decoded:
-    """The messages of a session that this master serves itself. Raises: BadRequest."""
+class _DecodedMessages:
+    """Decodes the messages of a session that this master serves itself. Raises: BadRequest."""
 
     __slots__ = ("_requests",)
 
@@ -264,18 +304,18 @@ class _Decoded:
         try:
             return agent.AgentMessage.FromString(await anext(self._requests))
         except DecodeError:
-            raise BadRequest("a message of the session is no AgentMessage") from None
+            raise BadRequest("a message of the session is not an AgentMessage") from None
 
 
-def retry_ms(waiting: int) -> int:
-    """How long an agent is to wait that has found no leader, while so many others wait for one."""
-    return min(RETRY_MS + _RETRY_MS_EACH * max(0, waiting - LARGE_NODES), _RETRY_MS_MAX)
+def retry_delay_ms(waiting: int) -> int:
+    """Returns the retry delay for an agent that found no leader, given the number of agents still waiting."""
+    return min(RETRY_MS + _RETRY_MS_PER_AGENT * max(0, waiting - LARGE_NODES), _RETRY_MS_MAX)
 
 
-def _metadata(context: Context, key: str) -> str:
+def _metadata_value(context: Context, key: str) -> str:
     return str(dict(context.invocation_metadata()).get(key, ""))
 
 
-def _refused(why: str, leader_address: str, retry_ms: int) -> agent.MasterMessage:
+def _refusal_message(why: str, leader_address: str, retry_ms: int) -> agent.MasterMessage:
     refused = agent.Refused(reason=why, retry_after_ms=retry_ms, leader_address=leader_address)
     return agent.MasterMessage(refused=refused)

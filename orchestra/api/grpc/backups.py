@@ -1,4 +1,12 @@
-"""The Backups service: reads the images and the volumes for a backup, and takes a volume's data back."""
+"""The Backups gRPC service: the parts of a cluster backup that are not in the key-value store.
+
+Those parts are called *items*. An item is either a blob of an image in the masters' built-in registry, or the
+data of a PersistentVolume, which the agent on the volume's node exports. The command line calls the service
+to save and restore backups, and the leading master uses `BackupsService.parts` for scheduled backups.
+
+Only the leading master can reach the agents, through its `AgentHub`, so other masters forward the calls that
+concern volumes.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -8,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.copy_streams import converse, run_commands
+from orchestra.api.grpc.copy_streams import run_commands, stream_command
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError, Unavailable
 from orchestra.images.registry.service import RegistryService
@@ -26,9 +34,10 @@ if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
 
 BACKUPS: Final = pb.DESCRIPTOR.services_by_name["Backups"]
-# A volume is busy while it is copied, and its agent is away for a moment after a change of leader.
-_TRIES: Final = 5
-_RETRY_S: Final = 2.0
+# An export is retried, because a volume is busy while it is copied, and an agent is briefly disconnected
+# after a change of leader.
+_EXPORT_ATTEMPTS: Final = 5
+_RETRY_SECONDS: Final = 2.0
 
 
 class BackupItems(Protocol):
@@ -38,7 +47,7 @@ class BackupItems(Protocol):
 
 
 class BackupsService:
-    """Serves what a backup holds beside the store. Calls about volumes are forwarded to the leader."""
+    """Implements the Backups service. `registry` is None if this master stores no images."""
 
     def __init__(
         self,
@@ -52,8 +61,10 @@ class BackupsService:
         self._forwarding = forwarding
         self._registry = registry
 
-    async def Read(self, request: pb.ReadRequest, context: Context) -> AsyncGenerator[Any, None]:
-        parts: AsyncGenerator[Any, None]
+    async def Read(
+        self, request: pb.ReadRequest, context: Context
+    ) -> AsyncGenerator[pb.ItemPart | bytes, None]:
+        parts: AsyncGenerator[pb.ItemPart | bytes, None]
         if request.volumes and self._agents.hub is None:
             path = f"/{BACKUPS.full_name}/Read"
             parts = self._forwarding.stream(path, request.SerializeToString(), context)
@@ -64,13 +75,13 @@ class BackupsService:
                 yield part
 
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]:
-        """Yields the items one after the other. One that cannot be read ends with its problem.
+        """Yields the chunks of each item in turn. If an item cannot be read, its last part has the error.
 
-        Only the leading master can read volumes. Raises: ApiError if the store does not answer.
+        Only the leading master can read volumes. Raises: ApiError if the store is unavailable.
         """
-        for item, chunks in (await self._images() if images else []) + (
-            await self._volumes() if volumes else []
-        ):
+        image_items = await self._image_items() if images else []
+        volume_items = await self._volume_items() if volumes else []
+        for item, chunks in image_items + volume_items:
             yield pb.ItemPart(item=item)
             try:
                 async with aclosing(chunks):
@@ -79,32 +90,37 @@ class BackupsService:
             except (OrchestraError, OSError) as error:
                 yield pb.ItemPart(item=item, problem=str(error))
 
-    async def _images(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:
+    async def _image_items(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:
+        """Returns the item name and the chunks of each distinct blob in the registry."""
         if self._registry is None:
             return []
-        records = {(each := record_of(kv)).digest: each async for kv in self._registry.records.scan(PREFIX)}
+        records = [record_of(kv) async for kv in self._registry.records.scan(PREFIX)]
+        by_digest = {record.digest: record for record in records}
         return [
-            (BACKUP_ITEM_PREFIX + digest, self._registry.pieces.chunks(each))
-            for digest, each in records.items()
+            (BACKUP_ITEM_PREFIX + digest, self._registry.pieces.chunks(record))
+            for digest, record in by_digest.items()
         ]
 
-    async def _volumes(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:
+    async def _volume_items(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:
+        """Returns the item name and the chunks of each volume that belongs in a backup."""
         return [
-            (saved.item, self._export(saved.volume))
-            for each in (await self._objects.list(PERSISTENT_VOLUME, "")).items
-            if (saved := backup_entry_for(each))
+            (entry.item, self._export(entry.volume))
+            for volume in (await self._objects.list(PERSISTENT_VOLUME, "")).items
+            if (entry := backup_entry_for(volume))
         ]
 
     async def _export(self, name: str) -> AsyncGenerator[bytes, None]:
-        """Yields a volume's data as it is at one moment. It tries again while nothing has arrived."""
-        for tries_left in reversed(range(_TRIES)):
+        """Yields a point-in-time copy of a volume's data. It retries only before the first chunk."""
+        for tries_left in reversed(range(_EXPORT_ATTEMPTS)):
             volume = await self._objects.get(PERSISTENT_VOLUME, "", name)
             has_begun = False
-            hub = self._hub()
+            hub = self._require_hub()
             node = volumes.node_of(volume)
             try:
-                command = _command(volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER)
-                async with aclosing(converse(hub, node, command)) as outputs:
+                command = _copy_command(
+                    volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER
+                )
+                async with aclosing(stream_command(hub, node, command)) as outputs:
                     async for output in outputs:
                         if isinstance(output, bytes):
                             has_begun = True
@@ -113,28 +129,34 @@ class BackupsService:
             except ApiError:
                 if has_begun or not tries_left or not (hub.session(node) or hub.is_awaiting_new_leader(node)):
                     raise
-            await asyncio.sleep(_RETRY_S)
+            await asyncio.sleep(_RETRY_SECONDS)
 
-    async def HasVolume(self, request: pb.HasVolumeRequest, context: Context) -> Any:
+    async def HasVolume(self, request: pb.HasVolumeRequest, context: Context) -> pb.HasVolumeResponse | bytes:
+        """Asks the volume's node whether it still has the volume's data. A deleted node has none."""
         if (hub := self._agents.hub) is None:
             path = f"/{BACKUPS.full_name}/HasVolume"
             return await self._forwarding.unary(path, request.SerializeToString(), context)
         volume = await self._objects.get(PERSISTENT_VOLUME, "", request.volume)
+        node = volumes.node_of(volume)
         try:
-            await self._objects.get(NODE, "", node := volumes.node_of(volume))
+            await self._objects.get(NODE, "", node)
         except NotFound:
             return pb.HasVolumeResponse()
         if hub.session(node) is None:
             raise Unavailable(
-                f'its node "{node}" is not connected: if that is gone for good, '
+                f'its node "{node}" is not connected: if the node is permanently gone, '
                 f"run `orchestra delete node {node}`",
                 not_done=hub.is_awaiting_new_leader(node),
             )
-        found = await run_commands(hub, [(node, _command(volume, CopyCommand.LOOK))])
-        return pb.HasVolumeResponse(has_data=found.kept)
+        result = await run_commands(hub, [(node, _copy_command(volume, CopyCommand.LOOK))])
+        # For the verb LOOK, `kept` means that the volume's data folder exists.
+        return pb.HasVolumeResponse(has_data=result.kept)
 
     @with_encoded_requests
-    async def PutVolume(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
+    async def PutVolume(
+        self, requests: AsyncIterator[bytes], context: Context
+    ) -> AsyncGenerator[pb.PutVolumeResponse | bytes, None]:
+        """Fills an empty snapshot of a volume from a backup. The first message names the snapshot."""
         if self._agents.hub is None:
             answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/PutVolume", requests, context)
             async with aclosing(answers):
@@ -144,6 +166,7 @@ class BackupsService:
         first = pb.VolumeInput.FromString(await anext(requests, b""))
         volume = await self._objects.get(PERSISTENT_VOLUME, "", first.volume)
         snapshot = next((each for each in read_copies(volume).snapshots if each.name == first.snapshot), None)
+        # A snapshot gets its checksum when it has been filled.
         if snapshot is None or snapshot.checksum:
             raise BadRequest(f'persistentvolume "{first.volume}" has no empty snapshot "{first.snapshot}"')
 
@@ -151,18 +174,18 @@ class BackupsService:
             async for message in requests:
                 yield pb.VolumeInput.FromString(message).data
 
-        command = _command(volume, CopyCommand.IMPORT, target=snapshot.folder)
-        async with aclosing(converse(self._hub(), snapshot.node, command, inputs())) as outputs:
+        command = _copy_command(volume, CopyCommand.IMPORT, target=snapshot.folder)
+        async with aclosing(stream_command(self._require_hub(), snapshot.node, command, inputs())) as outputs:
             async for _ in outputs:
                 yield pb.PutVolumeResponse()
 
-    def _hub(self) -> "AgentHub":
+    def _require_hub(self) -> "AgentHub":
         if (hub := self._agents.hub) is None:
             raise Unavailable("this master does not lead")
         return hub
 
 
-def _command(
+def _copy_command(
     volume: storage.PersistentVolume, verb: CopyCommand.Verb.ValueType, **fields: Any
 ) -> CopyCommand:
     metadata = volume.metadata

@@ -1,9 +1,13 @@
-"""The Cluster service: a master's version and status, and the members of the replicated store."""
+"""The Cluster gRPC service: the version and status of the masters (control-plane servers), and their members.
+
+It backs commands such as `orchestra cluster-info`, `orchestra member` and `orchestra snapshot save`. Each
+master is a member of one Raft group, and `members.py` implements the calls about that group.
+"""
 
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import field
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra import __version__
 from orchestra.aio.loading import import_in_thread
@@ -25,31 +29,37 @@ if TYPE_CHECKING:
     from orchestra.aio.loop_monitor import LoopMonitor
     from orchestra.aio.prometheus import Metrics
 
+# The prefix of all objects' keys in the store.
 REGISTRY: Final = kinds.REGISTRY.encode()
+# A detour is a node that cannot reach every master. A status lists at most this many.
 DETOURS_MAX: Final = 100
 _STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
 
 
 @dataclass(frozen=True, slots=True)
 class MasterInfo:
-    """Readings of the master's other parts, for its status and its metrics. started_seconds: Unix time."""
+    """What a master reports about itself in its status and its metrics."""
 
     name: str
+    # When the master started, in Unix time.
     started_seconds: int = 0
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
+    # Returns the state of this process's supervised background tasks, which are called actors.
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
-    # The tasks of the master's other processes. Each process reports only its own as metrics.
+    # The same for the master's other processes. They appear in the status, but not in this process's metrics.
     other_actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
+    # Adds the metrics of the master's other components to a scrape.
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
-    turns: "LoopMonitor | None" = None
-    # As in VersionResponse.
+    # Measures how long the event loop's iterations take.
+    loop_monitor: "LoopMonitor | None" = None
+    # The HOST:PORT at which clients reach a working master, such as a virtual IP. It is "" if there is none.
     cluster_address: str = ""
 
 
 class ClusterService:
-    """Status is answered by the leading master; others forward to it.
+    """Implements the Cluster service. Only the leading master answers `Status`; the others forward that call.
 
-    members: None when the store is an external etcd cluster.
+    `members` is None if the store is an external etcd cluster.
     """
 
     def __init__(
@@ -66,9 +76,9 @@ class ClusterService:
         self._forwarding = forwarding
         self._info = info
         self._leader = leader
-        self._masters = members
+        self._members = members
 
-    async def Version(self, request: api.VersionRequest, context: Context) -> Any:
+    async def Version(self, request: api.VersionRequest, context: Context) -> api.VersionResponse:
         import platform
 
         return api.VersionResponse(
@@ -78,13 +88,16 @@ class ClusterService:
             cluster_address=self._info.cluster_address,
         )
 
-    async def Status(self, request: api.ClusterStatusRequest, context: Context) -> Any:
+    async def Status(
+        self, request: api.ClusterStatusRequest, context: Context
+    ) -> api.ClusterStatusResponse | bytes:
         info = self._info
+        # The hub has the connections of the node agents. Only the leading master has one.
         hub = self._agents.hub
         if hub is None:
-            if self._masters is None and self._leader() is None:
-                # An external store that does not answer leaves no leader. Its own error says more than "no
-                # leader".
+            if self._members is None and self._leader() is None:
+                # There is no leader while the external etcd is down. This read then fails with an error that
+                # is more helpful than "no leader".
                 await self._objects.store.range(Range(REGISTRY, count_only=True))
             return await self._forwarding.unary(_STATUS, request.SerializeToString(), context)
         if request.try_masters:
@@ -115,43 +128,48 @@ class ClusterService:
             leader_address=leader.address if leader is not None and leader.name == info.name else "",
         )
 
-    async def CheckExtensions(self, request: api.CheckExtensionsRequest, context: Context) -> Any:
+    async def CheckExtensions(
+        self, request: api.CheckExtensionsRequest, context: Context
+    ) -> api.CheckExtensionsResponse:
+        """Probes the webhooks and APIServices, and returns those that do not work."""
         checks = await import_in_thread("orchestra.api.requests.extension_checks")
         return api.CheckExtensionsResponse(faults=await checks.ExtensionChecks(self._objects).faults())
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
+        """Returns the root certificate of the CA that signs Ingress certificates for private host names."""
         authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
-        # The master reads and makes the Secret in its own name: the caller gets only the public part.
+        # `guarded(())` reads or creates the CA's Secret with the master's own rights. The caller gets only
+        # the public certificate.
         return api.HomeRootResponse(
             certificate=(await authority.home_authority(self._objects.guarded(()))).root
         )
 
     @property
-    def _members(self) -> Members:
-        if self._masters is None:
+    def _raft_members(self) -> Members:
+        if self._members is None:
             raise NotSupported(
                 "this master keeps its state in an etcd cluster: list and change that cluster's members, "
                 "and save its snapshots, with etcdctl"
             )
-        return self._masters
+        return self._members
 
-    async def Members(self, request: api.MembersRequest, context: Context) -> Any:
-        return self._members.listed()
+    async def Members(self, request: api.MembersRequest, context: Context) -> api.MembersResponse:
+        return self._raft_members.list_members()
 
-    async def AddMember(self, request: api.AddMemberRequest, context: Context) -> Any:
-        return await self._members.add(request)
+    async def AddMember(self, request: api.AddMemberRequest, context: Context) -> api.MembersResponse:
+        return await self._raft_members.add(request)
 
-    async def RemoveMember(self, request: api.MemberRequest, context: Context) -> Any:
-        return await self._members.remove(request)
+    async def RemoveMember(self, request: api.MemberRequest, context: Context) -> api.MembersResponse:
+        return await self._raft_members.remove(request)
 
-    async def PromoteMember(self, request: api.MemberRequest, context: Context) -> Any:
-        return await self._members.promote(request)
+    async def PromoteMember(self, request: api.MemberRequest, context: Context) -> api.MembersResponse:
+        return await self._raft_members.promote(request)
 
-    async def MoveLeader(self, request: api.MemberRequest, context: Context) -> Any:
-        return await self._members.move_leader(request)
+    async def MoveLeader(self, request: api.MemberRequest, context: Context) -> api.MembersResponse:
+        return await self._raft_members.move_leader(request)
 
     async def Snapshot(
         self, request: api.SnapshotRequest, context: Context
     ) -> AsyncGenerator[api.SnapshotPart, None]:
-        async for data in self._members.snapshot():
+        async for data in self._raft_members.snapshot():
             yield api.SnapshotPart(data=data)

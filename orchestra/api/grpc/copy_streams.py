@@ -1,6 +1,8 @@
-"""Takes CopyCommands to agents, and passes a copy's bytes from one agent's call to another's.
+"""Runs commands that copy a PersistentVolume's data (CopyCommands) on node agents.
 
-The bytes are in the leader's memory only, a few pieces at a time. Nodes need not reach each other.
+The volume copy controller and the Backups service use it. It works only on the leading master, whose
+`AgentHub` has the agents' sessions. For a copy between two nodes, the leader passes the data from one agent's
+stream to the other's, so the nodes need not reach each other. Only a few chunks are in its memory at a time.
 """
 
 import asyncio
@@ -17,27 +19,30 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
 
-_PIECES_MAX: Final = 4
+# The most chunks that are buffered in each direction between two nodes.
+_CHUNKS_MAX: Final = 4
 
 
 async def run_commands(hub: "AgentHub", commands: Sequence[tuple[str, CopyCommand]]) -> CopyResult:
-    """Runs one command on a node, or two commands whose nodes exchange data. Returns the first result.
+    """Runs one command, or two commands that exchange data. Returns the result of the first command.
 
-    Raises: BadRequest with an agent's own error; Unavailable, TooManyRequests.
+    `commands` has pairs of a node's name and its command.
+    Raises: BadRequest with an agent's own error message; Unavailable, TooManyRequests.
     """
-    queues: list[asyncio.Queue[bytes]] = [asyncio.Queue(_PIECES_MAX) for _ in range(2)]
+    # Each command reads the queue with its own index, and writes to the other queue.
+    queues: list[asyncio.Queue[bytes]] = [asyncio.Queue(_CHUNKS_MAX) for _ in range(2)]
     try:
         async with asyncio.TaskGroup() as group:
             tasks = [
-                group.create_task(_run(hub, node, command, queues[at], queues[1 - at]))
-                for at, (node, command) in enumerate(commands)
+                group.create_task(_run_with_queues(hub, node, command, queues[index], queues[1 - index]))
+                for index, (node, command) in enumerate(commands)
             ]
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
     return tasks[0].result()
 
 
-async def _run(
+async def _run_with_queues(
     hub: "AgentHub",
     node: str,
     command: CopyCommand,
@@ -48,27 +53,32 @@ async def _run(
         while True:
             yield await inbox.get()
 
-    async with aclosing(converse(hub, node, command, data())) as outputs:
-        while isinstance(output := await anext(outputs), bytes):
+    async with aclosing(stream_command(hub, node, command, data())) as outputs:
+        output = await anext(outputs)
+        while isinstance(output, bytes):
             await outbox.put(output)
+            output = await anext(outputs)
     return output
 
 
-async def converse(
+async def stream_command(
     hub: "AgentHub", node: str, command: CopyCommand, data: AsyncIterator[bytes] | None = None
 ) -> AsyncGenerator[bytes | CopyResult, None]:
-    """Runs a command on a node with `data` as its input. Yields what it sends, and last its result.
+    """Runs a command on a node, with `data` as its input. Yields the output's chunks, and then the result.
 
-    Raises: as `run_commands`.
+    It raises like `run_commands`.
     """
     session = hub.session(node)
     if session is None:
         raise Unavailable(f'the agent of node "{node}" is not connected')
+    # Support for volume commands came in the same release as support for image commands.
     if not session.has_images:
         raise BadRequest(f'the agent of node "{node}" is too old for volumes (0.3.0): upgrade it')
 
-    def order(id_: str) -> agent.MasterMessage:
-        return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, copy=command.SerializeToString()))
+    def open_message(stream_id: str) -> agent.MasterMessage:
+        return agent.MasterMessage(
+            open_stream=agent.OpenStream(id=stream_id, copy=command.SerializeToString())
+        )
 
     async def inputs() -> AsyncIterator[bytes]:
         if data is not None:
@@ -77,7 +87,7 @@ async def converse(
         yield streams.StreamInput(end=True).SerializeToString()
 
     try:
-        async with aclosing(open_stream(hub, session, "volume's data", order, inputs())) as outputs:
+        async with aclosing(open_stream(hub, session, "volume's data", open_message, inputs())) as outputs:
             async for encoded in outputs:
                 output = streams.StreamOutput.FromString(encoded)
                 if output.HasField("result"):

@@ -1,4 +1,12 @@
-"""Custom objects as the Objects service takes and shows them. It loads with the first such request."""
+"""Converts custom objects between the messages of the Objects gRPC service and their stored form.
+
+A custom object's *content* is all of its fields except apiVersion, kind and metadata. The store keeps the
+content as JSON. In the API's message `CustomObject` it is either JSON text (the field `json`) or a protobuf
+Struct (the field `fields`), as the client chooses.
+
+`request_info.py` imports this module at the first request for a custom kind. The base class in
+`representation.py` documents the methods that are overridden here.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -8,7 +16,7 @@ from typing import Any, Final, TypeVar, cast
 from google.protobuf.struct_pb2 import Value
 
 from orchestra.api.grpc import wire
-from orchestra.api.grpc.representation import Form
+from orchestra.api.grpc.representation import ObjectRepresentation
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, NotFound, invalid, too_many_values
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
@@ -27,15 +35,19 @@ from orchestra.store.objects import ObjectEvent, ObjectStore, WriteOptions
 from orchestra.store.objects.admission.contract import run_pure
 from orchestra.store.objects.verbs.patching import parse_patch
 
-# Protobuf's parsers refuse more than 100 levels of messages, and a level of a Struct takes three.
+# The limits of content that is sent as a Struct. Protobuf's parsers refuse more than 100 levels of nested
+# messages, and each level of a Struct takes three.
 _STRUCT_LEVELS_MAX: Final = 25
 _STRUCT_VALUES_MAX: Final = 20_000
 
 T = TypeVar("T")
 
 
-class CustomForm(Form):
-    """One served version of a custom kind. Its writes get Kubernetes' verdict."""
+class CustomRepresentation(ObjectRepresentation):
+    """The representation of one served version of a custom kind, for one request.
+
+    Writes are validated strictly, exactly as Kubernetes would validate them.
+    """
 
     version: CustomVersion
 
@@ -44,16 +56,18 @@ class CustomForm(Form):
         self._objects = objects
         self.version = cast(CustomVersion, version)
         sent = getattr(request, "object", None)
+        # Whether responses carry the content as a Struct. A request that has an object is answered in the
+        # format of that object.
         self._as_struct = (
             getattr(request, "as_struct", False) if sent is None else sent.custom.HasField("fields")
         )
         if version.warning:
             CALLER.get().warn(version.warning)
 
-    def how(self, request: Any) -> WriteOptions:
-        return replace(super().how(request), strict=True, view=self.version)
+    def write_options(self, request: Any) -> WriteOptions:
+        return replace(super().write_options(request), strict=True, view=self.version)
 
-    def check_has(self, subresource: str, name: str) -> None:
+    def check_subresource(self, subresource: str, name: str) -> None:
         if subresource and not (subresource == "status" and self.version.has_status):
             resource = self.kind.resource
             raise NotFound(f'{resource} have no subresource "{subresource[:64]}"', kind=resource, name=name)
@@ -62,84 +76,98 @@ class CustomForm(Form):
         def check() -> None:
             patch = parse_patch(request.patch)
             if isinstance(patch, dict):
-                # A patch may remove a field that the schema does not have.
+                # Applying the patch to an empty object drops its nulls: a patch may remove a field that the
+                # schema does not have.
                 self._refuse_unknown(merge_patch({}, patch), request.name)
 
         if (
             request.type in (api.PatchRequest.MERGE, api.PatchRequest.APPLY)
             and request.subresource != "scale"
         ):
-            await self._run(estimate_work_bytes(request.patch), check)
+            await self._run_schema_step(estimate_work_bytes(request.patch), check)
 
-    async def taken(self, sent: api.Object) -> ApiObject:
-        return await self._run(
-            estimate_work_bytes(sent.SerializeToString()), partial(self._stored, sent.custom)
+    async def from_request(self, sent: api.Object) -> ApiObject:
+        return await self._run_schema_step(
+            estimate_work_bytes(sent.SerializeToString()), partial(self._to_stored, sent.custom)
         )
 
-    async def _run(self, size: int, step: Callable[[], T]) -> T:
-        """Runs a step that applies the schema to so many bytes."""
-        return await run_pure(size > OFFLOAD_THRESHOLD_BYTES or self.version.is_slow_to_load, step)
+    async def _run_schema_step(self, work_bytes: int, step: Callable[[], T]) -> T:
+        """Runs a step that uses the schema, in a thread if the input is large or the schema loads slowly."""
+        return await run_pure(work_bytes > OFFLOAD_THRESHOLD_BYTES or self.version.is_slow_to_load, step)
 
-    def _stored(self, given: api.CustomObject) -> ApiObject:
-        if given.HasField("fields"):
-            content = _plain(Value(struct_value=given.fields), [_STRUCT_VALUES_MAX])
+    def _to_stored(self, api_object: api.CustomObject) -> ApiObject:
+        if api_object.HasField("fields"):
+            content = _value_to_json(Value(struct_value=api_object.fields), [_STRUCT_VALUES_MAX])
         else:
-            content, _ = load_json(given.json.encode() or b"{}", "the content of the object")
+            content, _ = load_json(api_object.json.encode() or b"{}", "the content of the object")
         if not isinstance(content, dict):
-            raise BadRequest('the content of the object is no JSON object, such as {"spec": {}}')
+            raise BadRequest('the content of the object is not a JSON object, such as {"spec": {}}')
         if misplaced := [name for name in ENVELOPE if name in content]:
             raise BadRequest(
                 f"the content of the object has {misplaced[0]}, which is a field of CustomObject itself"
             )
-        obj = custom.CustomObject(metadata=given.metadata, content=encoded_content(content))
-        self._refuse_unknown(content, given.metadata.name)
-        # Charts often give every object a namespace, and Kubernetes drops it where the kind has none.
-        obj.metadata.namespace = self.scope(obj.metadata.namespace)
+        obj = custom.CustomObject(metadata=api_object.metadata, content=encoded_content(content))
+        self._refuse_unknown(content, api_object.metadata.name)
+        # Helm charts often give every object a namespace. Kubernetes drops it if the kind is cluster-scoped.
+        obj.metadata.namespace = self.effective_namespace(obj.metadata.namespace)
         clear_zeros(obj.metadata)
+        # Labels the object with its kind and version.
         self.version.adopt(obj)
         return obj
 
     def _refuse_unknown(self, content: dict[str, Any], name: str) -> None:
-        """Prunes `content`. Each unknown field gets a violation of its own, with a suggestion."""
+        """Prunes `content` in place, and raises Invalid with one violation for each unknown field."""
         if unknown := [each for each in self.version.schema.prune(content) if each.reason == UNKNOWN]:
             raise invalid(self.kind.kind, name, [each.violation() for each in unknown])
 
-    async def written(self, obj: ApiObject) -> bytes:
-        # A delete returns the object as it was stored.
+    async def encode_write_result(self, obj: ApiObject) -> bytes:
+        # A delete returns the object in the version in which it was stored, so it may need a conversion.
         [converted] = await self._objects.converted_after_write([obj], self.version, CALLER.get().warn)
-        return await super().written(converted)
+        return await super().encode_write_result(converted)
 
-    async def shown(self, items: Sequence[bytes]) -> Sequence[bytes]:
-        def show() -> list[bytes]:
-            return [self._message(custom.CustomObject.FromString(item)).SerializeToString() for item in items]
+    async def convert_items(self, items: Sequence[bytes]) -> Sequence[bytes]:
+        def convert() -> list[bytes]:
+            return [
+                self._to_api_message(custom.CustomObject.FromString(item)).SerializeToString()
+                for item in items
+            ]
 
         is_long = self._as_struct and sum(map(estimate_work_bytes, items)) > OFFLOAD_THRESHOLD_BYTES
-        return await run_pure(is_long, show)
+        return await run_pure(is_long, convert)
 
-    async def entries(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
+    async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
+        # Each event caches its encodings in `forms`, so all watches with this key share the work.
         key = f"grpc {self.version.serial} {self._as_struct}"
         missing = [event for event in events if key not in event.forms]
-        for event, shown in zip(missing, await self.shown([each.encoded() for each in missing]), strict=True):
-            event.forms[key] = wire.entry(self.kind, event.type, shown)
+        for event, encoded in zip(
+            missing, await self.convert_items([each.encoded() for each in missing]), strict=True
+        ):
+            event.forms[key] = wire.encode_event(self.kind, event.type, encoded)
         return [event.forms[key] for event in events]
 
-    def _message(self, obj: custom.CustomObject) -> api.CustomObject:
+    def _to_api_message(self, obj: custom.CustomObject) -> api.CustomObject:
         message = api.CustomObject(api_version=obj.apiVersion, kind=obj.kind, metadata=obj.metadata)
         text = obj.content or b"{}"
-        if self._as_struct and _fits_struct(content := large_json.loads(text)):
-            message.fields.SetInParent()
-            message.fields.update(content)
-        else:
-            message.json = text.decode()
+        if self._as_struct:
+            content = large_json.loads(text)
+            if _fits_struct(content):
+                message.fields.SetInParent()
+                message.fields.update(content)
+                return message
+        message.json = text.decode()
         return message
 
 
-def _fits_struct(content: Any) -> bool:
+def _fits_struct(content: object) -> bool:
+    """Whether parsed JSON is within the limits of a Struct, and would lose no precision in it."""
+    # The values at one depth of nesting.
     level = [content]
     count = 0
     for _ in range(_STRUCT_LEVELS_MAX):
-        if (count := count + len(level)) > _STRUCT_VALUES_MAX:
+        count += len(level)
+        if count > _STRUCT_VALUES_MAX:
             return False
+        # A Struct stores every number as a double.
         if any(type(value) is int and abs(value) > 2**53 for value in level):
             return False
         nested = (
@@ -147,22 +175,30 @@ def _fits_struct(content: Any) -> bool:
             for value in level
             if isinstance(value, dict | list)
         )
-        if not (level := [value for values in nested for value in values]):
+        level = [value for values in nested for value in values]
+        if not level:
             return True
     return False
 
 
-def _plain(value: Value, left: list[int]) -> Any:
-    """A Value as plain JSON. left: how many values may follow. Protobuf's parser has bounded the depth."""
-    left[0] -= 1
-    if left[0] < 0:
+def _value_to_json(value: Value, values_left: list[int]) -> Any:
+    """Converts a protobuf Value to dictionaries, lists and scalars.
+
+    `values_left` has one element, which all recursive calls share: the number of values that may still be
+    converted. The depth needs no check, because protobuf's parser has limited it.
+    """
+    values_left[0] -= 1
+    if values_left[0] < 0:
         raise too_many_values("the Struct of the object", _STRUCT_VALUES_MAX)
     match value.WhichOneof("kind"):
         case "struct_value":
-            return {name: _plain(member, left) for name, member in value.struct_value.fields.items()}
+            return {
+                name: _value_to_json(member, values_left)
+                for name, member in value.struct_value.fields.items()
+            }
         case "list_value":
-            return [_plain(item, left) for item in value.list_value.values]
+            return [_value_to_json(item, values_left) for item in value.list_value.values]
         case None | "null_value":
             return None
-        case which:
-            return getattr(value, which)
+        case scalar_field:
+            return getattr(value, scalar_field)

@@ -1,7 +1,8 @@
-"""Sends clients on to another master while this one is out of touch with the group.
+"""Makes gRPC clients fail over to another master while this master is cut off from the masters' Raft group.
 
-Their calls would wait here until they time out. A client that knows only this master is better off waiting,
-so only those that send HAS_OTHER_MASTERS are refused.
+A master that has no leader, or lags far behind it, would let calls wait until they time out. So it refuses
+them at once, and ends open watches. That applies only to clients that send the metadata HAS_OTHER_MASTERS: a
+client that knows only this master is better off waiting. `master/run.py` installs the guard on the API port.
 """
 
 import asyncio
@@ -16,13 +17,17 @@ from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import Unavailable
 from orchestra.store.replication.health import GroupContact
 
-# These need no other master, and are how an operator learns what is wrong.
+# These methods need no other master, and operators use them to find out what is wrong.
 _ALWAYS_SERVED: Final = ("/orchestra.api.v1.Cluster/Version", "/orchestra.api.v1.Cluster/Members")
 _WATCH: Final = "/orchestra.api.v1.Objects/Watch"
 
 
-class Deflection:
-    """A Guard around another one: checking a caller may need the group, too."""
+class FailoverGuard:
+    """An AccessGuard that refuses calls during a loss of contact, and otherwise delegates to `guard`.
+
+    It runs before the inner guard, because authenticating and authorizing a caller may need the Raft group,
+    too. `contact.problem` describes the loss of contact, and is "" while there is none.
+    """
 
     def __init__(self, guard: AccessGuard, contact: GroupContact) -> None:
         self._guard = guard
@@ -32,44 +37,46 @@ class Deflection:
 
     @property
     def tls(self) -> Tls | None:
-        """The inner guard's."""
+        """The TLS settings of the inner guard."""
         return self._guard.tls
 
     @property
     def is_open(self) -> bool:
-        """The inner guard's."""
+        """Whether the inner guard lets callers in without credentials."""
         return self._guard.is_open
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
-        """Calls back whenever `tls` changes."""
+        """Registers a callback for each change of `tls`."""
         self._guard.on_renewal(renew)
 
     def protect(self, method: Method) -> Method:
-        """Returns the method behind the inner guard and this one."""
+        """Returns the method, wrapped first by the inner guard and then by this one."""
         method = self._guard.protect(method)
         contact = self._contact
         if method.path in _ALWAYS_SERVED:
             return method
-        inner = self._tracked(method) if method.path == _WATCH else method.handler
+        inner = self._tracking_handler(method) if method.path == _WATCH else method.handler
 
-        def behave(request: Any, context: Context) -> Awaitable[Any]:
+        def handle(request: Any, context: Context) -> Awaitable[Any]:
             if contact.problem and HAS_OTHER_MASTERS in context.invocation_metadata():
                 return _refuse(context, contact.problem)
             return inner(request, context)
 
-        return replace(method, handler=behave)
+        return replace(method, handler=handle)
 
-    def _tracked(self, method: Method) -> Callable[[Any, Context], Awaitable[Any]]:
-        async def behave(request: Any, context: Context) -> Any:
+    def _tracking_handler(self, method: Method) -> Callable[[Any, Context], Awaitable[Any]]:
+        """Returns a handler that records the watches of clients that could fail over."""
+
+        async def handle(request: Any, context: Context) -> Any:
             if HAS_OTHER_MASTERS not in context.invocation_metadata():
                 return await method.handler(request, context)
             with TrackedCall(self._watches):
                 return await method.handler(request, context)
 
-        return behave
+        return handle
 
     def _end_watches(self) -> None:
-        """A watch here would stay silent while the cluster changes. Its client resumes it elsewhere."""
+        """Ends the watches, which would miss the cluster's changes. Clients resume them at another master."""
         for task in tuple(self._watches):
             end_call(task)
 

@@ -1,8 +1,12 @@
-"""The Images service: passes each call on to the node's agent."""
+"""The Images gRPC service, which manages the container images on one node.
+
+Each call is passed on to the node's agent as an ImageCommand, through the agent's session (its long-lived
+stream to the leading master). The agent's encoded responses are returned unchanged.
+"""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
@@ -19,14 +23,15 @@ if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
 
 IMAGES = pb.DESCRIPTOR.services_by_name["Images"]
-# An order that is too large for the agent would end its session.
+# A message that exceeds the agent's size limit would end its whole session.
 _REQUEST_BYTES_MAX = 1 << 20
 
 
 class ImagesService:
     """Lists, pulls, removes and prunes the images of a node.
 
-    Only the leading master has the agents' sessions, so the other masters forward each call to it.
+    Only the leading master has the agents' sessions, in its `AgentHub`. Other masters forward each call to
+    it.
     """
 
     def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding) -> None:
@@ -34,51 +39,59 @@ class ImagesService:
         self._agents = agents
         self._forwarding = forwarding
 
-    async def List(self, request: pb.ListRequest, context: Context) -> Any:
+    async def List(self, request: pb.ListRequest, context: Context) -> bytes:
         return await self._unary("List", request, agent.ImageCommand(list=request), context)
 
-    async def Remove(self, request: pb.RemoveRequest, context: Context) -> Any:
+    async def Remove(self, request: pb.RemoveRequest, context: Context) -> bytes:
         return await self._unary("Remove", request, agent.ImageCommand(remove=request), context)
 
-    async def Prune(self, request: pb.PruneRequest, context: Context) -> Any:
+    async def Prune(self, request: pb.PruneRequest, context: Context) -> bytes:
         return await self._unary("Prune", request, agent.ImageCommand(prune=request), context)
 
-    async def Pull(self, request: pb.PullRequest, context: Context) -> AsyncGenerator[Any, None]:
+    async def Pull(self, request: pb.PullRequest, context: Context) -> AsyncGenerator[bytes, None]:
         if (hub := self._agents.hub) is None:
             answers = self._forwarding.stream(
                 f"/{IMAGES.full_name}/Pull", request.SerializeToString(), context
             )
         else:
-            answers = self._ask(hub, request.node, agent.ImageCommand(pull=request))
+            answers = self._run_on_agent(hub, request.node, agent.ImageCommand(pull=request))
         async with aclosing(answers):
             async for answer in answers:
                 yield answer
 
-    async def _unary(self, method: str, request: Any, command: agent.ImageCommand, context: Context) -> bytes:
+    async def _unary(
+        self,
+        method: str,
+        request: pb.ListRequest | pb.RemoveRequest | pb.PruneRequest,
+        command: agent.ImageCommand,
+        context: Context,
+    ) -> bytes:
         if (hub := self._agents.hub) is None:
             path = f"/{IMAGES.full_name}/{method}"
             return await self._forwarding.unary(path, request.SerializeToString(), context)
-        async with aclosing(self._ask(hub, request.node, command)) as answers:
+        async with aclosing(self._run_on_agent(hub, request.node, command)) as answers:
             return await anext(answers, b"")
 
-    async def _ask(
+    async def _run_on_agent(
         self, hub: "AgentHub", node: str, command: agent.ImageCommand
     ) -> AsyncGenerator[bytes, None]:
+        """Runs a command on the node's agent, and yields the agent's encoded responses."""
         if not node:
             raise BadRequest("the request names no node", kind="nodes")
         if command.ByteSize() > _REQUEST_BYTES_MAX:
             raise BadRequest("the image's name and secrets are larger than 1 MiB")
         session = hub.session(node)
         if session is None:
+            # Raises NotFound, which is the better error if the node does not exist.
             await self._objects.get(NODE, "", node)
             why = f'the agent of node "{node}" is not connected'
             raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_awaiting_new_leader(node))
         if not session.has_images:
             raise BadRequest(f'the agent of node "{node}" is too old for images (0.3.0): upgrade it')
 
-        def order(id_: str) -> agent.MasterMessage:
-            return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, images=command))
+        def open_message(stream_id: str) -> agent.MasterMessage:
+            return agent.MasterMessage(open_stream=agent.OpenStream(id=stream_id, images=command))
 
-        async with aclosing(open_stream(hub, session, "answer", order)) as outputs:
+        async with aclosing(open_stream(hub, session, "answer", open_message)) as outputs:
             async for output in outputs:
                 yield streams.StreamOutput.FromString(output).data

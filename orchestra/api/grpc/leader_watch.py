@@ -1,4 +1,9 @@
-"""Keeps agents waiting while their master does not know where to send them, as during an election."""
+"""Notifies the calls of node agents when another master becomes the leader.
+
+Only the leading master can serve an agent's session (its long-lived stream). `agent_service.py` uses this
+module to let agents wait while no leader is known, as during an election, and to end the sessions that it
+relays to a former leader.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -10,48 +15,51 @@ from orchestra.control.agents.heartbeat_intervals import SESSIONS_MAX
 
 log = get_logger("agents")
 
-Changed = Callable[[], Awaitable[None]]
-# A change that no watch reports, such as the return of a link to the leader, is found after this time.
-LOOK_SECONDS: Final = 1.0
+# Returns when the leader has changed.
+WaitForLeaderChange = Callable[[], Awaitable[None]]
+# Waiters also wake up at this interval. Some changes cause no notification, such as a restored network link
+# to the leader.
+POLL_SECONDS: Final = 1.0
 
 
 class LeaderWatch:
-    """Tells its users of each change of leader. It watches only while it has users.
+    """A context manager that watches for changes of the leader while at least one task is inside it.
 
-    leader_changed: waits for a change; without it, only `notify` reports one. on_change: is called with each.
-    Bound: SESSIONS_MAX users wait.
+    leader_changed: waits for a change. If it is None, only `notify` reports changes.
+    on_change: is called whenever the leader may have changed.
     """
 
-    def __init__(self, leader_changed: Changed | None, on_change: Callable[[], None]) -> None:
+    def __init__(self, leader_changed: WaitForLeaderChange | None, on_change: Callable[[], None]) -> None:
         self._leader_changed = leader_changed
         self._on_change = on_change
-        self._users = 0
-        self._watching: asyncio.Task[None] | None = None
-        # In the order of their arrival.
+        # The number of tasks that are inside a `with` block.
+        self._user_count = 0
+        self._watch_task: asyncio.Task[None] | None = None
+        # A future for each task that waits in `changed`. The dictionary is a set in order of arrival.
         self.waiting: dict[asyncio.Future[None], None] = {}
 
     def __enter__(self) -> None:
-        self._users += 1
-        if self._leader_changed is not None and self._watching is None:
-            self._watching = asyncio.ensure_future(self._watch(self._leader_changed))
+        self._user_count += 1
+        if self._leader_changed is not None and self._watch_task is None:
+            self._watch_task = asyncio.ensure_future(self._watch(self._leader_changed))
 
     def __exit__(self, *_: object) -> None:
-        self._users -= 1
-        if not self._users and self._watching is not None:
-            self._watching.cancel()
-            self._watching = None
+        self._user_count -= 1
+        if not self._user_count and self._watch_task is not None:
+            self._watch_task.cancel()
+            self._watch_task = None
 
     @property
     def is_full(self) -> bool:
-        """Whether no further user may wait."""
+        """Whether so many tasks are waiting that no other should call `changed`."""
         return len(self.waiting) >= SESSIONS_MAX
 
     async def changed(self) -> None:
-        """Returns when the leader may have changed. The caller is inside a `with` block of this watch."""
+        """Returns when the leader may have changed. Call it inside a `with` block of this watch."""
         loop = asyncio.get_running_loop()
         waiter = loop.create_future()
         self.waiting[waiter] = None
-        timer = loop.call_later(LOOK_SECONDS, _wake, waiter)
+        timer = loop.call_later(POLL_SECONDS, _wake, waiter)
         try:
             await waiter
         finally:
@@ -59,17 +67,17 @@ class LeaderWatch:
             del self.waiting[waiter]
 
     def notify(self) -> None:
-        """The leader may have changed."""
+        """Reports that the leader may have changed: calls `on_change`, and wakes the waiting tasks."""
         self._on_change()
         call_in_batches(self.waiting, _wake)
 
-    async def _watch(self, leader_changed: Changed) -> None:
+    async def _watch(self, leader_changed: WaitForLeaderChange) -> None:
         try:
             while True:
-                # First, because the leader may have changed before this task began.
+                # Notify before waiting, because the leader may have changed before this task started.
                 self.notify()
                 await leader_changed()
-        except Exception as error:  # noqa: BLE001 - users look for themselves after LOOK_SECONDS
+        except Exception as error:  # noqa: BLE001 - waiters still wake up every POLL_SECONDS
             # _watching stays set, so that the watch is not restarted only to fail again.
             log.warning("cannot watch for a new leader", why=error)
 

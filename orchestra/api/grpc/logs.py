@@ -1,8 +1,10 @@
-"""The Logs service: passes a container's log on to the caller."""
+"""The Logs gRPC service, which streams a container's log for `orchestra logs`.
+
+`PodStreams` fetches the log from the agent on the pod's node. The REST API uses the same class.
+"""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import Any
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.pod_streams import PodStreams
@@ -10,12 +12,12 @@ from orchestra.pb import api_v1_pb2 as api
 
 
 class LogsService:
-    """Any master answers."""
+    """Implements the Logs service, on the leading master and on all others."""
 
     def __init__(self, pod_streams: PodStreams) -> None:
         self._pod_streams = pod_streams
 
-    async def Read(self, request: api.LogRequest, context: Context) -> AsyncGenerator[Any, None]:
+    async def Read(self, request: api.LogRequest, context: Context) -> AsyncGenerator[bytes, None]:
         async with aclosing(self._pod_streams.log(request, context)) as chunks:
             async for chunk in chunks:
                 yield chunk

@@ -1,9 +1,14 @@
-"""The Cluster service's calls about the members of the replicated store: list, change and back up."""
+"""Lists and changes the members of the masters' Raft group, and streams backups of its store.
+
+Each master (control-plane server) is one member. A learner is a member that receives the log but does not
+vote. The Cluster gRPC service (`cluster_info.py`) is the main caller. This module converts between that
+service's messages and errors and those of `orchestra.store.replication`.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from orchestra.base.errors import (
     AlreadyExists,
@@ -34,7 +39,7 @@ from orchestra.store.replication.membership import (
 
 RETRY_AFTER_MS: Final = 200
 # How long move_leader() waits until this member knows the new leader.
-MOVED_SECONDS: Final = 2.0
+NEW_LEADER_WAIT_SECONDS: Final = 2.0
 
 _API_ERRORS: Final[Mapping[type[MembershipRefused], Callable[[str], ApiError]]] = {
     MemberNotFound: NotFound,
@@ -64,26 +69,26 @@ class StoreMember(Protocol):
         ...
 
     def active_member_ids(self) -> Sequence[int] | None:
-        """Ids of the members that the leader has heard from lately; None on any other member."""
+        """The IDs of the members that the leader has recently heard from; None on a follower."""
         ...
 
     def membership(self) -> Membership: ...
 
-    async def add_member(self, name: str, peer_addresses: Sequence[str], learner: bool) -> Any: ...
+    async def add_member(self, name: str, peer_addresses: Sequence[str], learner: bool) -> MemberInfo: ...
 
-    async def remove_member(self, id: int) -> Any: ...
+    async def remove_member(self, id: int) -> None: ...
 
-    async def promote_member(self, id: int) -> Any: ...
+    async def promote_member(self, id: int) -> None: ...
 
-    async def move_leader(self, to: int = 0) -> Any: ...
+    async def move_leader(self, to: int = 0) -> None: ...
 
     def snapshot_chunks(self) -> AsyncIterator[bytes]:
-        """The bytes of a backup file."""
+        """Yields the content of a backup file, in chunks."""
         ...
 
 
 class Members:
-    """Answers on any member; the member forwards changes to the leader."""
+    """Lists and changes the members. It works on any member, which sends changes to the leader."""
 
     def __init__(
         self,
@@ -92,18 +97,18 @@ class Members:
         conditions: Callable[[], Mapping[int, MemberCondition]] = dict,
         connected: Callable[[], frozenset[int]] | None = None,
     ) -> None:
-        """Creates the service.
+        """Uses `member`, which is this master's own member.
 
-        `conditions` returns the problems of the unhealthy members, by id. `connected` returns the members
-        that this one has a link to.
+        `conditions` returns the problems of the unhealthy members, by ID. `connected` returns the IDs of the
+        members to which this member has a connection.
         """
         self._connected = connected
         self._member = member
         self._election = election
         self._conditions = conditions
 
-    def listed(self) -> api.MembersResponse:
-        """All members, as this one knows them."""
+    def list_members(self) -> api.MembersResponse:
+        """Returns all members, according to this member's possibly stale state."""
         leader = self._member.leader
         active = self._member.active_member_ids()
         response = api.MembersResponse(cluster=self._member.cluster_id)
@@ -137,13 +142,13 @@ class Members:
         self.check_reachable()
         with _api_errors():
             await self._member.add_member(request.name, tuple(request.peer_addresses), request.learner)
-        response = self.listed()
+        response = self.list_members()
         response.added = hex_id(self._find(request.name).id)
         return response
 
     def check_reachable(self) -> None:
-        """Raises PreconditionFailed if a master has no peer address, so that a new one could not reach it."""
-        for info in self.listed().members:
+        """Raises PreconditionFailed if a master has no peer address, so a new master could not reach it."""
+        for info in self.list_members().members:
             if not info.peer_addresses:
                 raise PreconditionFailed(
                     f"master {info.name} has no peer address, so no other master can reach it: "
@@ -157,17 +162,17 @@ class Members:
             try:
                 await self._member.remove_member(info.id)
             except StoreUnavailable:
-                # A member that removes itself stops before it gets the answer.
+                # A member that removes itself stops before it gets the answer, which is not a failure.
                 if any(member.id == info.id for member in self._member.membership()):
                     raise
-        return self.listed()
+        return self.list_members()
 
     async def promote(self, request: api.MemberRequest) -> api.MembersResponse:
         """Makes a learner a voter, and returns the new list. Raises: NotFound, PreconditionFailed."""
         info = self._find(request.member)
         with _api_errors():
             await self._member.promote_member(info.id)
-        return self.listed()
+        return self.list_members()
 
     async def move_leader(self, request: api.MemberRequest) -> api.MembersResponse:
         """Transfers the leadership to the named member, or to another one if none is named.
@@ -181,41 +186,43 @@ class Members:
         with _api_errors():
             await self._member.move_leader(to.id if to is not None else 0)
         if to is None or before is None or to.name != before.name:
-            await self._wait_moved(before)
-        return self.listed()
+            await self._wait_for_new_leader(before)
+        return self.list_members()
 
-    async def _wait_moved(self, before: Leader | None) -> None:
-        """Waits until this member knows the new leader, so that the response names it."""
+    async def _wait_for_new_leader(self, before: Leader | None) -> None:
+        """Waits briefly until this member knows a leader other than `before`, so the response names it."""
         election = self._election
         try:
-            async with asyncio.timeout(MOVED_SECONDS):
+            async with asyncio.timeout(NEW_LEADER_WAIT_SECONDS):
                 while election.leader is None or election.leader == before:
                     await election.changed()
         except TimeoutError:
             return
 
     def snapshot(self) -> AsyncIterator[bytes]:
-        """The bytes of a backup file, as `orchestra snapshot save` writes it."""
+        """Returns the chunks of a backup file, as `orchestra snapshot save` writes it."""
         return self._member.snapshot_chunks()
 
-    def _find(self, wanted: str) -> MemberInfo:
-        """By name or by id. Raises: NotFound."""
+    def _find(self, name_or_id: str) -> MemberInfo:
+        """Returns the member with this name or hexadecimal ID. Raises: NotFound."""
         members = self._member.membership()
         for info in members:
-            if wanted in (info.name, hex_id(info.id)):
+            if name_or_id in (info.name, hex_id(info.id)):
                 return info
         known = ", ".join(sorted(info.name or hex_id(info.id) for info in members))
-        raise NotFound(f'member "{wanted}" not found (there are: {known})', kind="members", name=wanted)
+        raise NotFound(
+            f'member "{name_or_id}" not found (there are: {known})', kind="members", name=name_or_id
+        )
 
 
 def hex_id(id_: int) -> str:
-    """16 hexadecimal digits."""
+    """Formats a member's ID as the API shows it: 16 hexadecimal digits."""
     return f"{id_:016x}"
 
 
 @contextmanager
 def _api_errors() -> Iterator[None]:
-    """Turns the member's refusals into ApiErrors."""
+    """Converts a refused membership change into the matching ApiError."""
     try:
         yield
     except MembershipRefused as error:

@@ -1,4 +1,12 @@
-"""The form in which a call of the Objects service takes and shows objects."""
+"""Converts objects between the messages of the Objects gRPC service and the ObjectStore.
+
+The handlers in `objects.py` do that through an `ObjectRepresentation`, so they treat all kinds alike. This
+base class is for built-in kinds, whose messages are stored as they are. `custom.py` has the subclass for
+custom kinds.
+
+An *envelope* is the message `api.Object`, a oneof with a field for each kind. *Planned objects* are objects
+that a dry run should assume to exist, because the caller will create them first, such as a new Namespace.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -33,53 +41,58 @@ _PLANNED_MAX: Final = 8
 _PLANNED_BYTES_MAX: Final = 16 << 10
 
 
-class Form:
-    """How a call takes and shows the objects of a built-in kind: as they are stored."""
+class ObjectRepresentation:
+    """The representation of a built-in kind in requests and responses."""
 
-    # The served version of a custom kind.
+    # For a custom kind, the served version that the request uses. None for a built-in kind.
     version: Resource | None = None
 
     def __init__(self, kind: Kind) -> None:
         self.kind = kind
 
-    def scope(self, namespace: str) -> str:
-        """The namespace, ignored for cluster-scoped kinds."""
+    def effective_namespace(self, namespace: str) -> str:
+        """Returns the request's namespace, or "" if the kind is cluster-scoped."""
         return namespace if self.kind.namespaced else ""
 
-    def how(self, request: Any) -> WriteOptions:
-        """The options of a write. Earlier releases took any field manager, so an unfit name is cut to fit."""
+    def write_options(self, request: Any) -> WriteOptions:
+        """Returns the options for a write request.
+
+        Earlier releases accepted any field manager, so an invalid name is sanitized instead of refused.
+        """
         if not hasattr(request, "field_manager"):
             return WriteOptions(warn=CALLER.get().warn)
         manager = "".join(filter(str.isprintable, request.field_manager[:_MANAGER_CHARS_MAX]))
-        return WriteOptions(manager or "unknown", warn=CALLER.get().warn, planned=_planned(request))
+        return WriteOptions(manager or "unknown", warn=CALLER.get().warn, planned=_planned_objects(request))
 
-    def check_has(self, subresource: str, name: str) -> None:
+    def check_subresource(self, subresource: str, name: str) -> None:
         """Raises NotFound unless the objects have this subresource."""
         check_has_subresource(self.kind, subresource, name)
 
     async def check_patch(self, request: api.PatchRequest) -> None:
-        """Checks a patch before the store sees it. Raises: BadRequest, Invalid."""
+        """Validates a patch before it is passed to the store. Raises: BadRequest, Invalid."""
 
-    async def taken(self, sent: api.Object) -> ApiObject:
-        """The object of a request as the store takes it. Raises: BadRequest, Invalid."""
+    async def from_request(self, sent: api.Object) -> ApiObject:
+        """Converts a request's object to the message for the store. Raises: BadRequest, Invalid."""
         obj: ApiObject = unwrap(sent)
         return obj
 
-    async def shown(self, items: Sequence[bytes]) -> Sequence[bytes]:
-        """Encoded objects of the store as those of a response."""
+    async def convert_items(self, items: Sequence[bytes]) -> Sequence[bytes]:
+        """Converts encoded objects from the store to the encoded objects for a response."""
         return items
 
-    async def written(self, obj: ApiObject) -> bytes:
-        """The encoded api.Object of what a write has returned."""
-        return envelope(self.kind, (await self.shown([with_expanded_fields(obj).SerializeToString()]))[0])
+    async def encode_write_result(self, obj: ApiObject) -> bytes:
+        """Returns the encoded envelope for the object that a write has returned, without internal fields."""
+        return envelope(
+            self.kind, (await self.convert_items([with_expanded_fields(obj).SerializeToString()]))[0]
+        )
 
-    async def entries(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
-        """The encoded entries of api.WatchResponse.events."""
+    async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
+        """Encodes each event as an element of `api.WatchResponse.events`."""
         return [wire.watch_event(self.kind, event) for event in events]
 
 
-def _planned(request: Any) -> tuple[ApiObject, ...]:
-    """Returns the objects that a dry run is to count on. Raises: BadRequest, Invalid."""
+def _planned_objects(request: Any) -> tuple[ApiObject, ...]:
+    """Validates and returns the planned objects of a request. Raises: BadRequest, Invalid."""
     envelopes = getattr(request, "planned", ())
     if not envelopes:
         return ()
@@ -92,9 +105,10 @@ def _planned(request: Any) -> tuple[ApiObject, ...]:
             raise BadRequest(f"a planned object is one of: {', '.join(kind.kind for kind in _PLANNED_KINDS)}")
         if each.ByteSize() > _PLANNED_BYTES_MAX:
             raise BadRequest(f"a planned object may have {_PLANNED_BYTES_MAX} bytes")
-        # Admission relies on stored objects being valid.
+        # Admission treats these like stored objects, and relies on those being valid.
         obj = with_defaults(obj)
-        if violations := [found for found in validate_create(obj) if not found.lenient]:
+        # A lenient violation is one that the gRPC API only warns about.
+        if violations := [violation for violation in validate_create(obj) if not violation.lenient]:
             raise invalid(kind_of(obj).kind, obj.metadata.name, violations)
         planned.append(obj)
     return tuple(planned)

@@ -1,11 +1,21 @@
-"""Which kind a request of the Objects service is about, and the rights that it needs."""
+"""Finds the kind that a request of the Objects gRPC service is about, and the rights that the request needs.
+
+A right is a permission such as "get this pod", expressed as authorization `Attributes`. Each request passes
+this module twice:
+
+1. Before the handler runs, access control checks the rights that the rule from `access_rule_for` returns.
+2. The handler calls `representation_for`, whose result converts the request's and the response's objects.
+
+A custom kind may be so new that this master does not know it in the first step. Its rights are then checked
+in the second step.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from functools import cache
 from typing import Any, Final
 
-from orchestra.api.grpc.representation import Form
+from orchestra.api.grpc.representation import ObjectRepresentation
 from orchestra.api.requests.rights import object_attributes, selection_attributes
 from orchestra.base.errors import BadRequest, NotFound
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
@@ -19,38 +29,48 @@ from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.verbs.writer import namespaced_name
 
+# Names from a request are cut to this length before they are looked up or quoted in an error.
 _NAME_CHARS_MAX: Final = 400
-_WITH_OBJECT: Final = (api.CreateRequest, api.UpdateRequest, api.ApplyRequest)
+# These requests contain an object, which determines the kind. All others have the fields `kind` and
+# `resource`.
+_REQUESTS_WITH_OBJECT: Final = (api.CreateRequest, api.UpdateRequest, api.ApplyRequest)
 
-Rights = Callable[[Kind, Any], Sequence[Attributes]]
+# Returns the rights that a request (the second argument) needs for a kind.
+RightsFunction = Callable[[Kind, Any], Sequence[Attributes]]
 
-_built_in = cache(Form)
-# A request about a custom kind, and the form whose rights the gate has checked for it.
+_built_in_representation = cache(ObjectRepresentation)
+# Set by the access rule for the current call: a request about a custom kind, and the version of that kind
+# whose rights have been checked.
 _CHECKED: Final[ContextVar[tuple[object, Resource] | None]] = ContextVar("checked", default=None)
 
 
-async def form_for(objects: ObjectStore, method: str, request: Any) -> Form:
-    """The form of a request whose caller has the rights to it. Raises: BadRequest, NotFound, Denied."""
+async def representation_for(objects: ObjectStore, method: str, request: Any) -> ObjectRepresentation:
+    """Returns the representation of a request's kind, and checks the caller's rights if that is still to do.
+
+    Raises: BadRequest, NotFound, Denied.
+    """
     kind = _built_in_kind(request)
     if kind is not None:
-        return _built_in(kind)
-    from orchestra.api.grpc.custom import CustomForm
+        return _built_in_representation(kind)
+    from orchestra.api.grpc.custom import CustomRepresentation
 
     checked = _CHECKED.get()
-    if checked is not None and checked[0] is request:
-        return CustomForm(objects, checked[1], request)
-    # This master may not have heard of the definition yet.
+    if checked is not None:
+        checked_request, checked_version = checked
+        if checked_request is request:
+            return CustomRepresentation(objects, checked_version, request)
+    # The CustomResourceDefinition may have just been created through another master.
     await objects.defined.catch_up()
     version = _custom_version(objects.kinds, request)
     if version is None:
         raise _no_such_kind(objects.kinds, request)
-    for asked in RIGHTS[method](version.stored, request):
-        await CALLER.get().require(asked)
-    return CustomForm(objects, version, request)
+    for right in RIGHTS[method](version.stored, request):
+        await CALLER.get().require(right)
+    return CustomRepresentation(objects, version, request)
 
 
-def rule_of(kinds: Registry, method: str) -> AccessRule:
-    """The gate's rule for a method. `form_for` checks the rights to a kind that is not known yet."""
+def access_rule_for(kinds: Registry, method: str) -> AccessRule:
+    """Returns a method's access rule. For an unknown kind, it leaves the check to `representation_for`."""
     rights = RIGHTS[method]
 
     def describe(request: Any) -> Sequence[Attributes]:
@@ -65,8 +85,8 @@ def rule_of(kinds: Registry, method: str) -> AccessRule:
 
 
 def _built_in_kind(request: Any) -> Kind | None:
-    """The kind of a request; None if it can only be a custom one. Raises: BadRequest, NotFound."""
-    if type(request) in _WITH_OBJECT:
+    """Returns the request's built-in kind, or None for any other kind. Raises: BadRequest, NotFound."""
+    if type(request) in _REQUESTS_WITH_OBJECT:
         obj = unwrap(request.object)
         if obj is None:
             raise BadRequest("the request has no object: set one of the fields of object")
@@ -82,93 +102,102 @@ def _built_in_kind(request: Any) -> Kind | None:
     return kind_named(request.resource[:_NAME_CHARS_MAX])
 
 
-def custom_named(kinds: Registry, name: str) -> Resource | None:
-    """The served version of a custom kind that a name stands for, None if there is none."""
+def find_custom_version(kinds: Registry, name: str) -> Resource | None:
+    """Returns the served version of a custom kind for any name that kubectl accepts, or None."""
+    # First try the fully qualified forms, PLURAL.VERSION.GROUP and KIND.VERSION.GROUP.
     first, _, rest = name[:_NAME_CHARS_MAX].partition(".")
     version, _, group = rest.partition(".")
     found = kinds.find(group, version, first) or kinds.named(f"{group}/{version}", first)
     if found is not None and not found.stored.is_built_in:
         return found
     return served_named(
-        (one for one in kinds.resources() if not one.stored.is_built_in), name[:_NAME_CHARS_MAX]
+        (each for each in kinds.resources() if not each.stored.is_built_in), name[:_NAME_CHARS_MAX]
     )
 
 
 def _custom_version(kinds: Registry, request: Any) -> Resource | None:
-    if type(request) not in _WITH_OBJECT:
-        return custom_named(kinds, request.resource)
+    if type(request) not in _REQUESTS_WITH_OBJECT:
+        return find_custom_version(kinds, request.resource)
     found = kinds.named(request.object.custom.api_version, request.object.custom.kind)
     if found is not None and found.stored.is_built_in:
-        raise BadRequest(f"a {found.kind} is no custom object: send it in the field {found.stored.oneof}")
+        raise BadRequest(f"a {found.kind} is not a custom object: send it in the field {found.stored.oneof}")
     return found
 
 
 def no_such_resource(name: str) -> NotFound:
-    """The error for a name of no served kind."""
+    """Returns kubectl's error for a name that matches no served kind."""
     name = name[:_NAME_CHARS_MAX]
     return NotFound(f'the server doesn\'t have a resource type "{name}"', kind=name)
 
 
 def _no_such_kind(kinds: Registry, request: Any) -> NotFound:
-    if type(request) not in _WITH_OBJECT:
+    if type(request) not in _REQUESTS_WITH_OBJECT:
         return no_such_resource(request.resource)
     sent = request.object.custom
     api_version = sent.api_version[:_NAME_CHARS_MAX]
     name = sent.kind[:_NAME_CHARS_MAX]
-    served = [one.api_version for one in kinds.resources(api_version.partition("/")[0]) if one.kind == name]
+    served = [
+        each.api_version for each in kinds.resources(api_version.partition("/")[0]) if each.kind == name
+    ]
     remedy = f"it is in {' or '.join(served)}" if served else "create its CustomResourceDefinition first"
     return NotFound(f'the server has no kind "{name}" in "{api_version}": {remedy}', kind=name)
 
 
-def _named(verb: str, subresource: str | None = None) -> Rights:
-    """Returns the rights of a method that acts on one named object.
+def _rights_by_name(verb: str, subresource: str | None = None) -> RightsFunction:
+    """Returns the rights function for a method whose request names one object.
 
-    If `subresource` is None, it is the request's.
+    If `subresource` is None, the request's own subresource is used.
     """
 
     def rights(kind: Kind, request: Any) -> Sequence[Attributes]:
-        part = request.subresource if subresource is None else subresource
-        asked = object_attributes(verb, kind, request.namespace, request.name, part)
-        if (verb, part) == ("patch", "scale"):
-            # The response is the whole object.
-            return asked, asked._replace(verb="get", subresource="")
-        return (asked,)
+        target_subresource = request.subresource if subresource is None else subresource
+        right = object_attributes(verb, kind, request.namespace, request.name, target_subresource)
+        if (verb, target_subresource) == ("patch", "scale"):
+            # The response contains the whole object, so the caller must also be allowed to read that.
+            return right, right._replace(verb="get", subresource="")
+        return (right,)
 
     return rights
 
 
-def _written(verb: str, subresource: str | None = None) -> Rights:
+def _rights_by_object(verb: str, subresource: str | None = None) -> RightsFunction:
+    """Like `_rights_by_name`, for a method whose request contains the object."""
+
     def rights(kind: Kind, request: Any) -> Sequence[Attributes]:
-        part = request.subresource if subresource is None else subresource
-        return (object_attributes(verb, kind, *namespaced_name(kind, unwrap(request.object)), part),)
+        target_subresource = request.subresource if subresource is None else subresource
+        return (
+            object_attributes(verb, kind, *namespaced_name(kind, unwrap(request.object)), target_subresource),
+        )
 
     return rights
 
 
-def _selected(verb: str) -> Rights:
+def _rights_by_selector(verb: str) -> RightsFunction:
+    """Returns the rights function for a method that acts on all objects that match selectors."""
     return lambda kind, request: (
         selection_attributes(verb, kind, request.namespace, request.field_selector),
     )
 
 
-def _update_scale(kind: Kind, request: Any) -> Sequence[Attributes]:
+def _update_scale_rights(kind: Kind, request: api.UpdateScaleRequest) -> Sequence[Attributes]:
     metadata = request.scale.metadata
     return (
         object_attributes("update", kind, metadata.namespace or NAMESPACE_DEFAULT, metadata.name, "scale"),
     )
 
 
-RIGHTS: Final[Mapping[str, Rights]] = {
-    "Get": _named("get"),
-    "List": _selected("list"),
-    "Watch": _selected("watch"),
-    "Create": _written("create", ""),
-    "Update": _written("update"),
-    "UpdateStatus": _written("update", "status"),
-    "Patch": _named("patch"),
-    "Apply": _written("patch", ""),
-    "Delete": _named("delete", ""),
-    "DeleteCollection": _selected("deletecollection"),
-    "GetScale": _named("get", "scale"),
-    "UpdateScale": _update_scale,
+# By the name of the method in the Objects service.
+RIGHTS: Final[Mapping[str, RightsFunction]] = {
+    "Get": _rights_by_name("get"),
+    "List": _rights_by_selector("list"),
+    "Watch": _rights_by_selector("watch"),
+    "Create": _rights_by_object("create", ""),
+    "Update": _rights_by_object("update"),
+    "UpdateStatus": _rights_by_object("update", "status"),
+    "Patch": _rights_by_name("patch"),
+    "Apply": _rights_by_object("patch", ""),
+    "Delete": _rights_by_name("delete", ""),
+    "DeleteCollection": _rights_by_selector("deletecollection"),
+    "GetScale": _rights_by_name("get", "scale"),
+    "UpdateScale": _update_scale_rights,
 }

@@ -1,10 +1,14 @@
-"""Answers Objects.Kinds from a master's registry."""
+"""API discovery for gRPC clients: builds the response of `Objects.Kinds` from the registry of served kinds.
+
+A `Resource` is one kind in one API version. A *view* is an additional version of a built-in kind that is
+converted from the stored one, such as HorizontalPodAutoscaler in autoscaling/v1.
+"""
 
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, cast
 
 from orchestra.aio.long_work import compute_in_thread
-from orchestra.api.grpc.request_info import custom_named, no_such_resource
+from orchestra.api.grpc.request_info import find_custom_version, no_such_resource
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest
 from orchestra.objects.codec.json_schema import schema_to_json
@@ -13,46 +17,62 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import api_v1_pb2 as api
 
+if TYPE_CHECKING:
+    from orchestra.objects.custom import CustomVersion
+
 
 async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsResponse:
-    """The kinds that a request asks for. Raises: BadRequest, NotFound."""
+    """Returns all served kinds, or the one that `request.resource` names. Raises: BadRequest, NotFound."""
     if not request.resource:
         if request.with_schema:
             raise BadRequest("with_schema needs the name of one kind in resource")
-        # The other forms of built-in kinds are served only by the REST API.
-        wanted = (one for one in kinds.resources() if not one.is_view)
+        # Views are served only by the REST API.
+        resources = (each for each in kinds.resources() if not each.is_view)
         return api.KindsResponse(
-            kinds=[_served(one) for one in wanted if not (request.only_custom and one.stored.is_built_in)]
+            kinds=[
+                _served_kind_message(each)
+                for each in resources
+                if not (request.only_custom and each.stored.is_built_in)
+            ]
         )
     built_in = None if request.only_custom else kind_named(request.resource)
-    form: Any = Resource(built_in) if built_in else custom_named(kinds, request.resource)
-    if form is None:
+    resource = Resource(built_in) if built_in else find_custom_version(kinds, request.resource)
+    if resource is None:
         raise no_such_resource(request.resource)
-    served = _served(form)
+    served = _served_kind_message(resource)
     if request.with_schema and not built_in:
-        served.schema = await compute_in_thread(partial(_schema_text, form), "schemas")
+        version = cast("CustomVersion", resource)
+        served.schema = await compute_in_thread(partial(_schema_text, version), "schemas")
     return api.KindsResponse(kinds=[served])
 
 
-def _schema_text(form: Any) -> str:
-    return large_json.encoder()(schema_to_json(form.props()))
+def _schema_text(version: "CustomVersion") -> str:
+    """Returns the OpenAPI schema of a custom kind's version, as JSON."""
+    return large_json.encoder()(schema_to_json(version.props()))
 
 
-def _served(form: Any) -> api.ServedKind:
+def _served_kind_message(resource: Resource) -> api.ServedKind:
     served = api.ServedKind(
-        api_version=form.api_version,
-        kind=form.kind,
-        plural=form.plural,
-        singular=form.singular,
-        short_names=form.short_names,
-        categories=form.categories,
-        namespaced=form.namespaced,
-        resource=f"{form.plural}.{form.version}.{form.group}" if form.group else form.plural,
-        number=form.stored.number,
+        api_version=resource.api_version,
+        kind=resource.kind,
+        plural=resource.plural,
+        singular=resource.singular,
+        short_names=resource.short_names,
+        categories=resource.categories,
+        namespaced=resource.namespaced,
+        resource=f"{resource.plural}.{resource.version}.{resource.group}"
+        if resource.group
+        else resource.plural,
+        number=resource.stored.number,
     )
-    if not form.stored.is_built_in:
-        served.subresources.extend(["status"] * form.has_status + ["scale"] * form.scalable)
-        for each in form.spec.additionalPrinterColumns:
+    if not resource.stored.is_built_in:
+        # An `isinstance` check would load the code for custom kinds in every master.
+        version = cast("CustomVersion", resource)
+        if version.has_status:
+            served.subresources.append("status")
+        if version.scalable:
+            served.subresources.append("scale")
+        for each in version.spec.additionalPrinterColumns:
             served.columns.add(
                 name=each.name,
                 type=each.type,

@@ -1,4 +1,12 @@
-"""ApiServer: all gRPC services of a master on one port."""
+"""Assembles the gRPC services of a master (a control-plane server), and serves them on its API port.
+
+`master/run.py` creates the `ApiServer` and adds further services to it. Every master serves every service,
+but only the leading master has the `AgentHub` (the *hub*), which holds the sessions of the node agents. Other
+masters forward the calls that need an agent, such as logs and exec, to the leader.
+
+A master may run as several processes. The hub is then in its *control plane process*, together with the
+controllers and the scheduler, and the other processes route such calls there.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
@@ -10,10 +18,11 @@ from orchestra.aio.rpc.contract import AccessGuard, Context, Method
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.rpc.web import HttpHandler
-from orchestra.api.grpc.agent_service import AgentsService, Changed
+from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
 from orchestra.api.grpc.images import IMAGES, ImagesService
+from orchestra.api.grpc.leader_watch import WaitForLeaderChange
 from orchestra.api.grpc.logs import LogsService
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.objects import ObjectsService
@@ -40,7 +49,7 @@ if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
     from orchestra.control.agents.hub import AgentHub
 
-# Returns what serves a call of a method.
+# Chooses the handler for a call: the method's own, or one that forwards the call to another process.
 Route = Callable[[Method, Context], Callable[[Any, Context], Awaitable[Any]]]
 
 
@@ -49,15 +58,19 @@ def _no_leader() -> Leader | None:
 
 
 class ApiServer:
-    """Objects, Logs, Streams, Metrics, Insight, Images, Cluster, Agents, Backups, health and reflection.
+    """The gRPC server on a master's API port, with its services.
 
-    It runs as long as the process, whether this master leads or not; serve_agents() and stop_agents() follow
-    its leadership.
-    objects: writes without a leader's guards. leader: the current leader, this master included.
-    leader_changed: returns when it is another (LeaderElection.changed). members: None when the store is an
-    external etcd cluster. guard: None lets every caller in. tls: for calls to the leader.
-    registry: None if this master keeps no images. web: answers the port's other requests.
-    keepalive: of the connections that call the service Agents. All others get USER_KEEPALIVE.
+    It runs as long as the process does. `serve_agents` and `stop_agents` follow the master's leadership.
+
+    objects: the store for API requests. Its writes do not depend on this master being the leader.
+    leader: returns the current leader, which may be this master.
+    leader_changed: returns when the leader has changed (`LeaderElection.changed`).
+    members: None if the store is an external etcd cluster.
+    keepalive: for the connections that call the Agents service. All others get USER_KEEPALIVE.
+    guard: authenticates and authorizes calls. None lets every caller in.
+    tls: the TLS settings for calls to the leader.
+    web: answers the port's HTTP requests that are not gRPC calls.
+    registry: the built-in image registry, or None if this master stores no images.
     """
 
     def __init__(
@@ -66,7 +79,7 @@ class ApiServer:
         info: MasterInfo,
         *,
         leader: Callable[[], Leader | None] = _no_leader,
-        leader_changed: Changed | None = None,
+        leader_changed: WaitForLeaderChange | None = None,
         members: Members | None = None,
         keepalive: Keepalive = SESSION_KEEPALIVE,
         guard: AccessGuard | None = None,
@@ -78,7 +91,7 @@ class ApiServer:
         self._store = objects
         self._info = info
         self._forwarding = Forwarding(info.name, leader, tls)
-        # Returns the signer of the tokens that the calling node gets with its pods.
+        # Returns the signer of the ServiceAccount tokens that the calling node gets together with its pods.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
@@ -90,19 +103,23 @@ class ApiServer:
             limit=with_value_limit,
         )
         services = api.DESCRIPTOR.services_by_name
-        # Adds a service, before start().
+        # Adds a service. It must be called before `start`.
         self.add = self._server.add
         self.add(services["Objects"], self.objects)
-        # Both are set in a master of several processes: see `serve_apart` and `metrics`.
+        # Set by `use_control_plane_process`, in a master that runs as several processes.
         self._route: Route | None = None
+        # In such a master, returns the metrics of all its processes.
         self.all_metrics: Callable[[], Awaitable[Metrics]] | None = None
-        add = partial(self._server.add, around=self._routed)
+        # Adds a service whose calls may have to go to the control plane process.
+        add = partial(self._server.add, around=self._with_routing)
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
+        # Makes the master's own requests to webhooks and aggregated API servers.
         self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
         self.usage = MetricsService(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
+        # Serves the dashboard's overview and history, and `orchestra why`.
         self.insight = Insight(objects, self._forwarding)
         add(INSIGHT, self.insight)
         add(
@@ -113,7 +130,7 @@ class ApiServer:
         self.add(
             agent.DESCRIPTOR.services_by_name["Agents"],
             self._agents,
-            around=lambda method: replace(self._routed(method), keepalive=keepalive),
+            around=lambda method: replace(self._with_routing(method), keepalive=keepalive),
         )
         self.backups = BackupsService(objects, self._agents, self._forwarding, registry)
         add(BACKUPS, self.backups)
@@ -128,22 +145,22 @@ class ApiServer:
         """The server that carries the calls."""
         return self._server
 
-    def serve_apart(self, address: Callable[[], str], route: Route) -> None:
-        """This master's control plane runs in another process, which takes calls at `address`.
+    def use_control_plane_process(self, address: Callable[[], str], route: Route) -> None:
+        """Configures the server for a master whose control plane runs in another process.
 
-        `route` chooses what serves each call that may be for the control plane.
+        `address` returns that process's address. `route` chooses the handler of each call that may need it.
         """
         self._forwarding.own_control_plane = address
         self._route = route
 
-    def _routed(self, method: Method) -> Method:
-        def behave(request: Any, context: Context) -> Awaitable[Any]:
+    def _with_routing(self, method: Method) -> Method:
+        def handle(request: Any, context: Context) -> Awaitable[Any]:
             return (method.handler if self._route is None else self._route(method, context))(request, context)
 
-        return replace(method, handler=behave)
+        return replace(method, handler=handle)
 
     async def metrics(self) -> "Metrics":
-        """One scrape by Prometheus, of all processes of the master."""
+        """Returns the Prometheus metrics of all processes of the master."""
         return await (self.all_metrics or self.own_metrics)()
 
     async def own_metrics(self) -> "Metrics":
@@ -151,22 +168,21 @@ class ApiServer:
         # Imported here, so that masters without metrics do not load it.
         from orchestra.api.grpc.prometheus import master_metrics
 
-        return await master_metrics(self._store, self._server, self._info, self.hub, self._agents.relayed)
+        return await master_metrics(
+            self._store, self._server, self._info, self.hub, self._agents.relayed_session_count
+        )
 
     def serve_agents(self, hub: "AgentHub") -> None:
-        """This master leads: starts the hub and serves agents with it. May be called before start().
+        """Starts the hub and serves agents with it, when this master becomes the leader.
 
-        The caller makes a new hub and a new Liveness each time, and runs the informers and the recorder that
-        it made the hub with. The informers should be in sync.
+        It may be called before `start`. The caller creates a new hub for each term, and runs the informers
+        and the event recorder that the hub uses. The informers should have synced.
         """
         hub.token_signer = partial(self.token_signer, hub.informers)
         self._agents.open(hub)
 
     def stop_agents(self) -> None:
-        """This master does not lead: ends all sessions; agents are referred to the leader.
-
-        Safe to call twice.
-        """
+        """Ends all agents' sessions, when this master has lost the leadership. Safe to call twice."""
         self._agents.close()
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:

@@ -1,8 +1,11 @@
-"""The Streams service: exec, attach and port-forward, between a caller and the pod's agent."""
+"""The Streams gRPC service: exec, attach, port-forward and node logs.
 
-from collections.abc import AsyncGenerator
+This module authorizes a stream and takes it through admission. `PodStreams` then connects the caller with the
+agent on the node, through the leading master if this master is not the leader.
+"""
+
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from typing import Any
 
 from google.protobuf.message import DecodeError
 
@@ -18,17 +21,18 @@ from orchestra.store.objects import ObjectStore
 
 
 class StreamsService:
-    """Any master answers."""
+    """Implements the Streams service, on the leading master and on all others."""
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
         self._objects = objects
         self._pod_streams = pod_streams
 
     @with_encoded_requests
-    async def Open(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
+    async def Open(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
         request = _request_in(await anext(requests, b""))
         await CALLER.get().require(right_to_open(request))
-        # A master that forwards a stream has had it reviewed.
+        # If another master has forwarded the stream, that master has run admission already. `actor` is the
+        # authenticated user before impersonation, which for a master is a superuser.
         if not (CALLER.get().actor.is_superuser and FORWARDED_BY in dict(context.invocation_metadata())):
             await review_stream(self._objects, request)
         async with aclosing(self._pod_streams.open(request, requests, context)) as outputs:
@@ -37,10 +41,11 @@ class StreamsService:
 
 
 def _request_in(message: bytes) -> streams.StreamRequest:
+    """Returns the request in the first message of a stream. Raises: BadRequest."""
     try:
         first = streams.StreamInput.FromString(message)
     except DecodeError:
-        raise BadRequest("the first message is no StreamInput") from None
+        raise BadRequest("the first message is not a StreamInput") from None
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or node_log")
     return first.open

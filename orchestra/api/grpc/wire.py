@@ -1,6 +1,9 @@
-"""Encodes responses. Stored objects are not decoded and encoded again for that.
+"""Assembles responses of the Objects gRPC service directly in protobuf's wire format.
 
-Each function returns the wire format of the message that it names.
+Objects are stored as encoded protobuf messages, so this saves decoding and encoding them again. In a
+response, each object is wrapped in an *envelope*: the message `api.Object`, a oneof with a field for each
+kind.
+
 Source: https://protobuf.dev/programming-guides/encoding
 """
 
@@ -16,66 +19,70 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectEvent
 
-# Tags of one byte, as for all field numbers below 16.
-_FIRST: Final = b"\x0a"  # field 1, length-delimited: ListResponse.items, WatchResponse.events
-_SECOND: Final = b"\x12"  # field 2: ListResponse.metadata, WatchEvent.object, WatchResponse.resource_version
-_INITIAL_END: Final = b"\x18\x01"  # field 3: true
-# This door's key in ObjectEvent.forms.
-_FORM: Final = "grpc"
-# WatchEvent.type and the tag of WatchEvent.object.
+# The tags of fields. A tag has one byte for all field numbers below 16.
+# Field 1, length-delimited: ListResponse.items, WatchResponse.events, and the `object` of write responses.
+_FIELD_1_TAG: Final = b"\x0a"
+# Field 2, length-delimited: ListResponse.metadata, WatchEvent.object, WatchResponse.resource_version.
+_FIELD_2_TAG: Final = b"\x12"
+# WatchResponse.initial_events_end (field 3) with the value true.
+_INITIAL_END: Final = b"\x18\x01"
+# The gRPC API's key in `ObjectEvent.forms`, where each API caches its encoding of an event.
+_CACHE_KEY: Final = "grpc"
+# The first three bytes of a WatchEvent, by its type: the field `type`, and the tag of the field `object`.
 _EVENT_HEADS: Final = {
-    name: bytes((0x08, api.WatchEvent.Type.Value(name))) + _SECOND
+    name: bytes((0x08, api.WatchEvent.Type.Value(name))) + _FIELD_2_TAG
     for name in ("ADDED", "MODIFIED", "DELETED")
 }
 
 
 def list_response(kind: Kind, items: Iterable[bytes], metadata: meta.ListMeta) -> bytes:
-    """api.ListResponse of encoded objects."""
+    """Returns an encoded `api.ListResponse`, given encoded objects."""
     parts: list[bytes] = []
     tag = tag_of(kind)
     for item in items:
-        # envelope() would copy each item once more.
+        # This is the start of the envelope. Calling `envelopes.envelope` would copy each item once more.
         head = tag + varint(len(item))
-        parts += (_FIRST, varint(len(head) + len(item)), head, item)
+        parts += (_FIELD_1_TAG, varint(len(head) + len(item)), head, item)
     encoded_metadata = metadata.SerializeToString()
-    parts += (_SECOND, varint(len(encoded_metadata)), encoded_metadata)
+    parts += (_FIELD_2_TAG, varint(len(encoded_metadata)), encoded_metadata)
     return b"".join(parts)
 
 
-def with_object(envelope: bytes, rest: Message) -> bytes:
-    """api.ApplyResponse or api.DeleteResponse, of an encoded api.Object and the other fields."""
-    return b"".join((_FIRST, varint(len(envelope)), envelope, rest.SerializeToString()))
+def response_with_object(envelope: bytes, rest: Message) -> bytes:
+    """Returns an encoded ApplyResponse or DeleteResponse, given its envelope and a message with the rest."""
+    return b"".join((_FIELD_1_TAG, varint(len(envelope)), envelope, rest.SerializeToString()))
 
 
 def watch_event(kind: Kind, event: ObjectEvent) -> bytes:
-    """One entry of api.WatchResponse.events, with its tag. It is made once for all watches."""
-    if (made := event.forms.get(_FORM)) is None:
-        made = event.forms[_FORM] = entry(kind, event.type, event.encoded())
-    return made
+    """Returns one element of `api.WatchResponse.events`, with its tag. It is encoded once for all watches."""
+    if (encoded := event.forms.get(_CACHE_KEY)) is None:
+        encoded = event.forms[_CACHE_KEY] = encode_event(kind, event.type, event.encoded())
+    return encoded
 
 
-def entry(kind: Kind, change: str, encoded: bytes) -> bytes:
-    """watch_event(), for an encoded object and the type of its change."""
+def encode_event(kind: Kind, event_type: str, encoded: bytes) -> bytes:
+    """Like `watch_event`, but without the cache, and for an event's type and its encoded object."""
     tag = tag_of(kind)
     length = len(encoded)
     object_length = varint(length)
     length += len(tag) + len(object_length)
     envelope_length = varint(length)
+    # The 3 is the length of the event's head.
     length += len(envelope_length) + 3
-    head = _EVENT_HEADS[change]
-    return b"".join((_FIRST, varint(length), head, envelope_length, tag, object_length, encoded))
+    head = _EVENT_HEADS[event_type]
+    return b"".join((_FIELD_1_TAG, varint(length), head, envelope_length, tag, object_length, encoded))
 
 
 def watch_response(events: Sequence[bytes], revision: int | None, initial_end: bool) -> bytes:
-    """api.WatchResponse with entries of watch_event().
+    """Returns an encoded `api.WatchResponse`, given results of `watch_event`.
 
-    revision: the caller may resume after it; None: it may not. initial_end: the objects that existed when the
-    watch began are all sent.
+    revision: the resourceVersion from which the client can resume the watch, or None if it cannot.
+    initial_end: all objects that existed when the watch began have now been sent.
     """
     parts = list(events)
     if revision is not None:
         resource_version = b"%d" % revision
-        parts += (_SECOND, varint(len(resource_version)), resource_version)
+        parts += (_FIELD_2_TAG, varint(len(resource_version)), resource_version)
     if initial_end:
         parts.append(_INITIAL_END)
     return b"".join(parts)

@@ -93,6 +93,6 @@ def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> Masters
 
     return MastersInfo(
         settings.name,
-        lambda: () if members is None else members.listed().members,
+        lambda: () if members is None else members.list_members().members,
         None if settings.backups is None else last_backup,
     )

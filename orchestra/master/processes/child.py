@@ -112,7 +112,7 @@ class Child:
             else:
                 address = ""
                 # Calls that need the control plane are forwarded to its process.
-                server.serve_apart(lambda: backend.state.control_address, self._forwarder())
+                server.use_control_plane_process(lambda: backend.state.control_address, self._forwarder())
                 await import_in_thread("orchestra.api.rest.assembly")
                 server.rpc.open()
             try:

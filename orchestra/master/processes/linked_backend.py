@@ -96,7 +96,7 @@ class LinkedMembers(Members):
         self._link = link
         self._state = state
 
-    def listed(self) -> api.MembersResponse:
+    def list_members(self) -> api.MembersResponse:
         """Returns all members, as the parent has last reported them."""
         return self._state().members
 

@@ -206,7 +206,7 @@ class Parent:
         def address() -> str:
             return self._control_address
 
-        self._parts.server.serve_apart(
+        self._parts.server.use_control_plane_process(
             address, ControlPlaneForwarder(address, self._backend.gate.keys.dial_tls)
         )
         self._tasks.start("leader", self._lead)
@@ -308,7 +308,7 @@ class Parent:
             cluster_id=backend.cluster_id(),
             addresses=backend.addresses(),
             names=backend.names(),
-            members=backend.members.listed(),
+            members=backend.members.list_members(),
             disk_bytes_written=backend.disk_bytes_written,
             ranges=self._parts.network.ranges,
             actors=tuple(replace(each, name=f"{STORE}/{each.name}") for each in self._parts.actors()),

@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.aio.rpc.limits import GRPC_DEFAULT_RESPONSE_BYTES_MAX
 from orchestra.api.grpc import wire
-from orchestra.api.grpc.objects import OWN_WATCH_BYTES_MAX, _WatchEncoder
+from orchestra.api.grpc.objects import OWN_CLIENT_WATCH_BYTES_MAX, _WatchEncoder
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
 from orchestra.base.errors import BadRequest, Expired
 from orchestra.objects.kinds import SECRET
@@ -40,9 +40,13 @@ def test_bad_requests_are_refused(limit, token):
 async def test_a_watch_splits_a_revision_that_is_too_large_for_one_response():
     event = SimpleNamespace(revision=7)
     batch = SimpleNamespace(events=[event] * 5, revision=7, initial_end=False)
-    entry = wire.entry(SECRET, "DELETED", core.Secret(data={"blob": bytes(1_000_000)}).SerializeToString())
+    entry = wire.encode_event(
+        SECRET, "DELETED", core.Secret(data={"blob": bytes(1_000_000)}).SerializeToString()
+    )
     responses = list(_WatchEncoder(False, False, PAGE_BYTES_MAX).responses(batch, [entry] * 5))
     assert max(map(len, responses)) < GRPC_DEFAULT_RESPONSE_BYTES_MAX
     decoded = map(api.WatchResponse.FromString, responses)
     assert [(len(each.events), each.resource_version) for each in decoded] == [(4, ""), (1, "7")]
-    assert len(list(_WatchEncoder(False, False, OWN_WATCH_BYTES_MAX).responses(batch, [entry] * 5))) == 1
+    assert (
+        len(list(_WatchEncoder(False, False, OWN_CLIENT_WATCH_BYTES_MAX).responses(batch, [entry] * 5))) == 1
+    )

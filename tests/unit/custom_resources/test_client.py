@@ -156,7 +156,7 @@ async def test_structs_unless_they_would_lose_something(client):
 @pytest.mark.parametrize(
     ("content", "said"),
     [
-        ("[]", "is no JSON object"),
+        ("[]", "is not a JSON object"),
         ("{", "is not JSON"),
         ('{"metadata": {}}', "has metadata"),
         ("[" * 100_000, "nested more than"),

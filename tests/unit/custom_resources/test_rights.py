@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.api.grpc.request_info import form_for, rule_of
+from orchestra.api.grpc.request_info import access_rule_for, representation_for
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER, Caller, Denied
 from orchestra.security.auth.model import Attributes
@@ -20,9 +20,9 @@ async def test_a_master_that_lags_checks_the_rights_all_the_same(world, client):
     lagging = ObjectStore(world.store, clock=world.clock)
     request = api.DeleteRequest(resource="wg", namespace="shop", name="a")
     asked = Attributes("delete", "example.com", "widgets", "shop", "a")
-    assert rule_of(lagging.kinds, "Delete")(request) == ()
+    assert access_rule_for(lagging.kinds, "Delete")(request) == ()
     CALLER.set(WithoutRights())
     with pytest.raises(Denied) as raised:
-        await form_for(lagging, "Delete", request)
+        await representation_for(lagging, "Delete", request)
     assert raised.value.message == repr(asked)
-    assert rule_of(lagging.kinds, "Delete")(request) == (asked,)
+    assert access_rule_for(lagging.kinds, "Delete")(request) == (asked,)

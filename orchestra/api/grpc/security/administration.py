@@ -1,11 +1,23 @@
-"""The Access service: join tokens, users, revocation, closing an open cluster, and new keys."""
+"""The Access gRPC service, for administrators: join tokens, users, revocation, and the cluster's keys.
+
+Any master (control-plane server) serves it. `protos/orchestra/pb/access_v1.proto` documents the calls, and
+`trust_v1.proto` the stored records. The terms:
+
+- The `Trust` record has the cluster's certificate authorities, the masters' public keys, and the stage.
+- The `Keyring` has the private keys: those of the authorities, and those that encrypt Secrets.
+- The *stage* is the progress of a cluster from OPEN (no TLS, no authentication) through PREPARING (masters
+  get keys) and MOVING (nodes get certificates, Secrets are encrypted) to SECURE.
+- A *join string* lets a new machine in. It has a join token, the public key of the authority, and the
+  masters' addresses.
+- A master, a node or a Secret is *behind* if it does not use the newest stage or keys yet.
+"""
 
 import contextlib
 from collections.abc import Callable, Sequence
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.members import Members
-from orchestra.api.grpc.security.identity import joining
+from orchestra.api.grpc.security.identity import checked_join
 from orchestra.api.requests.paging import page_of
 from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, Unavailable
 from orchestra.objects.copying import copy_of
@@ -24,14 +36,17 @@ from orchestra.security.pki.keys import load_public, public_key_of
 from orchestra.store.kv.contract import Compacted
 from orchestra.store.objects import ObjectStore
 
-_STRAGGLERS_MAX = 256
+# `Secure` itself encrypts up to this many Secrets that the leader's background task has missed.
+_MISSED_SECRETS_MAX = 256
 _NEXT_STAGE = {OPEN: PREPARING, PREPARING: MOVING, MOVING: SECURE}
 
 
 class AccessService:
-    """Any master answers.
+    """Implements the Access service.
 
-    addresses: the masters' API addresses. members: None on an external etcd cluster.
+    gate: the master's access control, which has the keys and the cache of credentials.
+    addresses: returns the masters' API addresses.
+    members: the masters' Raft group, or None if the store is an external etcd cluster.
     """
 
     def __init__(
@@ -44,7 +59,7 @@ class AccessService:
     ) -> None:
         self._gate = gate
         self._keys = gate.keys
-        self._records = gate.credential_cache
+        self._credential_cache = gate.credential_cache
         self._credentials = CredentialManager(gate.credential_cache)
         self._objects = objects
         self._secrets = secrets
@@ -54,35 +69,40 @@ class AccessService:
     async def CreateJoinToken(
         self, request: pb.CreateJoinTokenRequest, context: Context
     ) -> pb.CreateJoinTokenResponse:
-        await self._records.wait_ready()
+        await self._credential_cache.wait_ready()
         if request.master and self._members is not None:
             self._members.check_reachable()
         type_ = Credential.MASTER_TOKEN if request.master else Credential.AGENT_TOKEN
-        wanted = Credential(type=type_, name=request.description, uses_max=request.uses)
-        pin = public_key_of(self._keys.keyring.authority_keys[self._keys.trust.authorities[-1].id])
-        credential, token = await self._credentials.create(wanted, request.ttl_seconds)
-        join = JoinString(token, pin, tuple(self._addresses()))
-        return pb.CreateJoinTokenResponse(credential=_shown(credential), join_string=join.text())
+        template = Credential(type=type_, name=request.description, uses_max=request.uses)
+        # The joining machine verifies the masters by the public key of the newest authority.
+        authority_key = public_key_of(self._keys.keyring.authority_keys[self._keys.trust.authorities[-1].id])
+        credential, token = await self._credentials.create(template, request.ttl_seconds)
+        join = JoinString(token, authority_key, tuple(self._addresses()))
+        return pb.CreateJoinTokenResponse(credential=_without_token_hash(credential), join_string=join.text())
 
     async def CreateUser(self, request: pb.CreateUserRequest, context: Context) -> pb.CreateUserResponse:
-        await self._records.wait_ready()
-        wanted = Credential(
+        await self._credential_cache.wait_ready()
+        template = Credential(
             type=Credential.USER, name=request.name, groups=request.groups, public_key=request.public_key
         )
-        credential, token = await self._credentials.create(wanted, request.ttl_seconds)
+        credential, token = await self._credentials.create(template, request.ttl_seconds)
         certificate = self._keys.certificate(request.name, request.public_key)
         return pb.CreateUserResponse(
-            credential=_shown(credential), token=token, certificate=certificate, masters=self._addresses()
+            credential=_without_token_hash(credential),
+            token=token,
+            certificate=certificate,
+            masters=self._addresses(),
         )
 
     async def ListCredentials(self, request: pb.ListCredentialsRequest, context: Context) -> pb.Credentials:
-        await self._records.wait_ready()
-        lasting = (each for each in self._records.by_id.values() if not each.HasField("session"))
-        items, token = page_of([_shown(each) for each in lasting], request)
+        await self._credential_cache.wait_ready()
+        # Browsers' dashboard sessions are stored as credentials too, but are not listed.
+        credentials = (each for each in self._credential_cache.by_id.values() if not each.HasField("session"))
+        items, token = page_of([_without_token_hash(each) for each in credentials], request)
         return pb.Credentials(items=items, continue_token=token)
 
     async def Revoke(self, request: pb.RevokeRequest, context: Context) -> pb.Credentials:
-        await self._records.wait_ready()
+        await self._credential_cache.wait_ready()
         holder = request.WhichOneof("holder")
         revoke = self._credentials.revoke
         if holder is None:
@@ -90,7 +110,9 @@ class AccessService:
         name = getattr(request, holder)
         if holder == "master":
             await self._revoke_master(name)
-            return pb.Credentials(items=map(_shown, await revoke(lambda each: each.type in JOIN_TOKENS)))
+            return pb.Credentials(
+                items=map(_without_token_hash, await revoke(lambda each: each.type in JOIN_TOKENS))
+            )
         if holder == "token":
             revoked = await revoke(lambda each: each.type in JOIN_TOKENS and each.id == name)
         else:
@@ -101,14 +123,15 @@ class AccessService:
             raise NotFound(
                 f'{holder} "{name}" has no credentials to revoke: see `orchestra {listing}`', name=name
             )
-        return pb.Credentials(items=map(_shown, revoked))
+        return pb.Credentials(items=map(_without_token_hash, revoked))
 
     async def _revoke_master(self, name: str) -> None:
+        """Removes a master, and replaces the authority and the key for Secrets, which that master knows."""
         if name == self._keys.name:
             raise Unavailable(
-                f"master {name} cannot shut itself out: name another one with --server", not_done=True
+                f"master {name} cannot revoke itself: name another one with --server", not_done=True
             )
-        if self._members is not None and name in self._records.members():
+        if self._members is not None and name in self._credential_cache.members():
             await self._members.remove(api.MemberRequest(member=name))
         elif name not in (*self._keys.trust.masters, *self._keys.trust.former):
             raise NotFound(f'master "{name}" not found: see `orchestra member list`', name=name)
@@ -116,48 +139,53 @@ class AccessService:
         def replace_all(trust: Trust, keyring: Keyring) -> None:
             if name in trust.masters:
                 del trust.masters[name]
-            trusts.add_authority(trust, keyring, self._records.now_seconds())
+            trusts.add_authority(trust, keyring, self._credential_cache.now_seconds())
             trusts.retire_authorities(trust)
             trusts.add_secret_key(keyring)
 
         await self._change_keyring(replace_all)
 
     async def _change_keyring(self, change: Callable[[Trust, Keyring], None]) -> None:
-        def published(trust: Trust, keyring: Keyring) -> None:
+        """Applies a change to the Trust record and the keyring, and publishes the keyring to all masters."""
+
+        def change_and_publish(trust: Trust, keyring: Keyring) -> None:
             if keyring.version < trust.keyring_version:
                 raise Unavailable("this master does not have the newest keys yet: try again", not_done=True)
             change(trust, keyring)
-            trusts.publish_keyring(trust, keyring, self._records.members())
+            trusts.publish_keyring(trust, keyring, self._credential_cache.members())
 
-        await self._records.change_trust(published)
+        await self._credential_cache.change_trust(change_and_publish)
 
     async def Status(self, request: object, context: Context) -> pb.SecurityStatus:
-        await self._records.catch_up()
+        await self._credential_cache.catch_up()
         trust = self._keys.trust
         if trust.stage == OPEN:
             return pb.SecurityStatus()
         version = trusts.authorities_version(trust)
         nodes = {node.metadata.name for node in (await self._objects.list(NODE)).items}
-        known = [each for each in self._records.by_id.values() if each.type == Credential.NODE]
+        node_credentials = [
+            each for each in self._credential_cache.by_id.values() if each.type == Credential.NODE
+        ]
         if trust.stage == SECURE:
-            # The others were revoked, and will never catch up.
-            nodes &= {each.name for each in known}
+            # A node without a credential has been revoked, and will never catch up.
+            nodes &= {each.name for each in node_credentials}
         return pb.SecurityStatus(
             stage=trust.stage,
             caller_is_local=await self._gate.is_local(context),
             authorities=[each for each in trust.authorities if not each.founding],
-            masters_behind=trusts.masters_behind(trust, self._records.members()),
-            nodes_behind=sorted(nodes - {each.name for each in known if each.version == version}),
+            masters_behind=trusts.masters_behind(trust, self._credential_cache.members()),
+            nodes_behind=sorted(nodes - {each.name for each in node_credentials if each.version == version}),
             secret_keys=len(self._keys.keyring.secret_keys),
             secrets_behind=sum([len(page) async for page in self._secrets.pages_to_encrypt()]),
             encrypted=trust.encrypted,
         )
 
     async def Secure(self, request: pb.SecureRequest, context: Context) -> pb.SecurityStatus:
+        """Advances the cluster by one stage, unless a master, a node or a Secret is still behind."""
         status = await self.Status(request, context)
         stage = status.stage
-        if stage == MOVING and 0 < status.secrets_behind <= _STRAGGLERS_MAX:
-            # Written by a transaction on etcd's port after the leader's pass.
+        if stage == MOVING and 0 < status.secrets_behind <= _MISSED_SECRETS_MAX:
+            # A transaction of etcd's API can write a Secret in plain text after the leader has encrypted all.
             await self._secrets.encrypt_all()
         is_waiting = stage == MOVING and (
             status.secrets_behind or (status.nodes_behind and not request.force)
@@ -170,73 +198,78 @@ class AccessService:
         def advance(trust: Trust, keyring: Keyring) -> None:
             trust.stage = max(trust.stage, _NEXT_STAGE[stage])
 
-        await self._records.change_trust(advance)
+        await self._credential_cache.change_trust(advance)
         return await self.Status(request, context)
 
     async def Encrypt(self, request: pb.EncryptRequest, context: Context) -> pb.SecurityStatus:
-        await self._records.wait_ready()
-        await self._records.change_trust(lambda trust, _: add_resources(trust, request.resources))
+        await self._credential_cache.wait_ready()
+        await self._credential_cache.change_trust(lambda trust, _: add_resources(trust, request.resources))
         status = await self.Status(request, context)
         if not status.masters_behind and not status.secrets_behind:
             await self._drop_history()
         return status
 
     async def _drop_history(self) -> None:
-        """The history has in plain text what is encrypted now, and would carry it into backups."""
-        await self._records.bump_revision()
+        """Compacts the store, whose old revisions would carry unencrypted objects into backups."""
+        await self._credential_cache.bump_revision()
         with contextlib.suppress(Compacted):
             await self._secrets.compact(self._secrets.revision)
 
     async def RotateAuthority(
         self, request: pb.RotateAuthorityRequest, context: Context
     ) -> pb.SecurityStatus:
-        await self._records.wait_ready()
+        await self._credential_cache.wait_ready()
         if request.finish:
-            await self._records.change_trust(
-                lambda trust, _: trusts.retire_authorities(trust, self._records.members())
+            await self._credential_cache.change_trust(
+                lambda trust, _: trusts.retire_authorities(trust, self._credential_cache.members())
             )
         else:
             await self._change_keyring(
-                lambda trust, keyring: trusts.add_authority(trust, keyring, self._records.now_seconds())
+                lambda trust, keyring: trusts.add_authority(
+                    trust, keyring, self._credential_cache.now_seconds()
+                )
             )
         return await self.Status(request, context)
 
     async def RotateSecretKey(
         self, request: pb.RotateSecretKeyRequest, context: Context
     ) -> pb.SecurityStatus:
-        await self._records.wait_ready()
+        await self._credential_cache.wait_ready()
         await self._change_keyring(lambda _, keyring: trusts.add_secret_key(keyring))
         return await self.Status(request, context)
 
     async def ExportKeyring(self, request: pb.ExportKeyringRequest, context: Context) -> Keyring:
-        await self._records.catch_up()
+        await self._credential_cache.catch_up()
         if self._keys.trust.stage >= MOVING:
             await self._keys.wait_ready()
         return trusts.export_keyring(self._keys.trust, self._keys.keyring)
 
     async def JoinMaster(self, request: JoinRequest, context: Context) -> Trust:
-        await self._records.wait_ready()
+        await self._credential_cache.wait_ready()
         name = request.name
         key = request.public_key
         load_public(key)
-        with joining(self._gate, name, context) as token:
+        with checked_join(self._gate, name, context) as token:
             if self._members is not None:
                 self._members.check_reachable()
-                if any(each.name == name and each.started for each in self._members.listed().members):
+                if any(each.name == name and each.started for each in self._members.list_members().members):
                     raise AlreadyExists(f"the cluster already has a master named {name}")
             before = self._keys.trust.masters.get(name)
+            # A repeated call with the same key does not count as another use of the join token.
             if before is None or before.public_key != key:
                 await self._credentials.count_token_use(token)
 
             def add(trust: Trust, keyring: Keyring) -> None:
                 trusts.register_master(trust, name, key)
-                trusts.distribute_keys(trust, keyring, self._records.members(), self._records.now_seconds())
+                trusts.distribute_keys(
+                    trust, keyring, self._credential_cache.members(), self._credential_cache.now_seconds()
+                )
 
-            await self._records.change_trust(add)
+            await self._credential_cache.change_trust(add)
         return self._keys.trust
 
 
-def _shown(credential: Credential) -> Credential:
-    shown: Credential = copy_of(credential)
-    shown.token_hash = b""
-    return shown
+def _without_token_hash(credential: Credential) -> Credential:
+    redacted: Credential = copy_of(credential)
+    redacted.token_hash = b""
+    return redacted

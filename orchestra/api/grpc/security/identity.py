@@ -1,4 +1,10 @@
-"""The Identity service: certificates for nodes, and tokens for their pods."""
+"""The Identity gRPC service: issues client certificates to nodes, and tokens of ServiceAccounts.
+
+A node's agent calls `Join` once with a join token (like Kubernetes' bootstrap token), `Renew` to follow
+rotations of the certificate authority, and `CreateToken` for the tokens that its pods mount. Users call
+`CreateToken`, too. Any master (control-plane server) serves the calls, which
+`protos/orchestra/pb/identity_v1.proto` documents.
+"""
 
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Iterator
@@ -41,10 +47,13 @@ log = get_logger("access")
 
 
 @contextlib.contextmanager
-def joining(gate: Gate, name: str, context: Context) -> Iterator[str]:
-    """Logs how a machine's joining ends. Yields the id of its join token, "" for an administrator."""
-    if wrong := dns_subdomain(name):
-        raise BadRequest(f'the name "{name[:64]}" is not valid: {wrong}')
+def checked_join(gate: Gate, name: str, context: Context) -> Iterator[str]:
+    """Validates the name of a joining node or master, and logs whether the `with` block lets it join.
+
+    Yields the ID of the caller's join token, or "" if the caller is an administrator, who needs none.
+    """
+    if problem := dns_subdomain(name):
+        raise BadRequest(f'the name "{name[:64]}" is not valid: {problem}')
     caller = CALLER.get()
     try:
         yield "" if AUTHENTICATED in caller.user.groups else caller.credential
@@ -55,7 +64,12 @@ def joining(gate: Gate, name: str, context: Context) -> Iterator[str]:
 
 
 class IdentityService:
-    """Any master answers."""
+    """Implements the Identity service.
+
+    gate: the master's access control, which has the keys and the cache of credentials.
+    hub: returns the manager of the agents' sessions, whose informers are used here; None unless this master
+        leads.
+    """
 
     def __init__(self, gate: Gate, objects: ObjectStore, hub: "Callable[[], AgentHub | None]") -> None:
         self._hub = hub
@@ -66,7 +80,7 @@ class IdentityService:
 
     async def Join(self, request: pb.JoinRequest, context: Context) -> pb.Certificate:
         await self._gate.credential_cache.wait_ready()
-        with joining(self._gate, request.name, context) as token:
+        with checked_join(self._gate, request.name, context) as token:
             node = None
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", request.name)
@@ -76,10 +90,15 @@ class IdentityService:
         return self._keys.certificate(node_user(request.name).name, request.public_key)
 
     async def Renew(self, request: pb.RenewRequest, context: Context) -> AsyncGenerator[pb.Certificate, None]:
+        """Waits until the caller's certificate is out of date, and then yields a new one.
+
+        A caller without a node's credential gets an empty message, which means that it should call `Join`.
+        """
         keys = self._keys
         caller = CALLER.get()
+        # While authentication is being turned on in a cluster, MOVING is the first stage with certificates.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
-        # A master that is behind would hand out what the caller has replaced.
+        # A master with a stale cache would send the authorities that the caller has already replaced.
         await self._gate.credential_cache.catch_up()
         credential = self._gate.credential_cache.by_id.get(caller.credential)
         if credential is None or not caller.user.node:
@@ -94,6 +113,7 @@ class IdentityService:
         caller = CALLER.get()
         namespace = request.namespace
         name = request.service_account
+        # The name of the calling node, or "" for any other caller. `_pod_to_bind` authorizes a node.
         node = caller.user.node
         if not node or not request.pod:
             await caller.require(Attributes("create", "", SERVICE_ACCOUNT.plural, namespace, name, "token"))
@@ -102,8 +122,12 @@ class IdentityService:
         seconds = request.expiration_seconds or (MOUNTED_SECONDS if node else TOKEN_SECONDS)
         check_audiences_and_lifetime(request.audiences, seconds)
         await self._keys.wait_ready()
-        pod = await self._pod(request, node) if request.pod else None
-        account = self._cached(node, SERVICE_ACCOUNT, namespace, name) or await self._account(namespace, name)
+        pod = await self._pod_to_bind(request, node) if request.pod else None
+        account = self._cached(node, SERVICE_ACCOUNT, namespace, name) or await self._get_account(
+            namespace, name
+        )
+        # An automatic token is one that the pod has not admission_input for, so the ServiceAccount can turn
+        # it off.
         if (
             request.automatic
             and account.HasField("automountServiceAccountToken")
@@ -112,28 +136,40 @@ class IdentityService:
             return pb.TokenResponse()
         if node and pod is not None and not request.audiences and not _has_default_token(pod, account):
             raise Forbidden(f'the pod "{request.pod}" mounts no token of ServiceAccount "{name}"')
-        asked = _as_in_kubernetes(request, seconds, pod)
-        spec = (await admit_token_request(self._objects, namespace, name, asked)).spec
-        check_audiences_and_lifetime(spec.audiences, seconds := spec.expirationSeconds)
+        admission_input = _kubernetes_token_request(request, seconds, pod)
+        spec = (await admit_token_request(self._objects, namespace, name, admission_input)).spec
+        # A mutating webhook may have changed the audiences and the lifetime.
+        seconds = spec.expirationSeconds
+        check_audiences_and_lifetime(spec.audiences, seconds)
         token, _ = signed_token(
             self._gate, account, spec.audiences, seconds, bound=pod, node=await self._node_of(pod, node),
             holder=caller.credential if node else "",
         )  # fmt: skip
         return pb.TokenResponse(token=token, expiration_seconds=seconds)
 
-    async def _node_of(self, pod: "core.Pod | None", caller: str) -> "core.Node | None":
-        if pod is not None and (name := pod.spec.nodeName):
-            with contextlib.suppress(NotFound):
-                return self._cached(caller, NODE, "", name) or await self._objects.get(NODE, "", name)
+    async def _node_of(self, pod: "core.Pod | None", calling_node: str) -> "core.Node | None":
+        """Returns the Node on which the pod runs, if there is one."""
+        if pod is None or not pod.spec.nodeName:
+            return None
+        name = pod.spec.nodeName
+        with contextlib.suppress(NotFound):
+            return self._cached(calling_node, NODE, "", name) or await self._objects.get(NODE, "", name)
         return None
 
-    def _cached(self, node: str, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
-        """For a node, the leader's caches are new enough: its pod has come from them."""
-        hub = self._hub() if node else None
+    def _cached(self, calling_node: str, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
+        """Returns an object from the informers if the caller is a node and this master leads, or else None.
+
+        These caches are recent enough for a node, because the node has received its pod from them.
+        """
+        hub = self._hub() if calling_node else None
         return None if hub is None else hub.informers.of(kind).get(namespace, name)
 
-    async def _pod(self, request: pb.TokenRequest, node: str) -> "core.Pod":
-        """A node gets only the tokens that a pod of its own asks for. It makes mirror pods up itself."""
+    async def _pod_to_bind(self, request: pb.TokenRequest, node: str) -> "core.Pod":
+        """Returns the pod to which the token will be bound. `node` is the calling node, or "".
+
+        A node gets only the tokens that one of its own pods asks for. Mirror pods do not count, because a
+        node can create those at will. Raises: Forbidden.
+        """
         with contextlib.suppress(NotFound):
             pod = self._cached(node, POD, request.namespace, request.pod) or await self._objects.get(
                 POD, request.namespace, request.pod
@@ -156,7 +192,8 @@ class IdentityService:
             f'"{request.service_account}"'
         )
 
-    async def _account(self, namespace: str, name: str) -> "core.ServiceAccount":
+    async def _get_account(self, namespace: str, name: str) -> "core.ServiceAccount":
+        """Returns a ServiceAccount. The default one of a namespace is created if it does not exist yet."""
         try:
             return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
         except NotFound:
@@ -165,26 +202,28 @@ class IdentityService:
         # Imported here, so that the API starts without the controllers.
         from orchestra.control.controllers.auth.service_accounts import create_default_account
 
-        # A new namespace's first pod may be faster than the controller.
+        # The first pod of a new namespace may come before the controller has created the account.
+        # `guarded(())` writes with the master's own rights.
         await create_default_account(self._objects.guarded(()), namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
 
 
 def _has_default_token(pod: "core.Pod", account: "core.ServiceAccount") -> bool:
-    """Whether a pod has a token without an audience. Pods of release 0.4.0 have no volume for theirs."""
+    """Whether a pod mounts a token without an audience. Pods of release 0.4.0 need no volume for it."""
     return wants_token(pod.spec, account) or any(not each.audience for each in projected_tokens(pod))
 
 
-def _as_in_kubernetes(
+def _kubernetes_token_request(
     request: pb.TokenRequest, seconds: int, pod: "core.Pod | None"
 ) -> authentication.TokenRequest:
-    made = authentication.TokenRequest()
-    made.spec.audiences[:] = request.audiences
-    made.spec.expirationSeconds = seconds
+    """Returns the request as Kubernetes' TokenRequest, which is what admission expects."""
+    token_request = authentication.TokenRequest()
+    token_request.spec.audiences[:] = request.audiences
+    token_request.spec.expirationSeconds = seconds
     if pod is not None:
-        bound = made.spec.boundObjectRef
+        bound = token_request.spec.boundObjectRef
         bound.apiVersion = "v1"
         bound.kind = POD.kind
         bound.name = request.pod
         bound.uid = pod.metadata.uid
-    return made
+    return token_request

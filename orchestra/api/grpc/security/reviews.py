@@ -1,6 +1,10 @@
-"""The Reviews service: tells callers who they are and what they may do, and signs their browsers in."""
+"""The Reviews gRPC service: questions about users and their permissions, and sign-in to the dashboard.
 
-from typing import Any
+It is the gRPC counterpart of Kubernetes' SelfSubjectReview, SubjectAccessReview, SelfSubjectRulesReview and
+TokenReview. `protos/orchestra/pb/access_v1.proto` documents the calls.
+"""
+
+from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.paging import page_of
@@ -13,9 +17,12 @@ from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import Attributes, User
 from orchestra.security.auth.tokens import token_id
 
+if TYPE_CHECKING:
+    from orchestra.pb.identity_v1_pb2 import Certificate
+
 
 class ReviewsService:
-    """Any master answers."""
+    """Implements the Reviews service with `gate`, the master's authenticator and authorizer."""
 
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
@@ -37,7 +44,7 @@ class ReviewsService:
         return await self._decision(user, action)
 
     async def _decision(self, user: User, request: pb.CanIRequest) -> pb.CanIResponse:
-        asked = Attributes(
+        attributes = Attributes(
             request.verb,
             request.group,
             request.resource,
@@ -46,7 +53,7 @@ class ReviewsService:
             request.subresource,
             path=request.path,
         )
-        return pb.CanIResponse(allowed=await self._gate.allows(user, asked))
+        return pb.CanIResponse(allowed=await self._gate.allows(user, attributes))
 
     async def Rules(self, request: pb.RulesRequest, context: Context) -> pb.RulesResponse:
         response = pb.RulesResponse()
@@ -62,21 +69,24 @@ class ReviewsService:
         return pb.RulesResponse(rules=rules, continue_token=token)
 
     async def ReviewToken(self, request: pb.ReviewTokenRequest, context: Context) -> pb.UserInfo:
-        user = (
-            await self._gate.review_token(request.token, [request.audience] if request.audience else [])
-        ).user
+        audiences = [request.audience] if request.audience else []
+        user = (await self._gate.review_token(request.token, audiences)).user
         return pb.UserInfo(name=user.name, groups=user.groups)
 
-    async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> Any:
+    async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> "Certificate":
+        """Returns the CA certificates that clients should trust, without a client certificate."""
         await self._gate.credential_cache.wait_ready()
         return self._gate.keys.certificate()
 
-    async def CreateSession(self, request: pb.CreateSessionRequest, context: Context) -> Any:
+    async def CreateSession(
+        self, request: pb.CreateSessionRequest, context: Context
+    ) -> pb.CreateSessionResponse:
+        """Returns a one-time code with which a browser signs in to the dashboard as the caller."""
         code = await BrowserSessions(self._gate.credential_cache).create_code(
             CALLER.get(), request.ttl_seconds
         )
         return pb.CreateSessionResponse(id=token_id(code), code=code)
 
-    async def EndSession(self, request: pb.EndSessionRequest, context: Context) -> Any:
+    async def EndSession(self, request: pb.EndSessionRequest, context: Context) -> pb.EndSessionResponse:
         await BrowserSessions(self._gate.credential_cache).end(request.id, CALLER.get().user.name)
         return pb.EndSessionResponse()

@@ -1,9 +1,14 @@
-"""What each method of the API port asks for. A method that is missing here keeps the master from starting."""
+"""The rights that a caller needs for each method of the gRPC API.
+
+A right is a permission such as "get this pod", expressed as RBAC `Attributes`. An `AccessRule` returns the
+rights for one request, and access control checks all of them before the handler runs. EVERYTHING is the right
+that only a cluster-admin has. A master refuses to start if one of its methods has no rule.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from orchestra.api.grpc.request_info import RIGHTS, rule_of
+from orchestra.api.grpc.request_info import RIGHTS, access_rule_for
 from orchestra.objects.kinds import (
     API_SERVICE,
     CUSTOM_RESOURCE_DEFINITION,
@@ -15,7 +20,7 @@ from orchestra.security.access.calls import AccessRule, any_user, requires_orche
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 
-# The kinds that name servers which extend the API.
+# The kinds that register webhooks or aggregated API servers.
 _EXTENSIONS: Final = (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_WEBHOOK_CONFIGURATION,
@@ -24,7 +29,8 @@ _EXTENSIONS: Final = (
 )
 
 
-def _usage(resource: str) -> AccessRule:
+def _usage_rule(resource: str) -> AccessRule:
+    """Returns the rule for reading the resource usage of nodes or pods, as in Kubernetes' metrics API."""
     return lambda request: (
         Attributes(
             "get" if request.name else "list",
@@ -36,27 +42,39 @@ def _usage(resource: str) -> AccessRule:
     )
 
 
-def _for_admins(verb: str, resource: str, *fields: str) -> AccessRule:
-    """Each of these leads to all other rights. fields: of the request, with a name for the audit log."""
+def _admin_rule(verb: str, resource: str, *fields: str) -> AccessRule:
+    """Returns the rule for a method that needs cluster-admin, because its caller could gain all other rights.
+
+    The first right describes the call in the audit log. `fields` are the request's fields that can hold the
+    name of its target; at most one of them is set.
+    """
     return lambda request: (
         Attributes(verb, ORCHESTRA_GROUP, resource, name="".join(getattr(request, each) for each in fields)),
         EVERYTHING,
     )
 
 
-def _for_name(asked: Attributes, field: str) -> AccessRule:
-    return lambda request: (asked._replace(name=getattr(request, field)),)
+def _named_rule(right: Attributes, field: str) -> AccessRule:
+    """Returns a rule that needs one right, for the object whose name is in a field of the request."""
+    return lambda request: (right._replace(name=getattr(request, field)),)
 
 
-def _review_access(request: Any) -> Sequence[Attributes]:
-    asked = Attributes("create", "authorization.k8s.io", "subjectaccessreviews")
+def _review_access_rule(request: Any) -> Sequence[Attributes]:
+    right = Attributes("create", "authorization.k8s.io", "subjectaccessreviews")
     if request.local:
-        asked = asked._replace(resource="localsubjectaccessreviews", namespace=request.action.namespace)
-    return (asked,)
+        right = right._replace(resource="localsubjectaccessreviews", namespace=request.action.namespace)
+    return (right,)
 
 
+def _read_backup_rule(request: Any) -> Sequence[Attributes]:
+    read_snapshots = Attributes("get", ORCHESTRA_GROUP, "snapshots")
+    # A volume may hold anything, including credentials.
+    return (read_snapshots, EVERYTHING) if request.volumes else (read_snapshots,)
+
+
+# The rules by service and method.
 _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
-    # Its other methods are in `naming.RIGHTS`.
+    # The other methods of this service are in `request_info.RIGHTS`.
     "api.v1.Objects": {
         "Kinds": any_user,
         "Evict": lambda request: (
@@ -66,79 +84,78 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     "api.v1.Logs": {
         "Read": lambda request: (Attributes("get", "", "pods", request.namespace, request.pod, "log"),)
     },
-    # Its first message names the pod.
+    # The handler checks the rights, because only the stream's first message names the pod.
     "streams.v1.Streams": {"Open": any_user},
     "metrics.v1.Metrics": {
-        "Nodes": _usage("nodes"),
-        "Pods": _usage("pods"),
-        "Stats": _for_name(Attributes("get", "", "nodes", subresource="proxy"), "name"),
+        "Nodes": _usage_rule("nodes"),
+        "Pods": _usage_rule("pods"),
+        "Stats": _named_rule(Attributes("get", "", "nodes", subresource="proxy"), "name"),
     },
-    # An answer leaves out what its caller may not read, and the last two check for a master.
+    # The handlers omit what the caller may not read. Those of CopyHistory and AddMarks accept only masters.
     "insight.v1.Insight": dict.fromkeys(
         ("Overview", "Why", "WhyUrl", "History", "CopyHistory", "AddMarks"), any_user
     ),
     "images.v1.Images": {
-        method: _for_name(Attributes(verb, "", "nodes", subresource="images"), "node")
+        method: _named_rule(Attributes(verb, "", "nodes", subresource="images"), "node")
         for method, verb in (("List", "get"), ("Pull", "create"), ("Remove", "delete"), ("Prune", "delete"))
     },
     "api.v1.Cluster": {
         "Version": requires_right(Attributes("get", path="/version")),
         "Status": requires_orchestra_right("get", "members"),
         "Members": requires_orchestra_right("list", "members"),
-        "AddMember": _for_admins("create", "members", "name"),
-        "RemoveMember": _for_admins("delete", "members", "member"),
-        "PromoteMember": _for_admins("update", "members", "member"),
-        "MoveLeader": _for_admins("update", "members", "member"),
+        "AddMember": _admin_rule("create", "members", "name"),
+        "RemoveMember": _admin_rule("delete", "members", "member"),
+        "PromoteMember": _admin_rule("update", "members", "member"),
+        "MoveLeader": _admin_rule("update", "members", "member"),
         "Snapshot": requires_orchestra_right("get", "snapshots"),
         "HomeRoot": any_user,
-        "CheckExtensions": lambda request: [Attributes("list", it.group, it.plural) for it in _EXTENSIONS],
+        "CheckExtensions": lambda request: [
+            Attributes("list", kind.group, kind.plural) for kind in _EXTENSIONS
+        ],
     },
     "backups.v1.Backups": {
-        # A volume may hold anything, credentials too.
-        "Read": lambda request: (
-            *requires_orchestra_right("get", "snapshots")(request),
-            *[EVERYTHING] * request.volumes,
-        ),
+        "Read": _read_backup_rule,
         "HasVolume": requires_orchestra_right("get", "snapshots"),
-        "PutVolume": _for_admins("update", "snapshots"),
+        "PutVolume": _admin_rule("update", "snapshots"),
     },
     "agent.v1.Agents": {
-        # A session checks the name that it registers. The others need a random id that only that session has.
+        # The handler of Session checks the name of the node that registers. The Push calls must present a
+        # random ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
-        **dict.fromkeys(("Vouch", "Attend"), _for_name(CONNECT_AGENT, "node")),
+        **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         "FindImage": requires_right(CONNECT_AGENT),
     },
     "identity.v1.Identity": {
-        "Join": _for_name(JOIN_AGENT, "name"),
+        "Join": _named_rule(JOIN_AGENT, "name"),
         "Renew": requires_right(CONNECT_AGENT),
-        # Nodes and users are checked in different ways.
+        # The handler checks the rights, which differ for nodes and users.
         "CreateToken": any_user,
     },
     "access.v1.Reviews": {
         **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
         **dict.fromkeys(("CreateSession", "EndSession"), any_user),
-        "ReviewAccess": _review_access,
+        "ReviewAccess": _review_access_rule,
         "ReviewToken": requires_right(Attributes("create", "authentication.k8s.io", "tokenreviews")),
     },
     "access.v1.Access": {
-        "CreateJoinToken": _for_admins("create", "jointokens"),
-        "CreateUser": _for_admins("create", "users", "name"),
+        "CreateJoinToken": _admin_rule("create", "jointokens"),
+        "CreateUser": _admin_rule("create", "users", "name"),
         "ListCredentials": requires_orchestra_right("list", "credentials"),
-        "Revoke": _for_admins("delete", "credentials", "token", "user", "node", "master"),
+        "Revoke": _admin_rule("delete", "credentials", "token", "user", "node", "master"),
         "Status": requires_orchestra_right("get", "security"),
         **dict.fromkeys(
-            ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _for_admins("update", "security")
+            ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _admin_rule("update", "security")
         ),
-        "ExportKeyring": _for_admins("export", "keyrings"),
-        "JoinMaster": _for_name(JOIN_MASTER, "name"),
+        "ExportKeyring": _admin_rule("export", "keyrings"),
+        "JoinMaster": _named_rule(JOIN_MASTER, "name"),
     },
 }
 
 
 def rules_for(kinds: Registry) -> Mapping[str, AccessRule]:
-    """The rule of each method by its path, at a master that serves these kinds."""
+    """Returns the rule of each method, by its gRPC path. `kinds` has the kinds that the master serves."""
     return {
-        **{f"/orchestra.api.v1.Objects/{method}": rule_of(kinds, method) for method in RIGHTS},
+        **{f"/orchestra.api.v1.Objects/{method}": access_rule_for(kinds, method) for method in RIGHTS},
         **{
             f"/orchestra.{service}/{method}": rule
             for service, rules in _SERVICES.items()

@@ -21,7 +21,7 @@ async def _register() -> AsyncIterator[bytes]:
 
 
 async def test_an_agent_is_refused_when_the_leader_cannot_be_watched(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "HOLD_SECONDS", 0.05)
+    monkeypatch.setattr(service, "LEADER_WAIT_SECONDS", 0.05)
     asked = []
 
     async def changed() -> None:
