@@ -59,7 +59,10 @@ class PathFinder:
             if end.role is Role.DNS
         }
         specs = [each.spec for each in policies]
-        peers = [peer for spec in specs for rule in (*spec.ingress, *spec.egress) for peer in peers_of(rule)]
+        peers: list[networking.NetworkPolicyPeer] = []
+        for spec in specs:
+            peers += (peer for rule in spec.ingress for peer in peers_of(rule))
+            peers += (peer for rule in spec.egress for peer in peers_of(rule))
         selectors = [each.podSelector for each in specs] + [each.podSelector for each in peers]
         keys = {
             key

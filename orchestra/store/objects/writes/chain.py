@@ -117,7 +117,7 @@ class FieldManagers:
         elif request.packed_managed_fields is None and isinstance(request, _CHANGES_MANAGED_FIELDS):
             if request.subresource == "status" and not write_options.manager:
                 # A fast path for the most common write: a status update by one of Orchestra's controllers.
-                request.packed_managed_fields = recording.pack_kept_by_internal_status_write(request.old)
+                request.packed_managed_fields = recording.pack_kept_by_internal_status_write(request.existing)
                 if request.packed_managed_fields is not None:
                     return
             scope = self.scope(request.kind, request.subresource, write_options)
