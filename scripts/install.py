@@ -1,6 +1,6 @@
 """Installs the programs of others that tests and benchmarks run, unless they are there already.
 
-Judges go into a cache (ORCHESTRA_TOOLS, by default ~/.cache/orchestra) and need no root. So do Go, Node.js and
+External test tools go into a cache (ORCHESTRA_TOOLS, by default ~/.cache/orchestra) and need no root. So do Go, Node.js and
 etcd, from conda-forge, where the machine lacks them, and Kubernetes' programs. The other programs are Debian's: root installs them with
 apt, after a question unless CI is set or there is no terminal.
 
@@ -27,9 +27,9 @@ from pathlib import Path
 from scripts.programs import (
     CONDA,
     DEBIAN,
+    EXTERNAL_TOOLS,
     FOR_TESTS,
     GO_PROGRAMS,
-    JUDGES,
     NAMES,
     PAGE_TOOLS,
     PINNED,
@@ -194,8 +194,8 @@ def _go_program(name: str) -> None:
     def build() -> None:
         _provide("go")
         _say(f"building {name} (once)")
-        # Nobody debugs or times a judge, so its build saves that work. A benchmark's program is optimized.
-        compiler = _UNOPTIMIZED if module.is_relative_to(JUDGES) else "-dwarf=false"
+        # Test tools are never debugged or timed, so they get the fastest build. A benchmark's program is optimized.
+        compiler = _UNOPTIMIZED if module.is_relative_to(EXTERNAL_TOOLS) else "-dwarf=false"
         _go(
             module,
             "build",
@@ -270,7 +270,7 @@ def _gateway_suite() -> None:
 
 def _cert_manager() -> None:
     """Builds cert-manager's programs, and puts its chart together as its own Makefile does."""
-    module = JUDGES / "cert_manager"
+    module = EXTERNAL_TOOLS / "cert_manager"
     folder = TOOLS / "cert-manager"
 
     def build() -> None:
@@ -291,7 +291,7 @@ def _cert_manager() -> None:
 
 def _kopf() -> None:
     """Unpacks kopf into a folder, of which a test makes an image."""
-    source = JUDGES / "kopf" / "requirements.txt"
+    source = EXTERNAL_TOOLS / "kopf" / "requirements.txt"
     folder = TOOLS / "kopf"
 
     def install() -> None:
@@ -304,7 +304,7 @@ def _kopf() -> None:
 
 def _ansible() -> None:
     """Installs Ansible's core into a folder, and takes `kubernetes.core` from Ansible's bundle of collections."""
-    sources = JUDGES / "ansible"
+    sources = EXTERNAL_TOOLS / "ansible"
     folder = TOOLS / "ansible"
     pip = (ROOT / ".venv/bin/python", "-m", "pip")
 
@@ -344,7 +344,7 @@ def _from_npm(name: str, package: Path) -> None:
 
 def _debian_root() -> None:
     """Unpacks packages for the images of tests into one folder. The machine gets neither them nor their services."""
-    source = JUDGES / "debian-packages.txt"
+    source = EXTERNAL_TOOLS / "debian-packages.txt"
     root = TOOLS / "debian-root"
     wanted = re.findall(r"^[a-z]\S*", source.read_text(), re.MULTILINE)
 
@@ -397,7 +397,7 @@ def main() -> int:
     steps += [_kopf] * ("kopf" in names)
     if "ansible" in names:
         steps.append(_ansible)
-    steps += [partial(_from_npm, "grpc-js", JUDGES / "node")] * ("grpc-js" in names)
+    steps += [partial(_from_npm, "grpc-js", EXTERNAL_TOOLS / "node")] * ("grpc-js" in names)
     steps += [partial(_from_npm, "page-tools", PAGE_TOOLS)] * ("page-tools" in names)
     steps += [_debian_root] * ("debian-root" in names)
     TOOLS.mkdir(parents=True, exist_ok=True)

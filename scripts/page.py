@@ -1,7 +1,7 @@
 """Checks the code of the dashboard's page, and makes what the repository keeps of it.
 
 check     its format, its lint and its types
-fix       formats it and mends what can be mended, and then checks it
+fix       formats it and applies the automatic fixes, and then checks it
 vendor    bundles its libraries in the versions of scripts/page_tools
 pictures  runs a cluster, and takes the manual's pictures of it
 """

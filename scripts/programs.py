@@ -8,7 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
-JUDGES = ROOT / "tests" / "judges"
+EXTERNAL_TOOLS = ROOT / "tests" / "external_tools"
 # The checkers, the bundler and the libraries of the dashboard's page.
 PAGE_TOOLS = ROOT / "scripts" / "page_tools"
 
@@ -69,17 +69,17 @@ DEBIAN = {
 }
 # For each program that is built from source: the folder of the Go module that pins its version, and its package.
 GO_PROGRAMS = {
-    "h2spec": (JUDGES, "github.com/summerwind/h2spec/cmd/h2spec"),
-    "h2specd": (JUDGES, "github.com/summerwind/h2spec/cmd/h2specd"),
-    "interop": (JUDGES, "./interop"),
-    "grpcurl": (JUDGES, "github.com/fullstorydev/grpcurl/cmd/grpcurl"),
-    "oci-conformance": (JUDGES, "github.com/opencontainers/distribution-spec/conformance"),
-    "s3": (JUDGES, "./s3"),
-    "go-verifier": (JUDGES / "go_verifier", "."),
-    "elector": (JUDGES / "controllers", "./elector"),
-    "greeter": (JUDGES / "controllers", "./greeter"),
+    "h2spec": (EXTERNAL_TOOLS, "github.com/summerwind/h2spec/cmd/h2spec"),
+    "h2specd": (EXTERNAL_TOOLS, "github.com/summerwind/h2spec/cmd/h2specd"),
+    "interop": (EXTERNAL_TOOLS, "./interop"),
+    "grpcurl": (EXTERNAL_TOOLS, "github.com/fullstorydev/grpcurl/cmd/grpcurl"),
+    "oci-conformance": (EXTERNAL_TOOLS, "github.com/opencontainers/distribution-spec/conformance"),
+    "s3": (EXTERNAL_TOOLS, "./s3"),
+    "go-verifier": (EXTERNAL_TOOLS / "go_verifier", "."),
+    "elector": (EXTERNAL_TOOLS / "controllers", "./elector"),
+    "greeter": (EXTERNAL_TOOLS / "controllers", "./greeter"),
     # Debian's is too old to suggest times of renewal.
-    "pebble-2.10": (JUDGES / "pebble", "github.com/letsencrypt/pebble/v2/cmd/pebble"),
+    "pebble-2.10": (EXTERNAL_TOOLS / "pebble", "github.com/letsencrypt/pebble/v2/cmd/pebble"),
     # The program of an image of `./scripts/conformance --beyond`.
     "invalid-packets": (
         ROOT / "scripts/official/suite",

@@ -19,7 +19,7 @@ settings.register_profile(
 settings.register_profile("same", settings.get_profile("explore"), derandomize=True, database=None)
 settings.load_profile("same")
 
-# The settings of whoever runs the tests are no part of them.
+# The settings of the user who runs the tests are no part of them.
 os.environ["ORCHESTRA_CONFIG"] = "/nonexistent/orchestra.yaml"
 os.environ.pop("ORCHESTRA_SERVER", None)
 # No master that a test starts may call Let's Encrypt. A test of ACME names its own authority.

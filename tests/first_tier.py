@@ -138,6 +138,6 @@ def guarded_file() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def guarded_test() -> Iterator[None]:
-    """Holds the rule for one test, whose clocks start anew."""
+    """Holds the rule for one test, whose clocks start again."""
     with guarded():
         yield

@@ -17,13 +17,13 @@ from orchestra.base.units import NS_PER_SECOND
 T = TypeVar("T")
 
 WALL_START_NS = 1_700_000_000 * NS_PER_SECOND
-# So many turns of the loop without a step of the clock: something goes round in circles.
+# This many event loop iterations without a step of the clock mean a busy loop.
 TURNS_AT_ONE_TIME_MAX = 200_000
 _RESOLUTION_SECONDS = 1e-9
 
 
 class Deadlock(AssertionError):
-    """Nothing is ready and no timer is set: whoever still waits, waits for ever."""
+    """Nothing is ready and no timer is set: a task that still waits would wait forever."""
 
 
 class Livelock(AssertionError):

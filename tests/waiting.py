@@ -29,7 +29,7 @@ Errors = type[Exception] | tuple[type[Exception], ...]
 
 
 class Wait:
-    """One wait: it judges what is seen with `holds`, and remembers the last of it for the report.
+    """One wait: it checks each observed value with `holds`, and remembers the last value for the report.
 
     The functions below are made of it. A test uses it directly where the changes come through a callback.
     `async with` sets the deadline, at which the block fails with the report.

@@ -13,7 +13,7 @@ from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.objects.kinds import POD
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.pods import cluster_of
-from tests.conformance.place import is_running, keeper, message
+from tests.conformance.place import is_running, message, workload_manifest
 
 ROUNDS = 15
 _EXAMPLE = Path(__file__).parents[2] / "examples/app/main.py"
@@ -35,7 +35,9 @@ async def _roll_out(client: Client, image: str) -> float:
     """Milliseconds until a pod runs the image. Returns when the old pod has gone."""
     began = time.perf_counter()
     deployment = message(
-        keeper("Deployment", "web", 1, {"name": "web", "image": image, "ports": [{"containerPort": 8080}]})
+        workload_manifest(
+            "Deployment", "web", 1, {"name": "web", "image": image, "ports": [{"containerPort": 8080}]}
+        )
     )
     deployment.metadata.namespace = "default"
     await client.apply(deployment)

@@ -39,7 +39,7 @@ def _options() -> argparse.Namespace:
     add(
         "--replay", nargs="+", type=Input.parse, metavar="INPUT", help="send only these, as a run prints them"
     )
-    add("--wall-clock", action="store_true", help="on a quiet machine: judge pauses by the wall clock too")
+    add("--wall-clock", action="store_true", help="on a quiet machine: check pauses by the wall clock too")
     add("--log-ms", type=int, default=100, help="print the stack of a turn this long (default: %(default)d)")
     return parser.parse_args()
 

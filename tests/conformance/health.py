@@ -1,4 +1,4 @@
-"""A pod's program: answers grpc.health.v1's Check, SERVING for the first FAIL_AFTER times (for ever if unset)."""
+"""A pod's program: answers grpc.health.v1's Check, SERVING for the first FAIL_AFTER times (forever if unset)."""
 
 import os
 from concurrent import futures

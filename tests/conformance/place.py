@@ -57,7 +57,7 @@ def template(app: str, *containers: Manifest, **spec: Any) -> Manifest:
     return {"metadata": {"labels": {"app": app}}, "spec": pod_spec(*containers, **spec)}
 
 
-def keeper(kind: str, name: str, replicas: int, *containers: Manifest, **spec: Any) -> Manifest:
+def workload_manifest(kind: str, name: str, replicas: int, *containers: Manifest, **spec: Any) -> Manifest:
     """A Deployment, ReplicaSet or ReplicationController of pods labelled `app: <name>`."""
     chosen: Manifest = {"app": name}
     return {
@@ -113,7 +113,7 @@ def is_running(obj: Any) -> bool:
 
 
 def is_over(obj: Any) -> bool:
-    """Whether the pod has ended for good."""
+    """Whether the pod has ended permanently."""
     return obj.status.phase in ("Succeeded", "Failed")
 
 
@@ -293,7 +293,7 @@ class Place:
         return await self.until(DEPLOYMENT, name, done)
 
     async def log(self, name: str, container: str = "", **options: Any) -> str:
-        """A container's output up to now. It is read anew if a busy machine has cost the agent its session."""
+        """A container's output up to now. It is read again if a busy machine has cost the agent its session."""
 
         async def read() -> str:
             pieces = self.client.logs(self.namespace, name, container, **options)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.objects.kinds import POD, SERVICE
-from tests.conformance.place import Manifest, Place, config_map, keeper
+from tests.conformance.place import Manifest, Place, config_map, workload_manifest
 from tests.conformance.test_sig_apps import STUCK
 from tests.conformance.test_sig_cli import written
 
@@ -14,7 +14,7 @@ KINDS = pytest.mark.parametrize("kind", ["DaemonSet", "StatefulSet"])
 
 
 def workload(kind: str, *containers: Manifest) -> Manifest:
-    made = keeper(kind, "w", 2, *containers)
+    made = workload_manifest(kind, "w", 2, *containers)
     made["metadata"]["annotations"] = {"kubernetes.io/change-cause": "first"}
     if kind == "DaemonSet":
         del made["spec"]["replicas"]
@@ -63,7 +63,7 @@ async def test_apply_gives_up_waiting(place: Place, tmp_path: Path, kind: str) -
 
 
 async def test_variables_from_other_objects(place: Place) -> None:
-    await place.create(keeper("Deployment", "w", 0), config_map("m", "plain"))
+    await place.create(workload_manifest("Deployment", "w", 0), config_map("m", "plain"))
     await place.type("create secret generic s --from-literal=pass-word=hidden --from-literal=other=x")
     await place.type("set env deploy/w --from=configmap/m GONE=1")
     await place.type("set env deploy/w --from=secret/s --keys=pass-word --prefix=DB_ GONE-")

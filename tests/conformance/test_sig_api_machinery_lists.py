@@ -13,7 +13,7 @@ from orchestra.objects.kinds import (
     CONFIG_MAP,
     DEPLOYMENT,
 )
-from tests.conformance.place import Place, config_map, keeper
+from tests.conformance.place import Place, config_map, workload_manifest
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
@@ -216,7 +216,7 @@ async def test_field_validation_unknown_and_duplicate_fields(place: Place, tmp_p
     assert "spec.unknown1" in said
     assert "paused" in said
     assert "duplicate" in said
-    await place.create(keeper("Deployment", "good", 0))
+    await place.create(workload_manifest("Deployment", "good", 0))
     with pytest.raises(Invalid, match="unknown1"):
         await place.patch(DEPLOYMENT, "good", {"spec": {"unknown1": "val1"}})
 

@@ -22,10 +22,10 @@ from tests.conformance.place import (
     config_map,
     is_deleting,
     is_running,
-    keeper,
     message,
     names,
     pod,
+    workload_manifest,
 )
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
@@ -36,7 +36,7 @@ pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-
 
 async def test_gc_delete_rs_created_by_deployment(place: Place) -> None:
     """GC delete RS created by deployment when not orphaning"""
-    await place.create(keeper("Deployment", "d", 2))
+    await place.create(workload_manifest("Deployment", "d", 2))
     await place.ready_pods("d", 2)
     await place.delete(DEPLOYMENT, "d", propagation="Background")
     await asyncio.gather(
@@ -46,7 +46,7 @@ async def test_gc_delete_rs_created_by_deployment(place: Place) -> None:
 
 async def test_gc_delete_pods_created_by_rc(place: Place) -> None:
     """GC delete pods created by rc when not orphaning"""
-    await place.create(keeper("ReplicationController", "c", 2))
+    await place.create(workload_manifest("ReplicationController", "c", 2))
     await place.ready_pods("c", 2)
     await place.delete(REPLICATION_CONTROLLER, "c", propagation="Background")
     await place.until_all(POD, lambda found: not found)
@@ -56,7 +56,7 @@ async def test_gc_delete_pods_created_by_rc(place: Place) -> None:
 
 async def test_gc_keep_the_rc_until_all_its_pods_are_deleted(place: Place) -> None:
     """GC keep the rc until all its pods are deleted"""
-    await place.create(keeper("ReplicationController", "c", 2))
+    await place.create(workload_manifest("ReplicationController", "c", 2))
     held, _ = await place.ready_pods("c", 2)
     name = held.metadata.name
     await place.patch(POD, name, {"metadata": {"finalizers": ["test.example/hold"]}})
@@ -92,8 +92,8 @@ async def test_gc_not_blocked_by_a_dependency_circle(place: Place) -> None:
 
 async def test_gc_keep_dependents_with_another_valid_owner(place: Place) -> None:
     """GC keep dependents with another valid owner"""
-    await place.create(keeper("ReplicationController", "goes", 2))
-    stays = await place.create(keeper("ReplicationController", "stays", 0))
+    await place.create(workload_manifest("ReplicationController", "goes", 2))
+    stays = await place.create(workload_manifest("ReplicationController", "stays", 0))
     first, second = await place.ready_pods("goes", 2)
     reference = {
         "apiVersion": "v1",
@@ -112,7 +112,7 @@ async def test_gc_keep_dependents_with_another_valid_owner(place: Place) -> None
 
 async def test_gc_orphan_rs(place: Place) -> None:
     """GC orphan RS when Orphan"""
-    await place.create(keeper("Deployment", "d", 1))
+    await place.create(workload_manifest("Deployment", "d", 1))
     pods = await place.ready_pods("d", 1)
     await place.delete(DEPLOYMENT, "d", propagation="Orphan")
     await place.gone(DEPLOYMENT, "d")
@@ -123,7 +123,7 @@ async def test_gc_orphan_rs(place: Place) -> None:
 
 async def test_gc_orphan_pods(place: Place) -> None:
     """GC orphan pods when asked"""
-    await place.create(keeper("ReplicationController", "c", 3))
+    await place.create(workload_manifest("ReplicationController", "c", 3))
     pods = await place.ready_pods("c", 3)
     await place.delete(REPLICATION_CONTROLLER, "c", propagation="Orphan")
     await place.gone(REPLICATION_CONTROLLER, "c")

@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.base.errors import Forbidden
 from orchestra.objects.kinds import CONFIG_MAP, POD, RESOURCE_QUOTA, kind_of
-from tests.conformance.place import Manifest, Place, config_map, keeper, names
+from tests.conformance.place import Manifest, Place, config_map, names, workload_manifest
 from tests.conformance.policies import asking, quota, service, texts
 from tests.conformance.verbs import copies
 from tests.waiting import until
@@ -91,12 +91,12 @@ async def test_pod(place: Place) -> None:
 
 async def test_replica_set(place: Place) -> None:
     """ResourceQuota life of a replica set"""
-    await life(place, keeper("ReplicaSet", "web", 0), {"count/replicasets.apps": "1"})
+    await life(place, workload_manifest("ReplicaSet", "web", 0), {"count/replicasets.apps": "1"})
 
 
 async def test_replication_controller(place: Place) -> None:
     """ResourceQuota life of a replication controller"""
-    await life(place, keeper("ReplicationController", "web", 0), {"replicationcontrollers": "1"})
+    await life(place, workload_manifest("ReplicationController", "web", 0), {"replicationcontrollers": "1"})
 
 
 async def test_secret(place: Place) -> None:

@@ -24,10 +24,10 @@ from tests.conformance.place import (
     is_over,
     is_running,
     is_true,
-    keeper,
     names,
     pod,
     server,
+    workload_manifest,
 )
 from tests.conformance.traffic import get
 
@@ -135,13 +135,13 @@ async def releases(place: Place, keep: Any) -> None:
 
 async def test_deployment_scale_subresource(place: Place) -> None:
     """Deployment scale subresource"""
-    await place.create(keeper("Deployment", "d", 1))
+    await place.create(workload_manifest("Deployment", "d", 1))
     await scaled_through_subresource(place, DEPLOYMENT, "d")
 
 
 async def test_deployment_recreate(place: Place) -> None:
     """Deployment Recreate"""
-    await place.create(keeper("Deployment", "d", 2, strategy={"type": "Recreate"}))
+    await place.create(workload_manifest("Deployment", "d", 2, strategy={"type": "Recreate"}))
     old = {p.metadata.uid for p in await place.ready_pods("d", 2)}
     async with place.watching(POD) as seen:
         await change_program(place, "d", OTHER)
@@ -158,11 +158,11 @@ async def test_deployment_recreate(place: Place) -> None:
 
 async def test_deployment_rolling_update(place: Place) -> None:
     """Deployment RollingUpdate"""
-    old = keeper("ReplicaSet", "d", 1)
+    old = workload_manifest("ReplicaSet", "d", 1)
     old["metadata"]["annotations"] = {"deployment.kubernetes.io/revision": "3546343826724305832"}
     old_set = await place.create(old)
     await place.ready_pods("d", 1)
-    deployment = await place.create(keeper("Deployment", "d", 1, OTHER))
+    deployment = await place.create(workload_manifest("Deployment", "d", 1, OTHER))
     await place.rolled_out("d")
     adopted = await place.until(REPLICA_SET, "d", lambda s: s.spec.replicas == s.status.replicas == 0)
     assert adopted.metadata.uid == old_set.metadata.uid
@@ -176,9 +176,9 @@ async def test_deployment_rolling_update(place: Place) -> None:
 
 async def test_deployment_revision_history_limit(place: Place) -> None:
     """Deployment revisionHistoryLimit"""
-    await place.create(keeper("ReplicaSet", "d", 1))
+    await place.create(workload_manifest("ReplicaSet", "d", 1))
     await place.ready_pods("d", 1)
-    await place.create(keeper("Deployment", "d", 1, OTHER, revisionHistoryLimit=0))
+    await place.create(workload_manifest("Deployment", "d", 1, OTHER, revisionHistoryLimit=0))
     await place.rolled_out("d")
     left = await place.until_all(REPLICA_SET, lambda sets: len(sets) == 1)
     assert left[0].metadata.name != "d"
@@ -187,7 +187,7 @@ async def test_deployment_revision_history_limit(place: Place) -> None:
 async def test_deployment_proportional_scaling(place: Place) -> None:
     """Deployment proportional scaling"""
     rolling = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 3, "maxUnavailable": 2}}
-    await place.create(keeper("Deployment", "d", 10, strategy=rolling))
+    await place.create(workload_manifest("Deployment", "d", 10, strategy=rolling))
     await place.rolled_out("d")
     first = (await place.all(REPLICA_SET))[0].metadata.name
     await change_program(place, "d", STUCK)
@@ -210,9 +210,9 @@ async def test_deployment_proportional_scaling(place: Place) -> None:
 async def test_deployment_rollover(place: Place) -> None:
     """Deployment rollover"""
     rolling = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
-    await place.create(keeper("ReplicaSet", "d", 1))
+    await place.create(workload_manifest("ReplicaSet", "d", 1))
     await place.ready_pods("d", 1)
-    await place.create(keeper("Deployment", "d", 1, STUCK, strategy=rolling))
+    await place.create(workload_manifest("Deployment", "d", 1, STUCK, strategy=rolling))
     await place.until_all(POD, lambda pods: len(pods) == 2)
     await change_program(place, "d", OTHER)
     await place.rolled_out("d")
@@ -227,7 +227,7 @@ async def test_deployment_rollover(place: Place) -> None:
 async def test_deployment_lifecycle(place: Place) -> None:
     """Deployment lifecycle"""
     async with place.watching(DEPLOYMENT, labels="app=d") as seen:
-        await place.create(keeper("Deployment", "d", 1))
+        await place.create(workload_manifest("Deployment", "d", 1))
         await seen.until("ADDED")
         await seen.until("MODIFIED", lambda d: d.status.availableReplicas == 1)
         labelled = {"metadata": {"labels": {"patched": "yes"}}, "spec": {"replicas": 2}}
@@ -248,7 +248,7 @@ async def test_deployment_lifecycle(place: Place) -> None:
 
 async def test_deployment_status_endpoints(place: Place) -> None:
     """Deployment status endpoints"""
-    await place.create(keeper("Deployment", "d", 1))
+    await place.create(workload_manifest("Deployment", "d", 1))
     done = await place.rolled_out("d")
     assert is_true(done, "Available")
     await status_written(place, DEPLOYMENT, "d")
@@ -260,7 +260,7 @@ async def test_deployment_status_endpoints(place: Place) -> None:
 
 async def test_replica_set_replace_and_patch(place: Place) -> None:
     """ReplicaSet replace and patch"""
-    await place.create(keeper("ReplicaSet", "r", 1))
+    await place.create(workload_manifest("ReplicaSet", "r", 1))
     first = await place.ready_pods("r", 1)
 
     def bigger(found: apps.ReplicaSet) -> None:
@@ -286,13 +286,13 @@ async def test_replica_set_replace_and_patch(place: Place) -> None:
 
 async def test_replica_set_scale_subresource(place: Place) -> None:
     """ReplicaSet scale subresource"""
-    await place.create(keeper("ReplicaSet", "r", 1))
+    await place.create(workload_manifest("ReplicaSet", "r", 1))
     await scaled_through_subresource(place, REPLICA_SET, "r")
 
 
 async def test_replica_set_adopt_and_release(place: Place) -> None:
     """ReplicaSet adopt and release"""
-    keep = await adopts(place, keeper("ReplicaSet", "keep", 1))
+    keep = await adopts(place, workload_manifest("ReplicaSet", "keep", 1))
     await releases(place, keep)
 
 
@@ -307,19 +307,19 @@ async def list_and_delete_collection(place: Place, kind: Kind, made: Callable[[s
 async def test_replica_set_list_and_deletecollection(place: Place) -> None:
     """ReplicaSet list and deletecollection"""
     await list_and_delete_collection(
-        place, REPLICA_SET, lambda name: place.create(keeper("ReplicaSet", name, 1))
+        place, REPLICA_SET, lambda name: place.create(workload_manifest("ReplicaSet", name, 1))
     )
 
 
 async def test_replica_set_serves_on_each_replica(place: Place) -> None:
     """ReplicaSet serves on each replica"""
-    await place.create(keeper("ReplicaSet", "r", 2, server(readinessProbe=READY)))
+    await place.create(workload_manifest("ReplicaSet", "r", 2, server(readinessProbe=READY)))
     await answered_by_each(place, await place.ready_pods("r", 2))
 
 
 async def test_replica_set_status_endpoints(place: Place) -> None:
     """ReplicaSet status endpoints"""
-    await place.create(keeper("ReplicaSet", "r", 1))
+    await place.create(workload_manifest("ReplicaSet", "r", 1))
     await place.ready_pods("r", 1)
     await status_written(place, REPLICA_SET, "r")
 
@@ -329,30 +329,30 @@ async def test_replica_set_status_endpoints(place: Place) -> None:
 
 async def test_rc_adopt_matching_pods(place: Place) -> None:
     """RC adopt matching pods"""
-    await adopts(place, keeper("ReplicationController", "keep", 1))
+    await adopts(place, workload_manifest("ReplicationController", "keep", 1))
 
 
 async def test_rc_scale(place: Place) -> None:
     """RC scale"""
-    await place.create(keeper("ReplicationController", "c", 1))
+    await place.create(workload_manifest("ReplicationController", "c", 1))
     await scaled_through_subresource(place, REPLICATION_CONTROLLER, "c")
 
 
 async def test_rc_release_pods(place: Place) -> None:
     """RC release pods"""
-    await releases(place, await place.create(keeper("ReplicationController", "keep", 1)))
+    await releases(place, await place.create(workload_manifest("ReplicationController", "keep", 1)))
 
 
 async def test_rc_serves_on_each_replica(place: Place) -> None:
     """RC serves on each replica"""
-    await place.create(keeper("ReplicationController", "c", 2, server(readinessProbe=READY)))
+    await place.create(workload_manifest("ReplicationController", "c", 2, server(readinessProbe=READY)))
     await answered_by_each(place, await place.ready_pods("c", 2))
 
 
 async def test_rc_lifecycle(place: Place) -> None:
     """RC lifecycle"""
     async with place.watching(REPLICATION_CONTROLLER, labels="app=c") as seen:
-        await place.create(keeper("ReplicationController", "c", 1))
+        await place.create(workload_manifest("ReplicationController", "c", 1))
         await seen.until("ADDED")
         await seen.until("MODIFIED", lambda c: c.status.readyReplicas == 1)
         await place.patch(REPLICATION_CONTROLLER, "c", {"metadata": {"labels": {"patched": "yes"}}})

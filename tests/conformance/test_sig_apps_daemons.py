@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.objects.kinds import CONTROLLER_REVISION, DAEMON_SET, POD
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, oldest_first
-from tests.conformance.place import Manifest, Place, is_deleting, is_true, keeper, names, restarts
+from tests.conformance.place import Manifest, Place, is_deleting, is_true, names, restarts, workload_manifest
 from tests.conformance.test_sig_apps import STUCK, to_version
 from tests.conformance.traffic import get
 from tests.integration.examples import EXAMPLES
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("apps
 
 def daemon_set(name: str, colour: str = "", **spec: Any) -> Manifest:
     """colour: only on nodes with this label."""
-    made = keeper("DaemonSet", name, 0, **spec)
+    made = workload_manifest("DaemonSet", name, 0, **spec)
     del made["spec"]["replicas"]
     if colour:
         made["spec"]["template"]["spec"]["nodeSelector"] = {"colour": colour}

@@ -10,7 +10,16 @@ from orchestra.base.errors import TooManyRequests
 from orchestra.objects.kinds import POD, REPLICATION_CONTROLLER
 from orchestra.objects.kinds import POD_DISRUPTION_BUDGET as BUDGET
 from orchestra.objects.times import format_seconds
-from tests.conformance.place import Place, condition, is_deleting, is_ready, is_true, keeper, names, pod
+from tests.conformance.place import (
+    Place,
+    condition,
+    is_deleting,
+    is_ready,
+    is_true,
+    names,
+    pod,
+    workload_manifest,
+)
 from tests.conformance.policies import budget, quota
 from tests.conformance.verbs import copies
 
@@ -48,7 +57,7 @@ async def test_list_and_delete_collection(place: Place) -> None:
 
 async def test_blocks_an_eviction(place: Place) -> None:
     """PDB blocks an eviction until updated"""
-    await place.create(keeper("ReplicaSet", "web", 2), budget(minAvailable=2))
+    await place.create(workload_manifest("ReplicaSet", "web", 2), budget(minAvailable=2))
     name = (await place.ready_pods("web", 2))[0].metadata.name
     await counted(place, 2, 2, 2, 0)
     with pytest.raises(TooManyRequests, match="budget web needs 2 healthy pods and has 2"):
@@ -74,7 +83,7 @@ async def test_verbs(place: Place) -> None:
 
 async def test_status(place: Place) -> None:
     """PDB status updated"""
-    await place.create(keeper("Deployment", "web", 3), budget(maxUnavailable="34%"))
+    await place.create(workload_manifest("Deployment", "web", 3), budget(maxUnavailable="34%"))
     assert is_true(await counted(place, 3, 3, 1, 2), "DisruptionAllowed")
     await place.type("scale deployment web --replicas=0")
     assert not is_true(await counted(place, 0, 0, 0, 0), "DisruptionAllowed")
@@ -105,7 +114,7 @@ async def test_a_readiness_gate_opens_and_closes(place: Place) -> None:
 @pytest.mark.beyond
 @pytest.mark.parametrize("unavailable", [1, 2], ids=["for its budget", "as the last ready pod"])
 async def test_a_drain_waits_for_the_replacement(place: Place, unavailable: int) -> None:
-    gated = keeper("Deployment", "web", 2)
+    gated = workload_manifest("Deployment", "web", 2)
     gated["spec"]["template"]["spec"]["readinessGates"] = [{"conditionType": GATE}]
     await place.type("cordon n2")
     await place.create(gated, budget(maxUnavailable=unavailable))
@@ -134,7 +143,7 @@ async def test_a_drain_waits_for_the_replacement(place: Place, unavailable: int)
 async def test_failure_condition_on_quota(place: Place) -> None:
     """RC failure condition on quota"""
     await place.create(quota({"pods": 2}))
-    await place.create(keeper("ReplicationController", "rc", 3))
+    await place.create(workload_manifest("ReplicationController", "rc", 3))
     found = await place.until(REPLICATION_CONTROLLER, "rc", lambda found: is_true(found, "ReplicaFailure"))
     assert "exceeded quota: q" in condition(found, "ReplicaFailure").message
     assert len(await place.all(POD)) == 2

@@ -19,11 +19,11 @@ from tests.conformance.place import (
     controller,
     is_ready,
     is_running,
-    keeper,
     names,
     pod,
     shell,
     template,
+    workload_manifest,
 )
 from tests.conformance.test_sig_apps import (
     OTHER,
@@ -82,7 +82,7 @@ async def set_health(place: Place, name: str, is_healthy: bool) -> None:
 
 async def test_stateful_set_burst_scaling(place: Place) -> None:
     """StatefulSet burst scaling"""
-    await place.create(keeper("StatefulSet", "db", 1, STUCK, podManagementPolicy="Parallel"))
+    await place.create(workload_manifest("StatefulSet", "db", 1, STUCK, podManagementPolicy="Parallel"))
     await place.until(POD, "db-0", is_running)
     for count in (3, 0):
         await resize(place, STATEFUL_SET, "db", count)
@@ -94,7 +94,7 @@ async def test_stateful_set_ordered_scaling(place: Place) -> None:
     """StatefulSet ordered scaling, halts if unhealthy"""
     gated = template("db", readinessGates=[{"conditionType": GATE}])
     async with place.watching(POD) as seen:
-        await place.create(keeper("StatefulSet", "db", 3, template=gated))
+        await place.create(workload_manifest("StatefulSet", "db", 3, template=gated))
         for ordinal in range(3):
             await place.until(POD, f"db-{ordinal}", is_running)
             assert len(await place.all(POD)) == ordinal + 1
@@ -114,7 +114,9 @@ async def test_stateful_set_recreate_evicted(place: Place) -> None:
     await place.create(pod("rival", holder, nodeName="n1"))
     await place.until(POD, "rival", is_ready)
     async with place.watching(POD, labels="app=db") as seen:
-        await place.create(keeper("StatefulSet", "db", 1, template=template("db", holder, nodeName="n1")))
+        await place.create(
+            workload_manifest("StatefulSet", "db", 1, template=template("db", holder, nodeName="n1"))
+        )
         assert (await seen.until("DELETED")).status.phase == "Failed"
     await place.delete(POD, "rival")
     assert names(await place.ready_pods("db", 1)) == {"db-0"}
@@ -122,13 +124,15 @@ async def test_stateful_set_recreate_evicted(place: Place) -> None:
 
 async def test_stateful_set_scale_subresource(place: Place) -> None:
     """StatefulSet scale subresource"""
-    await place.create(keeper("StatefulSet", "db", 1))
+    await place.create(workload_manifest("StatefulSet", "db", 1))
     await scaled_through_subresource(place, STATEFUL_SET, "db")
 
 
 async def test_stateful_set_list_patch_deletecollection(place: Place) -> None:
     """StatefulSet list, patch, deletecollection"""
-    await place.create(keeper("StatefulSet", "db", 0), keeper("StatefulSet", "other", 0))
+    await place.create(
+        workload_manifest("StatefulSet", "db", 0), workload_manifest("StatefulSet", "other", 0)
+    )
     await place.patch(STATEFUL_SET, "db", {"metadata": {"labels": {"test": place.namespace}}})
     chosen = f"test={place.namespace}"
     assert names((await place.client.list(STATEFUL_SET, "", labels=chosen)).items) == {"db"}
@@ -138,7 +142,7 @@ async def test_stateful_set_list_patch_deletecollection(place: Place) -> None:
 
 async def test_stateful_set_canary_and_phased_updates(place: Place) -> None:
     """StatefulSet canary and phased updates (partition)"""
-    await place.create(keeper("StatefulSet", "db", 3, **partition(3)))
+    await place.create(workload_manifest("StatefulSet", "db", 3, **partition(3)))
     old = (await reports(place, readyReplicas=3)).currentRevision
     await change(place, to_version(OTHER))
     for kept in (3, 2, 1, 0):
@@ -155,7 +159,7 @@ async def test_stateful_set_canary_and_phased_updates(place: Place) -> None:
 
 async def test_stateful_set_rolling_update_and_rollback(place: Place) -> None:
     """StatefulSet rolling update and rollback"""
-    await place.create(keeper("StatefulSet", "db", 3))
+    await place.create(workload_manifest("StatefulSet", "db", 3))
     current = [(await reports(place, readyReplicas=3)).currentRevision]
     for program in (OTHER, container(*SLEEP)):
         async with place.watching(POD) as seen:
@@ -169,14 +173,14 @@ async def test_stateful_set_rolling_update_and_rollback(place: Place) -> None:
 
 async def test_stateful_set_status_endpoints(place: Place) -> None:
     """StatefulSet status endpoints"""
-    await place.create(keeper("StatefulSet", "db", 1))
+    await place.create(workload_manifest("StatefulSet", "db", 1))
     await reports(place, readyReplicas=1)
     await status_written(place, STATEFUL_SET, "db")
 
 
 async def test_controller_revision_lifecycle(place: Place) -> None:
     """ControllerRevision lifecycle"""
-    manifest = keeper("DaemonSet", "exporter", 0)
+    manifest = workload_manifest("DaemonSet", "exporter", 0)
     del manifest["spec"]["replicas"]
     owner = await place.create(manifest)
     (first,) = await place.until_all(CONTROLLER_REVISION, bool)
@@ -199,7 +203,7 @@ async def test_controller_revision_lifecycle(place: Place) -> None:
 @pytest.mark.beyond
 @needs_pod_network
 async def test_a_name_follows_its_ordinal(place: Place) -> None:
-    made = keeper("StatefulSet", "web", 1, serviceName="peers", ordinals={"start": 4})
+    made = workload_manifest("StatefulSet", "web", 1, serviceName="peers", ordinals={"start": 4})
     await place.create(made, service("peers", ports=[{"port": 80}], clusterIP="None"), pod("client"))
     await place.until(POD, "client", is_ready)
     before: list[str] = []
@@ -218,7 +222,7 @@ async def test_a_volume_follows_its_ordinal(place: Place) -> None:
     claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec}
     script = "echo up >> /data/starts; echo $(wc -l < /data/starts) starts; exec sleep infinity"
     counter = shell(script, volumeMounts=[{"name": "data", "mountPath": "/data"}])
-    await place.create(keeper("StatefulSet", "db", 1, counter, volumeClaimTemplates=[claim]))
+    await place.create(workload_manifest("StatefulSet", "db", 1, counter, volumeClaimTemplates=[claim]))
     before: list[str] = []
     for count in (1, 2):
         (found,) = await place.ready_pods("db", 1, but=before)

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from orchestra.objects.kinds import DEPLOYMENT, ENDPOINT_SLICE, POD, REPLICATION_CONTROLLER, SERVICE
-from tests.conformance.place import Manifest, Place, is_running, keeper, pod, server, shell
+from tests.conformance.place import Manifest, Place, is_running, pod, server, shell, workload_manifest
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("api-machinery")]
 
@@ -48,7 +48,9 @@ async def test_describe(place: Place, tmp_path: Path) -> None:
         "metadata": {"name": "s", "labels": {"app": "c"}},
         "spec": {"selector": {"app": "c"}, "ports": [{"port": 6379}]},
     }
-    await place.type(f"create -f {written(tmp_path, keeper('ReplicationController', 'c', 1), service)}")
+    await place.type(
+        f"create -f {written(tmp_path, workload_manifest('ReplicationController', 'c', 1), service)}"
+    )
     found = (await place.ready_pods("c", 1))[0]
     # Its controller may not have counted it yet.
     await place.until(REPLICATION_CONTROLLER, "c", lambda rc: rc.status.readyReplicas == 1)
@@ -105,7 +107,7 @@ async def test_label(place: Place) -> None:
 
 async def test_patch(place: Place) -> None:
     """patch"""
-    await place.create(keeper("ReplicationController", "c", 2))
+    await place.create(workload_manifest("ReplicationController", "c", 2))
     pods = await place.ready_pods("c", 2)
     for found in pods:
         await place.type(
@@ -124,7 +126,7 @@ async def test_run(place: Place) -> None:
 
 async def test_server_side_dry_run(place: Place) -> None:
     """server-side dry-run"""
-    await place.create(keeper("Deployment", "d", 1))
+    await place.create(workload_manifest("Deployment", "d", 1))
     patch = """'{"spec":{"template":{"spec":{"containers":[{"name":"c","image":"other"}]}}}}'"""
     said = json.loads(await place.type(f"patch deployment d -p {patch} --dry-run=server -o json"))
     assert said["spec"]["template"]["spec"]["containers"][0]["image"] == "other"
@@ -134,7 +136,7 @@ async def test_server_side_dry_run(place: Place) -> None:
 
 async def test_create_and_stop_an_rc(place: Place, tmp_path: Path) -> None:
     """create and stop an RC"""
-    await place.type(f"create -f {written(tmp_path, keeper('ReplicationController', 'c', 2))}")
+    await place.type(f"create -f {written(tmp_path, workload_manifest('ReplicationController', 'c', 2))}")
     await place.ready_pods("c", 2)
     said = await place.type("get pods -l app=c -o jsonpath={.items[*].status.phase}")
     assert said.split() == ["Running", "Running"]
@@ -145,7 +147,7 @@ async def test_create_and_stop_an_rc(place: Place, tmp_path: Path) -> None:
 
 async def test_scale_an_rc(place: Place) -> None:
     """scale an RC"""
-    await place.create(keeper("ReplicationController", "c", 2))
+    await place.create(workload_manifest("ReplicationController", "c", 2))
     await place.ready_pods("c", 2)
     for count in (1, 2):
         assert "replicationcontroller/c scaled" in await place.type(
@@ -191,7 +193,7 @@ async def test_logs_retrieve_and_filter(place: Place) -> None:
 
 async def test_diff(place: Place, tmp_path: Path) -> None:
     """diff"""
-    manifest = keeper("Deployment", "httpd", 0, shell("sleep 1", image="httpd:1"))
+    manifest = workload_manifest("Deployment", "httpd", 0, shell("sleep 1", image="httpd:1"))
     path = written(tmp_path, manifest)
     await place.type(f"apply -f {path}")
     assert await place.type(f"diff -f {path}") == ""
@@ -219,7 +221,7 @@ async def test_replace(place: Place, tmp_path: Path) -> None:
 
 async def test_expose(place: Place) -> None:
     """expose"""
-    await place.create(keeper("ReplicationController", "primary", 1, server(port=6379)))
+    await place.create(workload_manifest("ReplicationController", "primary", 1, server(port=6379)))
     (backing,) = await place.ready_pods("primary", 1)
     assert (
         await place.type("expose rc primary --name=one --port=1234 --target-port=6379")

@@ -135,7 +135,7 @@ async def test_privileged(place: Place) -> None:
 
 async def test_no_privilege_escalation(place: Place) -> None:
     """allowPrivilegeEscalation=false"""
-    # What `su` and `sudo` do: a program that belongs to root and runs as its owner, whoever starts it.
+    # What `su` and `sudo` do: a program that belongs to root and runs as its owner, whichever user starts it.
     script = "cp /usr/bin/id /id && chmod u+s /id && exec setpriv --reuid 1000 /id -u"
     tried = {
         name: shell(script, name=name, securityContext={"allowPrivilegeEscalation": name == "may"})

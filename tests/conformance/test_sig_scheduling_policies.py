@@ -15,9 +15,9 @@ from tests.conformance.place import (
     container,
     is_deleting,
     is_running,
-    keeper,
     names,
     pod,
+    workload_manifest,
 )
 from tests.conformance.policies import asking, limit_range, texts
 from tests.conformance.verbs import every_verb
@@ -104,7 +104,7 @@ async def test_disruption_target(place: Place) -> None:
 async def test_replica_sets(place: Place) -> None:
     """preemption path with ReplicaSets"""
     for value, app in enumerate(("low", "medium", "high"), 1):
-        manifest = keeper("ReplicaSet", app, 1, LARGE)
+        manifest = workload_manifest("ReplicaSet", app, 1, LARGE)
         manifest["spec"]["template"]["spec"]["priorityClassName"] = await priority(place, value)
         await place.create(manifest)
         await place.ready_pods(app, 1)

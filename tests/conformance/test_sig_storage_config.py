@@ -6,7 +6,17 @@ from typing import Any
 import pytest
 
 from orchestra.objects.kinds import EVENT, POD
-from tests.conformance.place import SLEEP, Place, container, is_over, is_running, keeper, message, pod, shell
+from tests.conformance.place import (
+    SLEEP,
+    Place,
+    container,
+    is_over,
+    is_running,
+    message,
+    pod,
+    shell,
+    workload_manifest,
+)
 from tests.conformance.volumes import (
     AT,
     OF_CONFIG_MAP,
@@ -188,7 +198,9 @@ async def test_no_race_with_50_config_map_volumes(place: Place) -> None:
     names = [f"racey-{number}" for number in range(50)]
     await place.create_all(*(config_map(name, data=name) for name in names))
     mounts = [mount(name, f"{AT}/{name}") for name in names]
-    replicas = keeper("ReplicationController", "wrapped", 5, container(*SLEEP, volumeMounts=mounts))
+    replicas = workload_manifest(
+        "ReplicationController", "wrapped", 5, container(*SLEEP, volumeMounts=mounts)
+    )
     replicas["spec"]["template"]["spec"]["volumes"] = [OF_CONFIG_MAP.volume(name, name) for name in names]
     await place.create(replicas)
     assert len(await place.ready_pods("wrapped", 5)) == 5

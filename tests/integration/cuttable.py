@@ -7,7 +7,7 @@ from typing import Self
 
 
 class Cuttable:
-    """Forwards connections from `address` to a server, until cut() and from mend() on.
+    """Forwards connections from `address` to a server, until cut() and from repair() on.
 
     sent, received: bytes to the server and from it.
     """
@@ -41,7 +41,7 @@ class Cuttable:
         for writer in self._open:
             writer.transport.abort()
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Takes connections again."""
         self._cut = False
 

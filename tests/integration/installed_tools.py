@@ -1,4 +1,4 @@
-"""Programs of others that judge the wire protocol. `scripts/install NAME` puts them where tests find them."""
+"""Finds the external tools that tests run. `scripts/install NAME` puts them into the cache."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from scripts.programs import TOOLS, how_to_get
 
 
 def program(name: str) -> str:
-    """Returns the path of a judge, or leaves out the running test if it is not installed."""
+    """Returns the path of an external tool, or skips the running test if it is not installed."""
     path = TOOLS / name
     if not path.exists():
         pytest.skip(f"{name} is missing ({how_to_get(name)})")

@@ -222,7 +222,7 @@ async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when
 
 
 @needs_root
-async def test_pods_of_a_killed_spawner_begin_anew_on_their_node() -> None:
+async def test_pods_of_a_killed_spawner_begin_again_on_their_node() -> None:
     # However slow the machine is: its agent needs longer for another spawner.
     async with cluster_of(2, master_flags=["--node-eviction-grace=1ms"]) as (cluster, client):
         await apply(client, "replicaset.yaml")
@@ -231,14 +231,14 @@ async def test_pods_of_a_killed_spawner_begin_anew_on_their_node() -> None:
         here = {pod.metadata.uid for pod in before if pod.spec.nodeName == victim}
         os.kill(spawner_of(cluster.agents[victim]), signal.SIGKILL)
 
-        def anew(pods: Mapping[str, Any]) -> bool:
+        def are_restarted(pods: Mapping[str, Any]) -> bool:
             found = alive(pods, "sleepers")
             restarted = {
                 p.metadata.uid for p in found if any(s.restartCount for s in p.status.containerStatuses)
             }
             return restarted == here and all(map(is_ready, found))
 
-        await until_objects(client, POD, "default", anew)
+        await until_objects(client, POD, "default", are_restarted)
 
 
 async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() -> None:
@@ -275,7 +275,7 @@ async def test_two_containers_share_a_volume_and_a_host_name() -> None:
         assert writer == reader
 
 
-async def test_keepers_keep_their_numbers() -> None:
+async def test_workloads_keep_their_replica_counts() -> None:
     async with cluster_of(1) as (_, client):
         await apply(client, "replicationcontroller.yaml")
         await apply(client, "replicaset.yaml")

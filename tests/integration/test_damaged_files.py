@@ -71,7 +71,7 @@ async def test_each_file_may_be_damaged(master: Master, tmp_path: Path, damage: 
     for restarts, path in enumerate(files, 1):
         DAMAGES[damage](path)
         async with running(given):
-            # The pod is the same, whoever remembers it, and it has what it refers to.
+            # The pod is the same, whichever process remembers it, and it has what it refers to.
             found = await seen(master, "stays", lambda pod, n=restarts: main_of(pod).restartCount >= n)
             assert found.metadata.uid == uid
             await until(path.is_file)

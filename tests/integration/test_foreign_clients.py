@@ -21,7 +21,7 @@ from tests.needs import needs
 from tests.waiting import DEADLINE_SECONDS
 
 ROOT = Path(__file__).parents[2]
-NODE_CLIENT = ROOT / "tests" / "judges" / "node" / "client.js"
+NODE_CLIENT = ROOT / "tests" / "external_tools" / "node" / "client.js"
 
 
 @pytest.fixture(params=[GRPCIO, HTTP2])

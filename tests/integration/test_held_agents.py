@@ -130,7 +130,7 @@ async def test_a_report_that_the_old_leader_has_not_written_is_not_lost() -> Non
             await run_pods(one, "a")
             await node.has_receipt(one)
             hub = one.server.hub
-            # The leader's writes wait for ever from now on.
+            # The leader's writes wait forever from now on.
             while not hub._writes.locked():
                 await hub._writes.acquire()
             (report,) = node.pods.reports()

@@ -241,7 +241,7 @@ async def test_a_leader_that_is_cut_off_stops_before_another_one_leads(
             assert ended
             assert ended[0] < won
             assert one.leader != Leader("m1", "m1:7070")
-            way.mend()
+            way.repair()
             await until(lambda: one.leader, lambda found: found == Leader("m2", "m2:7070"))
 
 
@@ -255,7 +255,7 @@ async def test_a_term_that_was_given_up_is_not_resumed(etcd: EtcdServer) -> None
         way.cut()
         async with asyncio.timeout(DEADLINE_SECONDS):
             await first.over()
-            way.mend()
+            way.repair()
             second = await one.won()
         assert list(second.guards) != list(first.guards)
         assert not (await store.txn(Txn(first.guards))).succeeded

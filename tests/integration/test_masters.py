@@ -1,4 +1,4 @@
-"""Several masters as real processes: any one may die, come back, come anew, or go; and all may be lost."""
+"""Several masters as real processes: any one may die, come back, be replaced, or go; and all may be lost."""
 
 import asyncio
 import io
@@ -109,7 +109,7 @@ async def members(client: Client) -> dict[str, api.ClusterMember]:
 
 
 async def until_members(client: Client, holds: Callable[[dict[str, api.ClusterMember]], bool]) -> None:
-    """Waits until the members are as wanted, as whoever is asked knows them."""
+    """Waits until the members are as wanted, according to the master that answers."""
     await until(lambda: members(client), holds)
 
 
@@ -347,7 +347,7 @@ async def test_a_majority_is_lost_for_good_and_saved_from_the_survivor(tmp_path:
                 writer.acknowledged[made.metadata.name] = made.metadata.resourceVersion
             first, second = (master for master in cluster.masters.values() if master is not survivor)
             await lose(cluster, first)
-            # Both that are left have to agree by now: the survivor has what is acknowledged, whoever leads.
+            # Both that are left have to agree by now: the survivor has what is acknowledged, whichever master leads.
             await writer.goes_on()
             await lose(cluster, second)
             # No majority, no leader; and while the master runs, its data directory is its own.

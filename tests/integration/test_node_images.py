@@ -215,9 +215,9 @@ async def test_the_images_of_the_masters(site):
     assert await listed() == []
 
 
-async def test_a_push_mends_a_pod_that_waits(site):
+async def test_a_push_repairs_a_pod_that_waits(site):
     digest = await push(site, "late:1", b"no archive" * 100)
     await site.place.create(reader("late", "late:1"))
     await waiting(site.place, "late", "ErrImagePull")
-    assert await push(site, "late:1", busybox(), layer({"/v": "mended"})) != digest
-    await site.place.log_until("late", "mended")
+    assert await push(site, "late:1", busybox(), layer({"/v": "repaired"})) != digest
+    await site.place.log_until("late", "repaired")

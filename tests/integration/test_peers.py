@@ -85,7 +85,7 @@ async def ends(*members: End) -> AsyncIterator[list[End]]:
             await each.links.close()
 
 
-async def test_messages_arrive_in_order_from_whoever_sent_them() -> None:
+async def test_messages_arrive_in_order_with_their_sender() -> None:
     async with ends(End(1), End(2), End(3)) as (one, two, three):
         assert sorted(one.restored) == [2, 3]
         one.say(3, *range(200))

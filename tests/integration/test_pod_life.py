@@ -115,7 +115,7 @@ async def test_what_a_container_waits_for_may_come_while_it_is_refused(
     order = wire.Order()
     order.object.config_map.metadata.name, order.object.config_map.metadata.namespace = "late", "default"
     order.object.config_map.data["word"] = "here"
-    # Whoever is not told has to wait for ten minutes.
+    # Unless the arrival of the object wakes the container, it waits for ten minutes.
     async with running(settings(master, tmp_path, backoff_initial_ms=600_000)) as agent:
 
         def overtaken(*words: Any) -> ContainerSpec:

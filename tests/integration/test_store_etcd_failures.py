@@ -58,7 +58,7 @@ async def test_a_watch_resumes_without_a_gap_or_a_repeat(etcd: EtcdServer, store
             for _ in range(3):
                 way.cut()
                 written += [await put(store, b"w/%d" % n) for n in range(20)]
-                way.mend()
+                way.repair()
                 seen += await take(watch, 20)
                 written.append(await put(store, b"w/x"))
                 seen += await take(watch, 1)
@@ -78,7 +78,7 @@ async def test_a_watch_cut_off_beyond_the_history_gets_compacted(etcd: EtcdServe
             for _ in range(5):
                 last = await put(store, b"w")
             await store.compact(last)
-            way.mend()
+            way.repair()
             with pytest.raises(Compacted) as refused:
                 await take(watch, 1)
             assert refused.value.compact_revision == last
@@ -146,7 +146,7 @@ async def test_a_cluster_that_does_not_answer_is_unavailable(etcd: EtcdServer) -
                 await cut.range(Range(b"k"))
             with pytest.raises(StoreUnavailable):
                 await put(cut, b"k")
-        way.mend()
+        way.repair()
     with pytest.raises(StoreUnavailable):
         await EtcdStore.open([way.address], timeout_seconds=0.3)
 

@@ -89,7 +89,7 @@ async def test_a_cloned_node_is_refused_and_runs_no_copies(tmp_path: Path) -> No
                 way.cut()
                 async with running(replace(clone, masters=[way.address])) as second:
                     await until(lambda: lines(marks), lambda found: len(found) == 2)
-                    way.mend()
+                    way.repair()
                     await until(lambda: second.parts.session.registration.taken)
                     master.liveness.heartbeat("n1", master.objects.clock.monotonic_ns())
                     await until(second.pods, lambda found: not found)
@@ -136,7 +136,7 @@ async def test_a_pod_that_must_not_run_twice_is_gone_when_the_lease_ends(tmp_pat
             cut = time.time()
             way.cut()
             assert await last_seen(marks) < cut + SAFE_S
-            way.mend()
+            way.repair()
             found = await seen(master, "one", lambda p: p.status.phase == "Failed")
             assert found.status.reason == "LeaseLost"
             assert is_running(await master.client.get("pods", "default", "other"))
@@ -189,7 +189,7 @@ async def test_a_pod_that_is_being_stopped_has_the_rest_of_its_grace(tmp_path: P
             note_end(agent)
             await until(agent.pods, lambda found: not found)
             assert time.monotonic_ns() >= ends[0]
-        assert len(set(ends)) == 1, "its grace began anew"
+        assert len(set(ends)) == 1, "its grace began again"
         assert lines(told) == ["x"]
 
 

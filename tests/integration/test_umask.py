@@ -1,4 +1,4 @@
-"""What is made for a pod can be read by whoever its containers run as, whatever started the agent."""
+"""What is made for a pod can be read by any user that its containers run as, whatever started the agent."""
 
 import asyncio
 import os

@@ -17,7 +17,7 @@ from orchestra.objects.kinds import (
     STORAGE_CLASS,
 )
 from orchestra.objects.volumes.copies import read_copies
-from tests.conformance.place import keeper, message
+from tests.conformance.place import message, workload_manifest
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_objects
 from tests.integration.test_cluster import ready
 from tests.needs import needs_root
@@ -52,7 +52,9 @@ class Database:
         await self.create(claim | {"spec": spec | {"storageClassName": storage_class}})
         mounts = [{"name": "data", "mountPath": "/data"}]
         command = ["sh", "-c", WRITER.replace("PAUSE", str(row_seconds))]
-        workload = keeper(kind, "db", 1, {"name": "db", "command": command, "volumeMounts": mounts})
+        workload = workload_manifest(
+            kind, "db", 1, {"name": "db", "command": command, "volumeMounts": mounts}
+        )
         workload["spec"]["template"]["spec"].update(
             volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
             terminationGracePeriodSeconds=WAIT_SECONDS,

@@ -11,7 +11,7 @@ from orchestra.cli.main import run
 from orchestra.client.waiting.pulls import PullReporter
 from orchestra.client.waiting.readiness import ROLLOUT_SECONDS, wait_for_object
 from orchestra.objects.pods.images import format_pull_progress
-from tests.conformance.place import keeper, message, shell
+from tests.conformance.place import message, shell, workload_manifest
 from tests.integration.api_master import serving
 from tests.unit.store.samples import pod
 from tests.waiting import until
@@ -43,7 +43,7 @@ def test_lines_are_few_and_starting_over_is_no_advance():
 
 async def test_rollout_status_tells_the_cause_while_it_waits():
     async with serving() as master:
-        await master.client.create(message(keeper("Deployment", "web", 1, shell("true"))))
+        await master.client.create(message(workload_manifest("Deployment", "web", 1, shell("true"))))
         made, lines = pod("web-1"), asyncio.Queue()
         made.metadata.labels["app"] = "web"
         await master.client.update(

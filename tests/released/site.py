@@ -16,7 +16,7 @@ from scripts.programs import ROOT
 from tests.waiting import DEADLINE_SECONDS, until
 
 ORCHESTRA = "import sys; from orchestra.cli.entry import main; sys.exit(main())"
-# Brings loopback up (SIOCSIFFLAGS), and ends with whoever holds its standard input.
+# Brings loopback up (SIOCSIFFLAGS), and ends with the process that holds its standard input.
 # Source: netdevice(7).
 _HOLDS = """
 import fcntl, socket, struct, sys

@@ -201,7 +201,7 @@ class Phases:
             )
 
     async def power(self) -> None:
-        """Cuts the power of a tenth of the nodes, for good."""
+        """Cuts the power of a tenth of the nodes, permanently."""
         await self._whole()
         async with self._metered("power"):
             await faults.cut_power(self._own, self._pods, self._report)

@@ -1,4 +1,4 @@
-"""Runs each test of this folder once for every door, on a new store in memory."""
+"""Runs each test of this folder once for every API, on a new store in memory."""
 
 import random
 from collections.abc import AsyncIterator
@@ -8,12 +8,12 @@ import pytest
 from orchestra.base.clock import ManualClock
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from tests.contract.apis.grpc_api import grpc_door
-from tests.contract.apis.object_api import Door
-from tests.contract.apis.rest_api import json_door, protobuf_door
-from tests.contract.apis.store_api import store_door
+from tests.contract.apis.grpc_api import grpc_api
+from tests.contract.apis.object_api import ObjectApi
+from tests.contract.apis.rest_api import json_api, protobuf_api
+from tests.contract.apis.store_api import store_api
 
-DOORS = {"store": store_door, "grpc": grpc_door, "json": json_door, "protobuf": protobuf_door}
+APIS = {"store": store_api, "grpc": grpc_api, "json": json_api, "protobuf": protobuf_api}
 
 
 @pytest.fixture
@@ -23,13 +23,15 @@ def clock() -> ManualClock:
 
 @pytest.fixture
 def store(clock: ManualClock) -> MemoryStore:
-    """The byte store behind the door. Tests read its revision, and compact it."""
+    """The byte store behind the API. Tests read its revision, and compact it."""
     return MemoryStore(clock=clock)
 
 
-@pytest.fixture(params=DOORS)
-async def door(request: pytest.FixtureRequest, store: MemoryStore, clock: ManualClock) -> AsyncIterator[Door]:
+@pytest.fixture(params=APIS)
+async def api(
+    request: pytest.FixtureRequest, store: MemoryStore, clock: ManualClock
+) -> AsyncIterator[ObjectApi]:
     objects = ObjectStore(store, clock=clock, rng=random.Random(7))
     await objects.ensure_namespaces()
-    async with DOORS[request.param](objects) as opened:
+    async with APIS[request.param](objects) as opened:
         yield opened

@@ -1,4 +1,4 @@
-"""The gRPC door: the real client calls the real server, through HTTP/2 on a connection in memory."""
+"""The gRPC API: the real client calls the real server, through HTTP/2 on a connection in memory."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -11,14 +11,14 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.client import Client, Credentials
 from orchestra.store.objects import ObjectStore
 from tests.contract.apis.memory_sockets import unix_sockets_in_memory
-from tests.contract.apis.object_api import Door
+from tests.contract.apis.object_api import ObjectApi
 
 _ADDRESS = "unix:/nonexistent/master"
 
 
 @asynccontextmanager
-async def grpc_door(objects: ObjectStore) -> AsyncIterator[Door]:
-    """Serves the objects and yields a `Client`, which is a Door as it is."""
+async def grpc_api(objects: ObjectStore) -> AsyncIterator[ObjectApi]:
+    """Serves the objects and yields a `Client`, which is an ObjectApi as it is."""
     with unix_sockets_in_memory(), pytest.MonkeyPatch.context() as environment:
         # The other engine, grpcio, opens its sockets without the event loop.
         environment.setenv(ENGINE_VARIABLE, HTTP2)

@@ -11,7 +11,7 @@ MakeProtocol = Callable[[], asyncio.Protocol]
 
 
 class _End(asyncio.Transport):
-    """One end of a connection. What is written reaches the other end in a later turn of the event loop."""
+    """One side of a connection. Written data reaches the peer in a later event loop iteration."""
 
     other: "_End"
 

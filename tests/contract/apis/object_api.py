@@ -1,7 +1,7 @@
-"""A door is a way to a cluster's objects: the ObjectStore itself, or an API in front of it.
+"""The interface of each API under test: the ObjectStore itself, or gRPC or REST in front of it.
 
-The tests of this folder are one contract that holds for every door. To add a door, write an adapter like
-store_door.py and name it in conftest.py.
+The tests of this folder are one contract that holds for every API. To add an API, write an adapter like
+store_api.py and name it in conftest.py.
 """
 
 from collections.abc import AsyncIterator
@@ -13,10 +13,10 @@ from orchestra.objects.kinds import Kind
 from orchestra.pb import autoscaling
 
 
-class Door(Protocol):
-    """The verbs that every door has. They mean what `Client`'s methods mean, and raise the same errors.
+class ObjectApi(Protocol):
+    """The verbs that every API has. They mean what `Client`'s methods mean, and raise the same errors.
 
-    A door may return objects that it shares with others, so a test copies an object before it changes it.
+    An API may return objects that it shares with others, so a test copies an object before it changes it.
     """
 
     async def get(self, kind: Kind, namespace: str, name: str) -> Any: ...

@@ -1,4 +1,4 @@
-"""The REST door, in JSON and in protobuf. Its adapter does what kubectl and client-go do on their side."""
+"""The REST API, in JSON and in protobuf. Its adapter does what kubectl and client-go do on their side."""
 
 import json
 from collections.abc import AsyncIterator
@@ -16,18 +16,18 @@ from orchestra.objects.kinds import Kind, kind_of
 from orchestra.pb import autoscaling, meta
 from orchestra.pb.rest_v1_pb2 import Status, Unknown
 from orchestra.store.objects import ObjectStore
-from tests.contract.apis.object_api import Door
+from tests.contract.apis.object_api import ObjectApi
 from tests.unit.api.rest.asking import Rest
 
 
 @asynccontextmanager
-async def json_door(objects: ObjectStore) -> AsyncIterator[Door]:
-    yield _RestDoor(Rest(objects), JSON)
+async def json_api(objects: ObjectStore) -> AsyncIterator[ObjectApi]:
+    yield _RestApi(Rest(objects), JSON)
 
 
 @asynccontextmanager
-async def protobuf_door(objects: ObjectStore) -> AsyncIterator[Door]:
-    yield _RestDoor(Rest(objects), PROTOBUF)
+async def protobuf_api(objects: ObjectStore) -> AsyncIterator[ObjectApi]:
+    yield _RestApi(Rest(objects), PROTOBUF)
 
 
 def path_of(kind: Kind, namespace: str = "", *names: str, **query: object) -> str:
@@ -55,7 +55,7 @@ def _error(status: Status) -> ApiError:
     return made(status.message, kind=details.kind, name=details.name, violations=violations)
 
 
-class _RestDoor:
+class _RestApi:
     is_rest = True
 
     def __init__(self, rest: Rest, media: str) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, Kind
-from tests.contract.apis.object_api import Door
+from tests.contract.apis.object_api import ObjectApi
 from tests.unit.store.samples import NAMED_BY_SPEC
 
 # The name of an IPAddress is an address. The conformance tests run every verb on it.
@@ -20,25 +20,25 @@ _REMOTE_APIS = ("grpc", "json", "protobuf")
 def _kinds_and_apis() -> Iterator[object]:
     """Yields the pytest parameters for each pair of a kind and an API.
 
-    The fixture `door` is the API under test: the object store itself, gRPC, or REST with JSON or protobuf.
+    The fixture `api` is the API under test: the object store itself, gRPC, or REST with JSON or protobuf.
     The logic that depends on the kind is in the object store, which the three remote APIs call. So the default run
     tests each kind against the object store and one remote API, and the other pairs are marked exhaustive.
     """
     for kind, chosen in zip(_KINDS, itertools.cycle(_REMOTE_APIS)):
-        for api in ("store", *_REMOTE_APIS):
-            marks = () if api in ("store", chosen) else pytest.mark.exhaustive
-            yield pytest.param(api, kind, id=f"{api}-{kind.plural}", marks=marks)
+        for api_name in ("store", *_REMOTE_APIS):
+            marks = () if api_name in ("store", chosen) else pytest.mark.exhaustive
+            yield pytest.param(api_name, kind, id=f"{api_name}-{kind.plural}", marks=marks)
 
 
-EVERY_KIND_ON_TWO_APIS = pytest.mark.parametrize(("door", "kind"), list(_kinds_and_apis()), indirect=["door"])
+EVERY_KIND_ON_TWO_APIS = pytest.mark.parametrize(("api", "kind"), list(_kinds_and_apis()), indirect=["api"])
 EVERY_KIND = pytest.mark.parametrize("kind", _KINDS, ids=lambda kind: kind.plural)
 # For what Kubernetes' REST API leaves to its clients, or answers in another way.
-NOT_OVER_REST = pytest.mark.parametrize("door", ["store", "grpc"], indirect=True)
+NOT_OVER_REST = pytest.mark.parametrize("api", ["store", "grpc"], indirect=True)
 
 
-def is_rest(door: Door) -> bool:
-    """Whether the door follows Kubernetes even where gRPC keeps what its releases did."""
-    return getattr(door, "is_rest", False)
+def is_rest(api: ObjectApi) -> bool:
+    """Whether the API follows Kubernetes even where gRPC keeps what its releases did."""
+    return getattr(api, "is_rest", False)
 
 
 def place(kind: Kind) -> str:
@@ -62,18 +62,18 @@ def annotated(obj: Any, **annotations: str) -> Any:
     return copy
 
 
-async def change_metadata(door: Door, kind: Kind, name: str, **metadata: dict[str, str]) -> Any:
+async def change_metadata(api: ObjectApi, kind: Kind, name: str, **metadata: dict[str, str]) -> Any:
     """Merges labels or annotations into a stored object."""
-    return await door.patch(kind, place(kind), name, json.dumps({"metadata": metadata}).encode(), "merge")
+    return await api.patch(kind, place(kind), name, json.dumps({"metadata": metadata}).encode(), "merge")
 
 
-async def remove(door: Door, kind: Kind, name: str) -> Any:
+async def remove(api: ObjectApi, kind: Kind, name: str) -> Any:
     """Deletes an object and returns its last state. For a Namespace it also does the controller's part."""
-    obj, removed = await door.delete(kind, place(kind), name)
+    obj, removed = await api.delete(kind, place(kind), name)
     assert removed == (kind is not NAMESPACE), f"{kind.kind} {name}: removed is {removed}"
     if removed:
         return obj
     assert obj.status.phase == "Terminating", obj.status
     finalized = copy_of(obj)
     finalized.spec.ClearField("finalizers")
-    return await door.update(finalized, subresource="finalize")
+    return await api.update(finalized, subresource="finalize")

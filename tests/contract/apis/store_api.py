@@ -1,4 +1,4 @@
-"""The door that a master's own controllers use: the ObjectStore, called directly."""
+"""The API that a master's own controllers use: the ObjectStore, called directly."""
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
@@ -7,15 +7,15 @@ from orchestra.client.types import ObjectList, WatchEvent
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectStore, ObjectWatch
-from tests.contract.apis.object_api import Door
+from tests.contract.apis.object_api import ObjectApi
 
 
 @asynccontextmanager
-async def store_door(objects: ObjectStore) -> AsyncIterator[Door]:
-    yield _StoreDoor(objects)
+async def store_api(objects: ObjectStore) -> AsyncIterator[ObjectApi]:
+    yield _StoreApi(objects)
 
 
-class _StoreDoor:
+class _StoreApi:
     """Translates the verbs whose arguments or results have another form in the ObjectStore."""
 
     def __init__(self, objects: ObjectStore) -> None:

@@ -1,4 +1,4 @@
-"""Through every door, objects of every kind are created, read, updated, patched and deleted alike."""
+"""Through every API, objects of every kind are created, read, updated, patched and deleted alike."""
 
 import json
 
@@ -11,7 +11,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, POD, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.kv.memory import MemoryStore
-from tests.contract.apis.object_api import Door
+from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.steps import (
     EVERY_KIND,
     EVERY_KIND_ON_TWO_APIS,
@@ -26,103 +26,103 @@ from tests.unit.store.samples import deployment, pod, sample
 
 
 @EVERY_KIND
-async def test_created_object_is_what_get_returns(door: Door, store: MemoryStore, kind: Kind) -> None:
+async def test_created_object_is_what_get_returns(api: ObjectApi, store: MemoryStore, kind: Kind) -> None:
     given = sample(kind, "web", tier="front")
     before = given.SerializeToString(deterministic=True)
-    created = await door.create(given)
+    created = await api.create(given)
     assert given.SerializeToString(deterministic=True) == before, "what goes in is left alone"
     assert created.metadata.uid
     assert created.metadata.creationTimestamp.seconds
     assert created.metadata.resourceVersion == str(store.revision)
-    assert await door.get(kind, place(kind), "web") == created
+    assert await api.get(kind, place(kind), "web") == created
     with pytest.raises(AlreadyExists, match=rf'{kind.resource} "web" already exists'):
-        await door.create(given)
+        await api.create(given)
 
 
-async def test_a_created_object_has_its_defaults(door: Door) -> None:
-    assert (await door.create(pod("web"))).spec.restartPolicy == "Always"
+async def test_a_created_object_has_its_defaults(api: ObjectApi) -> None:
+    assert (await api.create(pod("web"))).spec.restartPolicy == "Always"
 
 
-async def test_an_invalid_object_is_refused_with_every_violation(door: Door) -> None:
+async def test_an_invalid_object_is_refused_with_every_violation(api: ObjectApi) -> None:
     wrong = deployment("wrong", -1)
     wrong.spec.template.metadata.labels["app"] = "other"
     with pytest.raises(Invalid) as caught:
-        await door.create(wrong)
+        await api.create(wrong)
     paths = {violation.path for violation in caught.value.violations}
     assert "spec.replicas" in paths
     assert len(paths) > 1
 
 
-async def test_not_found_names_the_kind_and_the_object(door: Door) -> None:
+async def test_not_found_names_the_kind_and_the_object(api: ObjectApi) -> None:
     with pytest.raises(NotFound, match='pods "web" not found') as caught:
-        await door.get(POD, "default", "web")
+        await api.get(POD, "default", "web")
     assert (caught.value.kind, caught.value.name) == ("pods", "web")
 
 
 @EVERY_KIND_ON_TWO_APIS
-async def test_generated_names(door: Door, kind: Kind) -> None:
+async def test_generated_names(api: ObjectApi, kind: Kind) -> None:
     given = sample(kind, "")
     given.metadata.ClearField("name")
     given.metadata.generateName = "web-"
-    given_names = {(await door.create(given)).metadata.name for _ in range(5)}
+    given_names = {(await api.create(given)).metadata.name for _ in range(5)}
     assert len(given_names) == 5
     assert all(name.startswith("web-") and len(name) == 9 for name in given_names)
 
 
 @EVERY_KIND_ON_TWO_APIS
-async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) -> None:
-    created = await door.create(sample(kind, "web"))
+async def test_update_is_optimistic(api: ObjectApi, store: MemoryStore, kind: Kind) -> None:
+    created = await api.create(sample(kind, "web"))
     first, second = annotated(created, by="first"), annotated(created, by="second")
-    updated = await door.update(first)
+    updated = await api.update(first)
     assert updated.metadata.annotations["by"] == "first"
     assert updated.metadata.uid == created.metadata.uid
     assert int(updated.metadata.resourceVersion) > int(created.metadata.resourceVersion)
     with pytest.raises(Conflict) as refused:
-        await door.update(second)
+        await api.update(second)
     assert str(refused.value) == (
         f'Operation cannot be fulfilled on {kind.resource} "web": the object has been modified; '
         "please apply your changes to the latest version and try again"
     )
     second.metadata.ClearField("resourceVersion")
-    if is_rest(door) and strategy_of(kind).update_requires_resource_version:
+    if is_rest(api) and strategy_of(kind).update_requires_resource_version:
         with pytest.raises(Invalid, match="must be specified for an update"):
-            await door.update(second)
+            await api.update(second)
         second.metadata.resourceVersion = updated.metadata.resourceVersion
-    unconditional = await door.update(second)
+    unconditional = await api.update(second)
     assert unconditional.metadata.annotations["by"] == "second"
     revision = store.revision
-    again = await door.update(unconditional)
+    again = await api.update(unconditional)
     assert again.metadata.resourceVersion == unconditional.metadata.resourceVersion
     assert store.revision == revision, "what changes nothing is not written"
-    assert (await door.get(kind, place(kind), "web")) == again
+    assert (await api.get(kind, place(kind), "web")) == again
     missing = sample(kind, "nobody")
-    if is_rest(door) and strategy_of(kind).allows_create_on_update:
-        assert await door.update(missing) == await door.get(kind, place(kind), "nobody")
+    if is_rest(api) and strategy_of(kind).allows_create_on_update:
+        assert await api.update(missing) == await api.get(kind, place(kind), "nobody")
         return
     with pytest.raises(NotFound, match=f'{kind.resource} "nobody" not found'):
-        await door.update(missing)
+        await api.update(missing)
 
 
 @EVERY_KIND_ON_TWO_APIS
-async def test_status_is_updated_separately(door: Door, kind: Kind) -> None:
-    created = await door.create(sample(kind, "web"))
+async def test_status_is_updated_separately(api: ObjectApi, kind: Kind) -> None:
+    created = await api.create(sample(kind, "web"))
     if not kind.has_status:
         with pytest.raises(NotFound, match=r'no subresource "status"|could not find the requested resource'):
-            await door.update(created, subresource="status")
+            await api.update(created, subresource="status")
         return
     wanted = annotated(created, by="status")
     wanted.metadata.labels["ignored"] = "yes"
     _change_status(kind, wanted)
-    updated = await door.update(wanted, subresource="status")
+    updated = await api.update(wanted, subresource="status")
     assert to_json(updated.status) == to_json(wanted.status)
     # Kubernetes lets the writer of a status change some metadata too.
-    also = strategy_of(kind).metadata_writable_via_status if is_rest(door) else ()
+    also = strategy_of(kind).metadata_writable_via_status if is_rest(api) else ()
     assert ("by" in updated.metadata.annotations) == ("annotations" in also)
     assert ("ignored" in updated.metadata.labels) == ("labels" in also)
     assert updated.metadata.generation == created.metadata.generation
     cleared = copy_of(updated)
     cleared.status.Clear()
-    kept = await door.update(cleared)
+    kept = await api.update(cleared)
     assert kept.status == updated.status, "an update leaves the status alone"
 
 
@@ -158,100 +158,100 @@ def _change_status(kind: Kind, obj) -> None:
 
 @EVERY_KIND_ON_TWO_APIS
 @pytest.mark.parametrize("patch_type", ["merge", "json", "strategic"])
-async def test_patch(door: Door, store: MemoryStore, kind: Kind, patch_type: str) -> None:
-    await door.create(sample(kind, "web", tier="front"))
+async def test_patch(api: ObjectApi, store: MemoryStore, kind: Kind, patch_type: str) -> None:
+    await api.create(sample(kind, "web", tier="front"))
     body: object = {"metadata": {"labels": {"tier": None, "zone": "a"}}}
     if patch_type == "json":
         body = [
             {"op": "remove", "path": "/metadata/labels/tier"},
             {"op": "add", "path": "/metadata/labels/zone", "value": "a"},
         ]
-    patched = await door.patch(kind, place(kind), "web", json.dumps(body).encode(), patch_type)
+    patched = await api.patch(kind, place(kind), "web", json.dumps(body).encode(), patch_type)
     assert own_labels(patched) == {"zone": "a"}
     revision = store.revision
     nothing = b"[]" if patch_type == "json" else b"{}"
-    same = await door.patch(kind, place(kind), "web", nothing, patch_type)
+    same = await api.patch(kind, place(kind), "web", nothing, patch_type)
     assert (same, store.revision) == (patched, revision), "an empty patch writes nothing"
     if patch_type != "json":
         with pytest.raises(Invalid, match="annotatons"):
-            await door.patch(kind, place(kind), "web", b'{"metadata":{"annotatons":{}}}', patch_type)
+            await api.patch(kind, place(kind), "web", b'{"metadata":{"annotatons":{}}}', patch_type)
         stale = json.dumps({"metadata": {"resourceVersion": "1", "labels": {"a": "b"}}}).encode()
         with pytest.raises(Conflict, match="has been modified"):
-            await door.patch(kind, place(kind), "web", stale, patch_type)
+            await api.patch(kind, place(kind), "web", stale, patch_type)
     with pytest.raises(BadRequest, match="not JSON"):
-        await door.patch(kind, place(kind), "web", b"{", patch_type)
+        await api.patch(kind, place(kind), "web", b"{", patch_type)
     half = b'[{"op":"add","path":"/\\ud800","value":1}]' if patch_type == "json" else b'{"\\ud800":1}'
     with pytest.raises(BadRequest, match="surrogate"):
-        await door.patch(kind, place(kind), "web", half, patch_type)
+        await api.patch(kind, place(kind), "web", half, patch_type)
     with pytest.raises(NotFound):
-        await door.patch(kind, place(kind), "nobody", nothing, patch_type)
+        await api.patch(kind, place(kind), "nobody", nothing, patch_type)
 
 
-async def test_patches_change_the_spec(door: Door) -> None:
+async def test_patches_change_the_spec(api: ObjectApi) -> None:
     async def patched(body: object, patch_type: str, *, dry_run: bool = False):
         patch = json.dumps(body).encode()
-        return (await door.patch(DEPLOYMENT, "default", "web", patch, patch_type, dry_run=dry_run)).spec
+        return (await api.patch(DEPLOYMENT, "default", "web", patch, patch_type, dry_run=dry_run)).spec
 
-    await door.create(deployment("web", 2))
+    await api.create(deployment("web", 2))
     assert (await patched({"spec": {"replicas": 5}}, "merge")).replicas == 5
     assert (await patched([{"op": "replace", "path": "/spec/replicas", "value": 6}], "json")).replicas == 6
     containers = [{"name": "c", "command": ["sleep", "2"]}]
     changed = await patched({"spec": {"template": {"spec": {"containers": containers}}}}, "strategic")
     assert list(changed.template.spec.containers[0].command) == ["sleep", "2"]
     assert (await patched({"spec": {"replicas": 9}}, "strategic", dry_run=True)).replicas == 9
-    assert (await door.get(DEPLOYMENT, "default", "web")).spec.replicas == 6
+    assert (await api.get(DEPLOYMENT, "default", "web")).spec.replicas == 6
 
 
 @EVERY_KIND_ON_TWO_APIS
-async def test_delete(door: Door, kind: Kind) -> None:
-    created = await door.create(sample(kind, "web"))
-    tried, _ = await door.delete(kind, place(kind), "web", dry_run=True)
+async def test_delete(api: ObjectApi, kind: Kind) -> None:
+    created = await api.create(sample(kind, "web"))
+    tried, _ = await api.delete(kind, place(kind), "web", dry_run=True)
     assert tried.metadata.uid == created.metadata.uid
-    assert await door.get(kind, place(kind), "web") == created
-    assert (await remove(door, kind, "web")).metadata.uid == created.metadata.uid
+    assert await api.get(kind, place(kind), "web") == created
+    assert (await remove(api, kind, "web")).metadata.uid == created.metadata.uid
     with pytest.raises(NotFound):
-        await door.get(kind, place(kind), "web")
+        await api.get(kind, place(kind), "web")
     with pytest.raises(NotFound):
-        await door.delete(kind, place(kind), "web")
+        await api.delete(kind, place(kind), "web")
 
 
-async def test_delete_with_a_uid_spares_another_object_of_the_name(door: Door) -> None:
-    created = await door.create(pod("web"))
+async def test_delete_with_a_uid_spares_another_object_of_the_name(api: ObjectApi) -> None:
+    created = await api.create(pod("web"))
     with pytest.raises((PreconditionFailed, Conflict), match="another"):
-        await door.delete(POD, "default", "web", uid="another")
-    assert (await door.delete(POD, "default", "web", uid=created.metadata.uid))[1]
+        await api.delete(POD, "default", "web", uid="another")
+    assert (await api.delete(POD, "default", "web", uid=created.metadata.uid))[1]
 
 
-async def test_a_foreground_deletion_waits_for_the_garbage_collector(door: Door) -> None:
-    await door.create(deployment("web"))
-    marked, removed = await door.delete(DEPLOYMENT, "default", "web", propagation="Foreground")
+async def test_a_foreground_deletion_waits_for_the_garbage_collector(api: ObjectApi) -> None:
+    await api.create(deployment("web"))
+    marked, removed = await api.delete(DEPLOYMENT, "default", "web", propagation="Foreground")
     assert not removed
     assert list(marked.metadata.finalizers) == ["foregroundDeletion"]
 
 
 @EVERY_KIND_ON_TWO_APIS
-async def test_delete_collection(door: Door, kind: Kind) -> None:
+async def test_delete_collection(api: ObjectApi, kind: Kind) -> None:
     for name, tier in (("a", "front"), ("b", "back"), ("c", "front")):
-        await door.create(sample(kind, name, tier=tier))
-    assert await door.delete_collection(kind, place(kind), labels="tier=front") == 2
-    left = (await door.list(kind, labels="tier")).items
+        await api.create(sample(kind, name, tier=tier))
+    assert await api.delete_collection(kind, place(kind), labels="tier=front") == 2
+    left = (await api.list(kind, labels="tier")).items
     alive = [obj.metadata.name for obj in left if not obj.metadata.HasField("deletionTimestamp")]
     assert alive == ["b"]
     assert names(left) == (["a", "b", "c"] if kind is NAMESPACE else ["b"])
 
 
 @EVERY_KIND_ON_TWO_APIS
-async def test_dry_run_writes_nothing(door: Door, store: MemoryStore, kind: Kind) -> None:
-    created = await door.create(sample(kind, "web"))
+async def test_dry_run_writes_nothing(api: ObjectApi, store: MemoryStore, kind: Kind) -> None:
+    created = await api.create(sample(kind, "web"))
     revision = store.revision
-    tried = await door.create(sample(kind, "other"), dry_run=True)
+    tried = await api.create(sample(kind, "other"), dry_run=True)
     assert tried.metadata.uid
     with pytest.raises(AlreadyExists):
-        await door.create(sample(kind, "web"), dry_run=True)
+        await api.create(sample(kind, "web"), dry_run=True)
     changed = annotated(created, a="b")
-    assert (await door.update(changed, dry_run=True)).metadata.annotations["a"] == "b"
+    assert (await api.update(changed, dry_run=True)).metadata.annotations["a"] == "b"
     patch = b'{"metadata":{"annotations":{"a":"b"}}}'
-    tried = await door.patch(kind, place(kind), "web", patch, "merge", dry_run=True)
+    tried = await api.patch(kind, place(kind), "web", patch, "merge", dry_run=True)
     assert tried.metadata.annotations["a"] == "b"
     assert tried.metadata.resourceVersion == created.metadata.resourceVersion
     assert store.revision == revision

@@ -154,7 +154,7 @@ async def test_an_empty_dir_above_the_token_does_not_take_it_away(site):
 async def test_a_token_secret_is_filled_and_ends_with_itself_or_its_account(site):
     async def token_in(name):
         metadata = samples.metadata(name)
-        metadata.annotations[ACCOUNT_NAME] = "keeper"
+        metadata.annotations[ACCOUNT_NAME] = "builder"
         await site.owner.create(core.Secret(metadata=metadata, type=TOKEN_TYPE))
 
         async def filled():
@@ -172,7 +172,7 @@ async def test_a_token_secret_is_filled_and_ends_with_itself_or_its_account(site
     async def none_is_left():
         return "secret/second" not in await site.good("get secrets -o name")
 
-    await site.good("create sa keeper")
+    await site.good("create sa builder")
     first, second = await token_in("first"), await token_in("second")
     # Terraform would report any annotation outside of Kubernetes' domain as drift.
     stored = await site.owner.get(SECRET, "default", "first")
@@ -186,8 +186,8 @@ async def test_a_token_secret_is_filled_and_ends_with_itself_or_its_account(site
     )
     await site.good("delete secret first")
     await until(lambda: has_ended(first))
-    assert (await site.owner.review_token(second)).name == "system:serviceaccount:default:keeper"
-    await site.good("delete sa keeper")
+    assert (await site.owner.review_token(second)).name == "system:serviceaccount:default:builder"
+    await site.good("delete sa builder")
     await until(none_is_left)
 
 

@@ -1,4 +1,4 @@
-"""Flow control and admission policies at the doors of a real master."""
+"""Flow control and admission policies in the APIs of a real master."""
 
 import asyncio
 import copy
@@ -19,7 +19,7 @@ MAPS = f"{DEFAULT}/configmaps"
 POLICIES = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolic"
 
 
-async def test_a_level_names_itself_and_rejects_at_both_doors(tmp_path):
+async def test_a_level_names_itself_and_rejects_in_both_apis(tmp_path):
     schema, level = copy.deepcopy(SCHEMAS["global-default"]), copy.deepcopy(LEVELS["catch-all"])
     for each in (schema, level):
         each.metadata.Clear()

@@ -125,7 +125,7 @@ async def test_a_certificate_with_an_explicit_ca_false_is_accepted(objects, tmp_
         assert await post(objects, hook.port) == b"{}"
 
 
-async def test_each_bundle_is_checked_anew(objects, hook):
+async def test_each_bundle_is_checked_again(objects, hook):
     await post(objects, hook.port)
     for bundle, why in (
         (

@@ -96,7 +96,7 @@ def test_each_fault_is_found_with_its_remedy(machine, name: str) -> None:
     assert len(findings) == len(FAULTS[name]), out
 
 
-def test_the_printed_command_mends_a_firewall(machine) -> None:
+def test_the_printed_command_repairs_a_firewall(machine) -> None:
     out = machine(
         FIREWALL
         + """doctor --role=agent | tee said

@@ -1,4 +1,4 @@
-"""Certificates on a real cluster: Pebble validates through the real proxy, and real clients judge the result."""
+"""Certificates on a real cluster: Pebble validates through the real proxy, and real clients check the result."""
 
 import asyncio
 import io

@@ -17,7 +17,7 @@ from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from scripts.programs import TOOLS, how_to_get
-from tests.contract.apis.grpc_api import grpc_door
+from tests.contract.apis.grpc_api import grpc_api
 from tests.unit.control.controllers.cluster import World
 from tests.unit.control.edge.gateways.planning import HTTP, TO_WEB, said
 from tests.waiting import until
@@ -77,7 +77,7 @@ async def status(world, kind, name, holds):
 
 async def test_life_of_a_gateway(world):
     services = world.informers.of(SERVICE)
-    async with grpc_door(world.objects) as client:
+    async with grpc_api(world.objects) as client:
         async with leading(world) as (waker, feed):
             assert waker.edge is None
             for plural in ("gatewayclasses", "gateways"):

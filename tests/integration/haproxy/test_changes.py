@@ -210,7 +210,7 @@ async def test_the_files_serve_the_same_without_an_agent(rig: Rig) -> None:
 
 
 @pytest.mark.parametrize("damage", ["half a change", "lost state", "lost map"])
-async def test_a_new_agent_mends_what_it_finds(rig: Rig, damage: str) -> None:
+async def test_a_new_agent_repairs_what_it_finds(rig: Rig, damage: str) -> None:
     await rig.services("a")
     await rig.apply(host("a.test", rule("", "a")))
     if damage == "half a change":

@@ -25,7 +25,7 @@ SOURCE = "127.0.0.1"
 
 
 class Node:
-    """Gives a rig's HAProxy the routes and Services, as the keeper does."""
+    """Gives a rig's HAProxy the routes and Services, as the proxy manager does."""
 
     def __init__(self, rig: Rig) -> None:
         self.rig, self.catalog, self.outbox = rig, ServiceCatalog(), AgentOutbox(asyncio.Event())

@@ -11,7 +11,7 @@ import pytest_asyncio
 import yaml
 
 from orchestra.objects.kinds import POD
-from tests.conformance.place import config_map, container, keeper, message, pod, shell
+from tests.conformance.place import config_map, container, message, pod, shell, workload_manifest
 from tests.integration.clusters import cluster_of, until_objects
 from tests.integration.installed_tools import program
 from tests.integration.kubernetes.kubectl import Kubectl
@@ -146,7 +146,7 @@ async def test_client_go_elects_a_leader_whose_informer_sees_each_change(admin, 
     await create(admin, space, config_map("before", "0"))
     mounts, volumes = seeing(Path(elector).parent)
     variables = [{"name": "KUBE_FEATURE_WatchListClient", "value": watch_list}]
-    deployment = keeper("Deployment", "elector", 2, container(elector, env=variables, **mounts))
+    deployment = workload_manifest("Deployment", "elector", 2, container(elector, env=variables, **mounts))
     deployment["spec"]["template"]["spec"] |= volumes | {"terminationGracePeriodSeconds": DEADLINE_SECONDS}
     await create(admin, space, deployment)
     await kubectl("rollout status deployment/elector")

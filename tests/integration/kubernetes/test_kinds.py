@@ -48,11 +48,11 @@ def without_ages(text: str) -> list[list[str]]:
     return [re.sub(r"\b\d+s\b", "AGE", line).split() for line in text.splitlines()]
 
 
-async def test_both_doors_store_warn_and_print_alike(tmp_path):
+async def test_both_apis_store_warn_and_print_alike(tmp_path):
     async with secure_master(tmp_path / "master") as master:
         kubectl = await Kubectl.of_new_user(master.owner, master.address, tmp_path / "admin")
-        unheeded = (strategy_of(BY_NAME[kind]).no_effect_warning for kind in manifests())
-        warnings = [f"Warning: {text}" for text in unheeded if text]
+        no_effect = (strategy_of(BY_NAME[kind]).no_effect_warning for kind in manifests())
+        warnings = [f"Warning: {text}" for text in no_effect if text]
         assert warnings
         code, _, err = await master.run(f"apply -f {PATH} --dry-run=server")
         assert (code, sorted(err.splitlines())) == (0, sorted(warnings))

@@ -28,8 +28,8 @@ for line in sys.argv[1:]:
 ALL_HELP = """
 import importlib, pkgutil
 from orchestra.cli.main import VERBS, find_command, main
-for wing in ("cli", "client", "hosts.fleet", "images.building", "images.distribution"):
-    for module in pkgutil.walk_packages(importlib.import_module(f"orchestra.{wing}").__path__, f"orchestra.{wing}."):
+for package in ("cli", "client", "hosts.fleet", "images.building", "images.distribution"):
+    for module in pkgutil.walk_packages(importlib.import_module(f"orchestra.{package}").__path__, f"orchestra.{package}."):
         importlib.import_module(module.name)
 commands = [find_command([verb])[0] for verb in VERBS]
 for command in commands:

@@ -92,7 +92,7 @@ FAULTS = {
     "a pod without a node": ("PodPending", {f'kube_pod_status_phase{{{M1},{POD},phase="Pending"}}': "1"}),
 }
 # After each of these faults, the alert must have ended.
-MENDED = {
+REPAIRED = {
     "a master is back": ("MasterDown", {f"up{{{M3}}}": "1x50 _x50 1"}),
     "a container runs again": ("PodCrashLooping", {RESTARTS: "0x90 1+1x15"}),
     "nothing calls a webhook that has failed": (
@@ -204,9 +204,9 @@ def test_a_fault_fires_its_alert_alone(prometheus: Prometheus, fault: str) -> No
     assert set(re.findall(r"\$labels\.(\w+)", str(RULES[name]["annotations"]))) <= set(at_end[name])
 
 
-@pytest.mark.parametrize("fault", MENDED)
+@pytest.mark.parametrize("fault", REPAIRED)
 def test_an_alert_ends_with_its_fault(prometheus: Prometheus, fault: str) -> None:
-    alert, changes = MENDED[fault]
+    alert, changes = REPAIRED[fault]
     assert prometheus.alerts(changes) == ({f"Orchestra{alert}"}, {})
 
 

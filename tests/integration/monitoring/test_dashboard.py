@@ -11,7 +11,7 @@ import pytest_asyncio
 import yaml
 
 from orchestra.client import Client
-from tests.conformance.place import container, keeper, message, pod, shell
+from tests.conformance.place import container, message, pod, shell, workload_manifest
 from tests.integration.clusters import PATIENT, cluster_of
 from tests.integration.examples import EXAMPLES
 from tests.integration.kubernetes.kubectl import Kubectl
@@ -109,7 +109,7 @@ async def scraped(request, tmp_path_factory):
         failing = shell(f"until rm {MARK} 2>/dev/null; do sleep 0.2; done; exit 1")
         for manifest in (
             prometheus_pod(jobs),
-            keeper("Deployment", "large", 1, too_large),
+            workload_manifest("Deployment", "large", 1, too_large),
             pod("failing", failing),
         ):
             manifest["metadata"]["namespace"] = "monitoring"

@@ -1,4 +1,4 @@
-"""Announcers on a real link, without a cluster. A client's kernel judges their ARP and NDP."""
+"""Announcers on a real link, without a cluster. A client's kernel checks their ARP and NDP."""
 
 import asyncio
 import json

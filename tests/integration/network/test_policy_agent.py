@@ -133,7 +133,7 @@ def test_policies_hold_from_a_pods_first_process_to_the_reset(tmp_path):
         web = pods["web"]
         hosts.sh("net", f"ip route add {web} via {hosts.addresses['a']}")
 
-        # An init container's first packet is judged.
+        # An init container's first packet is checked against the policies.
         assert is_answered(allowed, 60)
         assert not is_answered(forbidden, 0.05)
         with hosts.network.entered("b"):

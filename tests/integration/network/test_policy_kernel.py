@@ -160,7 +160,7 @@ def probes(trial, rng, count):
 def disagreements(trial, rng, count, tally):
     """Returns the probes that pass although they should not. It fails if one is lost that should pass."""
     world, sent, verdicts = PolicyEvaluator(*trial.cluster.objects), {}, {}
-    judges = [
+    checkers = [
         (each, flows.FlowChecker(each.layout, each.installer.model)) for each in trial.rig.nodes.values()
     ]
     for probe in probes(trial, rng, count):
@@ -171,9 +171,9 @@ def disagreements(trial, rng, count, tally):
         tally[protocol, ":" in source, passes] += 1
         ends = Address(source, 1024), Address(destination, port)
         flow, forbids = ConntrackEntry(NUMBERS.get(protocol, 1), *ends, *ends[::-1], b""), False
-        for judged, judge in judges:
-            with netns.entered(judged.namespace):
-                forbids |= judge.forbids(flow)
+        for checked_node, checker in checkers:
+            with netns.entered(checked_node.namespace):
+                forbids |= checker.forbids(flow)
         assert forbids != passes, probe
     found = trial.passing(sent, [each for each, (_, passes) in verdicts.items() if passes])
     return [probe for each, (probe, passes) in verdicts.items() if each in found and not passes]

@@ -49,7 +49,7 @@ async def test_a_killed_agent_takes_its_puller_along_and_the_next_one_resumes(no
     assert stalling.offsets(BASE) == [0, HALF]
 
 
-async def test_a_killed_puller_is_replaced_and_a_damaged_download_is_fetched_anew(node, stalling):
+async def test_a_killed_puller_is_replaced_and_a_damaged_download_is_fetched_again(node, stalling):
     pulling = asyncio.create_task(node.ensure(NAME))
     await node.until_half()
     os.kill(node.images._puller._process.pid, signal.SIGKILL)

@@ -207,7 +207,7 @@ async def test_a_hello_that_waits_for_its_turn_is_not_late(
         assert await called(port, Tls(certificates.authority))
 
 
-async def test_the_oldest_of_too_many_handshakes_gives_way(
+async def test_the_oldest_of_too_many_handshakes_yields(
     certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(accepting, "HANDSHAKES_MAX", 2)

@@ -108,9 +108,9 @@ def test_a_crash_at_the_start_is_reported_and_tried_again(install: Install) -> N
     service = install("print('no such disk'); os._exit(7)")
     with pytest.raises(OrchestraError, match=r"(?s)no such disk.*exited with code 7"):
         service.start(DEADLINE_SECONDS, restart=True)
-    mended = service.layout.config.with_suffix(".new")
-    mended.write_text(READY)
-    mended.replace(service.layout.config)
+    repaired = service.layout.config.with_suffix(".new")
+    repaired.write_text(READY)
+    repaired.replace(service.layout.config)
     assert wait_until(lambda: service.status().pid, DEADLINE_SECONDS)
 
 

@@ -288,9 +288,9 @@ class Masters(group.World):
     def heal(self) -> None:
         """Ends all faults, and starts all masters."""
         self.network.calm()
-        self.network.mend()
+        self.network.repair()
         for master in self.nodes.values():
-            master.disk.mend()
+            master.disk.repair()
             if master.process is not None:
                 master.process.stopped = False
         self.boot_all()

@@ -52,7 +52,7 @@ def _no_fresh_grace(self: NodeHealth, name: str, now_ns: int) -> int:
     return 0
 
 
-def _doors_stay_open(self: AgentsService) -> None:
+def _sessions_stay_open(self: AgentsService) -> None:
     """A deposed leader keeps its agents."""
 
 
@@ -92,7 +92,7 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
         (NodeHealth, "_awaited_until_ns", lambda real: _no_fresh_grace),
         (health, "disruption_of", lambda real: lambda total, lost: Disruption.NONE),
     ),
-    "a deposed leader keeps its agents": ((AgentsService, "close", lambda real: _doors_stay_open),),
+    "a deposed leader keeps its agents": ((AgentsService, "close", lambda real: _sessions_stay_open),),
     "new pods count beside old measurements": (
         (replica_calculator, "_latecomers", lambda real: lambda *_: []),
         # A resample or a steady report would replace the old ones.
@@ -118,7 +118,7 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
         ),
     ),
     "reads do not wait": ((ReplicatedLog, "read_barrier", lambda real: _reads_at_once),),
-    "a definition is no premise": ((DefinedKinds, "admit", lambda real: _nothing),),
+    "a definition is no precondition": ((DefinedKinds, "admit", lambda real: _nothing),),
     "a master does not catch up": (
         (DefinedKinds, "catch_up", lambda real: _nothing),
         (DefinedKinds, "run", _late),

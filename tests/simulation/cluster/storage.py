@@ -44,8 +44,8 @@ class Disk:
         if node.session is not self._agent:
             self._catalog.is_current = False
             self._agent, self._catalog = node.session, VolumeCatalog()
-            keeper = VolumeProvisioner(node.name, self._catalog, self, node.session.outbox.report_volume)
-            node.process.start(keeper.run(), "keeper")
+            provisioner = VolumeProvisioner(node.name, self._catalog, self, node.session.outbox.report_volume)
+            node.process.start(provisioner.run(), "provisioner")
         self._catalog.start_list()
         return self._node_register()
 

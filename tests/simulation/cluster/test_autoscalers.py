@@ -24,7 +24,7 @@ MILLIS_EACH = 100
 
 
 class Traffic:
-    """The load of the Deployment `web`, and the judge of each change of its replicas."""
+    """The load of the Deployment `web`, and a check of each change of its replicas."""
 
     def __init__(self, world: World, millis: int) -> None:
         self.millis = millis
@@ -34,12 +34,12 @@ class Traffic:
             node.load = self._load
         saw = world.record.saw
 
-        def judged(event, kind, old, new) -> None:
+        def check_event(event, kind, old, new) -> None:
             saw(event, kind, old, new)
             if kind is DEPLOYMENT and old is not None and old.spec.replicas != new.spec.replicas:
-                self._judge(old.spec.replicas, new.spec.replicas)
+                self._check_step(old.spec.replicas, new.spec.replicas)
 
-        world.record.saw = judged
+        world.record.saw = check_event
 
     @property
     def needed(self) -> int:
@@ -49,7 +49,7 @@ class Traffic:
         serving = [each.metadata.uid for each in pods(self._world, "web") if is_ready(each)]
         return self.millis // len(serving) if pod.metadata.uid in serving else 0, 1 << 24
 
-    def _judge(self, before: int, after: int) -> None:
+    def _check_step(self, before: int, after: int) -> None:
         """A step beyond what the load needs has to be taken back, which is a flap."""
         self.sizes.append(after)
         if after < min(before, self.needed):

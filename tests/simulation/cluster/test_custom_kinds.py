@@ -37,7 +37,7 @@ def test_kinds_come_and_go_during_failovers(seed: int, masters: int) -> None:
 @pytest.mark.parametrize(
     ("bug", "said"),
     [
-        ("a definition is no premise", "without a definition that is in force"),
+        ("a definition is no precondition", "without a definition that is in force"),
         ("a master does not catch up", "a master does not serve it"),
         ("a definition goes before its objects", "is still there"),
         ("names are given twice", "established with one kind"),

@@ -92,7 +92,7 @@ async def stale_reads(world: World) -> None:
             await world.user.list(POD)
         except Unavailable as error:
             world.trace.say(f"user: {error}")
-    world.masters.network.mend()
+    world.masters.network.repair()
     await world.converge(30.0)
 
 

@@ -119,14 +119,17 @@ def test_a_lost_node_keeps_the_last_pod_of_a_webhook_that_has_to_admit_it() -> N
         await _install(world, lambda request: {} if ready(world, "hooks") else dead(request), EVERYTHING)
         [pod] = pods(world, "hooks")
         node = world.nodes[pod.spec.nodeName]
-        for mend in (node.start_agent, None):
+        for repair in (node.start_agent, None):
             await node.lose_power(silently=False)
             await world.sleep(600.0)
             assert ([it.metadata.uid for it in pods(world, "hooks")], ready(world, "hooks")) == (
                 [pod.metadata.uid],
                 0,
             )
-            mend() if mend else await _remove(world)
+            if repair:
+                repair()
+            else:
+                await _remove(world)
             await world.until(wants(lambda: ready(world, "hooks") == 1, "not back"), 15.0)
 
     play(story)

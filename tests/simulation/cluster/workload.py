@@ -283,7 +283,7 @@ class Workload:
         for kind in (DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER):
             for found in self._world.state.of(kind):
                 if not is_deleting(found) and not (kind is REPLICA_SET and controller_uid(found)):
-                    await self._surely(self._mend(kind, found))
+                    await self._surely(self._repair(kind, found))
         for pod in self._world.state.of(POD):
             if not controller_uid(pod) and not is_deleting(pod):
                 deleted = self._world.user.delete(POD, pod.metadata.namespace, pod.metadata.name)
@@ -296,7 +296,7 @@ class Workload:
             # It is deleted already.
             self._world.trace.say(f"user: {error}")
 
-    async def _mend(self, kind: Kind, found: Any) -> None:
+    async def _repair(self, kind: Kind, found: Any) -> None:
         said = found.spec.template.metadata.annotations
         broken = said.get("sim/crash-ms", "0") != "0" or said.get("sim/ready-ms", "0").startswith("-")
         if broken and kind is not DEPLOYMENT:

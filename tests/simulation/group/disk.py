@@ -67,7 +67,7 @@ class Disk:
         """Whether it takes writes at its usual pace."""
         return not (self.full or self.sync_fails or self.hangs or self.slow_share)
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Ends all faults."""
         self.full = self.sync_fails = self.hangs = False
         self.slow_share = 0.0

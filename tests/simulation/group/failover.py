@@ -87,7 +87,7 @@ async def _flap(world: World, rng: random.Random, all_of_them: bool) -> int:
     for node in others if all_of_them else rng.sample(others, 1):
         world.network.break_off(leader.id, node.id)
     await asyncio.sleep(rng.random() * REDIAL_SECONDS)
-    world.network.mend()
+    world.network.repair()
     await asyncio.sleep(2.0)
     await quiet(world)
     return max(world.leaders) - before

@@ -59,10 +59,10 @@ class Io:
             result = operation()
         except PowerLoss:
             self._on_power_loss()
-        except BaseException as error:  # noqa: BLE001 - the operation's, for whoever asked for it
+        except BaseException as error:  # noqa: BLE001 - passed on to the operation's caller
             if not done.done():
                 done.set_exception(error)
-                # Whoever asked may have stopped waiting.
+                # The caller may have stopped waiting.
                 done.exception()
         else:
             if not done.done():

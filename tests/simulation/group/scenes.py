@@ -142,7 +142,7 @@ async def _isolate(t: Turbulence) -> None:
             t.world.network.cut(other, node.id)
     await t.wait(5.0)
     t.world.say("the network is whole")
-    t.world.network.mend()
+    t.world.network.repair()
 
 
 async def _depose(t: Turbulence) -> None:
@@ -156,7 +156,7 @@ async def _depose(t: Turbulence) -> None:
             t.world.network.cut(leader.id, node.id)
             t.world.network.cut(node.id, leader.id)
     await asyncio.sleep(0.8 + t.rng.random() * 1.5)
-    t.world.network.mend()
+    t.world.network.repair()
 
 
 async def _split(t: Turbulence) -> None:
@@ -169,7 +169,7 @@ async def _split(t: Turbulence) -> None:
             if (one in here) != (other in here):
                 t.world.network.cut(one, other)
     await t.wait(5.0)
-    t.world.network.mend()
+    t.world.network.repair()
 
 
 async def _storm(t: Turbulence) -> None:
@@ -200,7 +200,7 @@ async def _cut_one_way(t: Turbulence) -> None:
     t.world.say(f"nothing gets from {frm:016x} to {to:016x}")
     t.world.network.cut(frm, to)
     await t.wait(4.0)
-    t.world.network.mend()
+    t.world.network.repair()
 
 
 async def _weather(t: Turbulence) -> None:
@@ -389,7 +389,7 @@ async def _reconfigure(t: Turbulence) -> None:
 
 
 async def _shrink(t: Turbulence) -> None:
-    """A member is removed for good."""
+    """A member is removed permanently."""
     world, rng = t.world, t.rng
     members = [node for node in world.nodes.values() if node.id not in world.removed]
     asked = t.any_node()

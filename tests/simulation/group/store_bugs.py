@@ -97,7 +97,7 @@ def takes_a_proposal_twice(patches: Patches) -> None:
 
 
 @mutant("a new leader may have what the one before was given")
-def proposes_anew_without_knowing(patches: Patches) -> None:
+def proposes_again_without_knowing(patches: Patches) -> None:
     update = RoleTracker.update
 
     def impatient(self: RoleTracker) -> bool:

@@ -150,7 +150,7 @@ def test_a_member_whose_disk_takes_nothing_does_not_lead_and_still_serves(
         assert broken.id not in (member_of(now).active_member_ids() or [broken.id])
         assert reason_of(broken) == reason
 
-        broken.disk.mend()
+        broken.disk.repair()
         await asyncio.sleep(1.0)
         # It counts for a majority again.
         now.kill()
@@ -189,7 +189,7 @@ def test_a_member_behind_a_one_way_link_knows_that_it_cannot_serve(leads: bool, 
         assert member_of(alone).contact.problem
         await asyncio.sleep(2.0)
         assert [member_of(node).contact.problem for node in others] == ["", ""]
-        world.network.mend()
+        world.network.repair()
         await asyncio.sleep(2.0)
         assert not member_of(alone).contact.problem
 
@@ -208,7 +208,7 @@ def test_a_member_with_a_full_disk_keeps_only_so_much_in_memory_and_catches_up_l
         await asyncio.sleep(10.0)
         assert core.last_index - core.durable < 20
         assert member_of(full).contact.problem
-        full.disk.mend()
+        full.disk.repair()
         await asyncio.sleep(3.0)
         assert not member_of(full).contact.problem
 

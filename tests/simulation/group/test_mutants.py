@@ -19,7 +19,7 @@ LIKELY_WORLDS = {
     "reads_before_it_is_applied": 2,
     "takes_a_failed_sync_for_done": 6,
     "replays_the_entry_that_was_replaced": 9,
-    "proposes_anew_without_knowing": 1,
+    "proposes_again_without_knowing": 1,
     "keeps_leases_alive_after_its_time": 33,
     "a_watch_loses_events_at_compaction": 2,
     "compares_with_what_is_newer": 2,

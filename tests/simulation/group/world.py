@@ -76,7 +76,7 @@ class World:
         self.watching: dict[str, Process | None] = {}
         self.leaders: dict[int, int] = {}
         self.removed: set[int] = set()
-        # Whoever was ever to be removed: nobody may know whether it was.
+        # The members whose removal was ever requested. Its outcome may be unknown.
         self.unwanted: set[int] = set()
         self.broken: list[str] = []
         ids = range(1, voters + 1)
@@ -197,10 +197,10 @@ class World:
         await scene(self)
         self.say("the world heals")
         self.network.calm()
-        self.network.mend()
+        self.network.repair()
         self.quiet = True
         for node in self.nodes.values():
-            node.disk.mend()
+            node.disk.repair()
             if node.process is not None:
                 node.process.stopped = False
         await self._converge()

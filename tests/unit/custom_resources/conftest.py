@@ -10,7 +10,7 @@ import pytest
 from orchestra.cli.main import run
 from orchestra.client import Client
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from tests.contract.apis.grpc_api import grpc_door
+from tests.contract.apis.grpc_api import grpc_api
 from tests.unit.control.controllers.cluster import World
 from tests.webhook_servers import Servers
 
@@ -30,10 +30,10 @@ async def world():
 
 @pytest.fixture
 async def client(world, servers):
-    async with grpc_door(world.objects) as door:
+    async with grpc_api(world.objects) as api:
         # The server has set the real one.
         world.objects.remote.transport = servers
-        yield door
+        yield api
 
 
 @dataclass

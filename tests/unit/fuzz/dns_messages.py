@@ -1,4 +1,4 @@
-"""Fuzz targets for what the DNS server reads from clients and from resolvers. dnspython judges its replies."""
+"""Fuzz targets for what the DNS server reads from clients and from resolvers. dnspython checks its replies."""
 
 from contextlib import suppress
 from ipaddress import ip_address

@@ -105,19 +105,19 @@ def registries_files(data):
         list(load_registries(Path(file.name)).places(parse_reference("r.test/a")))
 
 
-def _mended(data):
+def _repaired(data):
     """With right checksums, so that changed headers count."""
-    mended = bytearray(data)
+    repaired = bytearray(data)
     for at in range(0, len(data) - 511, 512):
         if data[at + 257 : at + 262] == b"ustar":
-            mended[at + 148 : at + 156] = b"%06o\0 " % tarfile.calc_chksums(data[at : at + 512])[0]
-    return bytes(mended)
+            repaired[at + 148 : at + 156] = b"%06o\0 " % tarfile.calc_chksums(data[at : at + 512])[0]
+    return bytes(repaired)
 
 
 def image_layers(data):
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
         with suppress(LayerRejected, ImageFailure):
-            unpacked(Path(folder, "l"), _mended(data))
+            unpacked(Path(folder, "l"), _repaired(data))
         assert os.listdir(folder) == ["l"]
         assert set(os.listdir(f"{folder}/l")) <= {"fs", "facts.json"}
 
@@ -129,5 +129,5 @@ def image_archives(data):
         asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner,
     ):
         folder = Path(name)
-        (folder / "a").write_bytes(_mended(data))
+        (folder / "a").write_bytes(_repaired(data))
         assert runner.run(read_archive(folder / "a", BuildWorkspace(folder, folder, print)))

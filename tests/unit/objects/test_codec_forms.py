@@ -228,8 +228,8 @@ def test_the_memory_is_bounded_and_holds_nothing_of_secrets() -> None:
 def test_a_text_cut_in_the_middle_of_a_character_is_accepted() -> None:
     event = core.Event(metadata={"labels": {"a": "é!"}}, message="é!", count=300)
     data = event.SerializeToString().replace("é!".encode(), "xé".encode()[:2] + b"!")
-    mended = core.Event(metadata={"labels": {"a": "x\ufffd!"}}, message="x\ufffd!", count=300)
-    assert from_wire(core.Event, data) == mended
+    repaired = core.Event(metadata={"labels": {"a": "x\ufffd!"}}, message="x\ufffd!", count=300)
+    assert from_wire(core.Event, data) == repaired
     with pytest.raises(DecodeError):
         from_wire(core.Event, data + b"\x38\x00" * wire.FIELDS_MAX)
 

@@ -106,8 +106,8 @@ def test_host_ports_default_on_host_network_in_pods_only():
     spec = {"hostNetwork": True, "containers": [{"name": "a", "ports": [{"containerPort": 80}]}]}
     pod = defaulted(of("Pod", spec))
     assert pod["spec"]["containers"][0]["ports"] == [{"containerPort": 80, "hostPort": 80, "protocol": "TCP"}]
-    keeper = defaulted(of("ReplicaSet", {"template": {"spec": spec}}, "apps/v1"))
-    assert "hostPort" not in keeper["spec"]["template"]["spec"]["containers"][0]["ports"][0]
+    replica_set = defaulted(of("ReplicaSet", {"template": {"spec": spec}}, "apps/v1"))
+    assert "hostPort" not in replica_set["spec"]["template"]["spec"]["containers"][0]["ports"][0]
 
 
 def test_deployment():

@@ -188,7 +188,7 @@ MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], Any]] = {
 }
 
 
-def _unheeded(kind: Kind, name: str, labels: Mapping[str, str]) -> Any:
+def _inert(kind: Kind, name: str, labels: Mapping[str, str]) -> Any:
     made = inert_kinds.decoded(inert_kinds.manifests()[kind.kind])
     made.metadata.CopyFrom(metadata(name, labels, "default" if kind.namespaced else ""))
     if kind in NAMED_BY_SPEC:
@@ -205,7 +205,7 @@ def sample(kind: Kind, name: str, **labels: str) -> Any:
     if kind in MAKERS:
         return MAKERS[kind](name, labels)
     if kind.kind in inert_kinds.manifests():
-        return _unheeded(kind, name, labels)
+        return _inert(kind, name, labels)
     made = kind.new()
     made.metadata.CopyFrom(metadata(name, labels, "default" if kind.namespaced else ""))
     strategy = strategy_of(kind)

@@ -38,7 +38,7 @@ async def test_finish_ends_reading_after_the_data_that_is_there() -> None:
     await asyncio.sleep(0)
     source.finish()
     async with asyncio.timeout(60):
-        assert await waiting == b"", "somebody may hold the other end for ever"
+        assert await waiting == b"", "somebody may hold the other end forever"
         os.write(write, b"last")
         assert [await source.read(), await source.read()] == [b"last", b""]
     source.close()

@@ -224,7 +224,7 @@ TO_FILE = create(b"out", LINK, target=b"../data/mine")
         ([create(b"half", size=9)], "interrupted"),
     ],
 )
-def test_a_bad_stream_changes_only_the_draft_and_the_next_copy_mends_that(home, frames, error):
+def test_a_bad_stream_changes_only_the_draft_and_the_next_copy_repairs_that(home, frames, error):
     (home / "data/mine").write_text("mine")
     copy(home, "copy")
     before = facts(home / "data")

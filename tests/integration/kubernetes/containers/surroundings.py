@@ -214,6 +214,6 @@ async def of(admin: Kubectl, folder: Path) -> dict[str, Facts]:
     async with new_namespace("probed", admin.url, admin.tls, admin.token) as pods:
         printed = await outputs(pods, folder)
         await pods.call("DELETE", "pods")
-    # This is for whoever looks into a difference.
+    # This helps to investigate a difference.
     (admin.folder / "probed.json").write_text(json.dumps(printed))
     return facts(printed)

@@ -89,7 +89,7 @@ async def test_kubectl_outlives_each_master_and_a_frozen_one(kubectl):
         (path,) = map(str, kubectl.folder.glob(".orchestra/kubeconfig/*.json"))
         port = load_profile(path).port
 
-        # The forwarder runs as the master's user, and must not lend that to whoever connects to it.
+        # The forwarder runs as the master's user, and must not lend that to a client that connects to it.
         async with Client(
             f"127.0.0.1:{port}", credentials=Credentials(await client.authorities())
         ) as stranger:

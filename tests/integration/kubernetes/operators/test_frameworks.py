@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from scripts.programs import JUDGES
+from scripts.programs import EXTERNAL_TOOLS
 from tests.images import busybox, layer, with_libraries
 from tests.integration.installed_tools import program
 from tests.integration.kubernetes.operators.sites import site_in
@@ -51,7 +51,7 @@ async def install_notes(site) -> None:
     modules = [path for path in library.glob("**/*.py") if not {"test", "site-packages"} & {*path.parts}]
     packages = Path(program("kopf"))
     entries = with_libraries(python, *library.glob("lib-dynload/*.so"))
-    entries |= {str(path): path for path in modules} | {"/notes.py": JUDGES / "kopf/notes.py"}
+    entries |= {str(path): path for path in modules} | {"/notes.py": EXTERNAL_TOOLS / "kopf/notes.py"}
     # Python would ignore compiled files, because the sources in a layer have no modification time.
     files = [path for path in packages.glob("**/*") if path.is_file() and path.suffix != ".pyc"]
     entries |= {f"/kopf/{path.relative_to(packages)}": path for path in files}

@@ -99,7 +99,7 @@ class RealScheduler:
             "DELETE", f"{path}?gracePeriodSeconds={3600 if change.verb == 'terminate' else 0}"
         )
 
-    async def judge(self, pods: Sequence[Manifest]) -> list[Verdict]:
+    async def evaluate(self, pods: Sequence[Manifest]) -> list[Verdict]:
         """Returns the verdict on each pod by itself, in the cluster as all changes so far have left it."""
         await self._catch_up()
         return [each._replace(feasible=each.feasible - {MARK}) for each in await self._ask(pods)]

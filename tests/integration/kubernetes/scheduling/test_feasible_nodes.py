@@ -31,7 +31,7 @@ async def ask_real_kubernetes(folder: Path, stages: list[Stage]) -> list[dict]:
     async with real_scheduler(folder) as real:
         for stage in stages:
             written = await asyncio.gather(*map(real.apply, stage.changes))
-            verdicts = await real.judge(stage.pods) if stage.pods else []
+            verdicts = await real.evaluate(stage.pods) if stage.pods else []
             plain = [(each.stored, sorted(each.feasible), each.message) for each in verdicts]
             answers.append({"written": written, "verdicts": plain})
     return answers

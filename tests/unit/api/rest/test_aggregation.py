@@ -136,7 +136,7 @@ def damaged(value, rng):
     return [damaged(each, rng) for each in value] if isinstance(value, list) else value
 
 
-def test_damaged_documents_are_refused_or_mended():
+def test_damaged_documents_are_refused_or_repaired():
     rng, writer, read = random.Random(3), V2Protobuf(), 0
     listed = {"resources": [{"name": "things", "kind": "Thing", "namespaced": True, "verbs": ["get"]}]}
     for _ in range(500):

@@ -1,4 +1,4 @@
-"""What a list over REST has beyond the contract of all doors: versions, tokens that age, and its selectors."""
+"""What a list over REST has beyond the contract of all APIs: versions, tokens that age, and its selectors."""
 
 from orchestra.store.objects.lists.continue_tokens import TOKEN_SECONDS
 from tests.unit.store.samples import pod

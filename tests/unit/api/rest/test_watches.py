@@ -1,4 +1,4 @@
-"""What a watch over REST has beyond the contract of all doors: time-outs, bookmarks, Tables, and its end."""
+"""What a watch over REST has beyond the contract of all APIs: time-outs, bookmarks, Tables, and its end."""
 
 import asyncio
 

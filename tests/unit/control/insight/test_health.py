@@ -45,7 +45,7 @@ CRASHY = pod(
 
 
 @pytest.mark.parametrize(
-    ("judged", "seconds", "state", "status"),
+    ("checked_pod", "seconds", "state", "status"),
     [
         (pod({"ready": True, "state": {"running": {}}}, conditions=READY), 1, WELL, "Running"),
         (pod({"state": {"waiting": {"reason": "ContainerCreating"}}}), 1, BUSY, "ContainerCreating"),
@@ -66,8 +66,8 @@ CRASHY = pod(
         (pod(phase="Failed", reason="Evicted"), 1, FAILED, "Evicted"),
     ],
 )
-def test_a_pod(judged, seconds, state, status):
-    assert health.of_pod(judged, BEGAN_NS + seconds * NS_PER_SECOND)[:2] == (state, status)
+def test_a_pod(checked_pod, seconds, state, status):
+    assert health.of_pod(checked_pod, BEGAN_NS + seconds * NS_PER_SECOND)[:2] == (state, status)
 
 
 def deployment(wanted, annotations=None, **status):

@@ -178,7 +178,7 @@ async def test_the_doctors_findings_follow_few_machines_and_many(count):
                 assert ("Node n1 is cordoned." in said) == is_cordoned
 
 
-async def test_the_census_is_dropped_when_nobody_looks_and_a_stream_ends_with_the_term():
+async def test_the_index_is_dropped_without_viewers_and_a_stream_ends_with_the_term():
     async with running() as cluster:
         hub, objects = await cluster.leader(), cluster.objects
         await objects.create(samples.pod("p"))

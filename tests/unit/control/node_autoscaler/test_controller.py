@@ -44,8 +44,8 @@ class Cloud:
             await self.world.join(f"pi{next(self._numbers)}", {SHAPE_LABEL: "pi"})
 
     async def lead(self) -> None:
-        """Starts a keeper that knows only the store, as a new leader does."""
-        world, name = self.world, f"keeper-{len(self.world.supervisor.status())}"
+        """Starts a node autoscaler that knows only the store, as a new leader does."""
+        world, name = self.world, f"autoscaler-{len(self.world.supervisor.status())}"
         if old := getattr(self, "_task", ""):
             world.supervisor.cancel(old)
         provider = Provider(self.run, self.shapes, IDLE, TIMEOUT)

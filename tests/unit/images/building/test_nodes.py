@@ -73,7 +73,7 @@ async def test_the_nodes_that_cannot_run_a_program_are_named(tmp_path, place, pr
     assert [said[: len(start)] for said, start in zip(report.warnings, warnings, strict=True)] == warnings
 
 
-async def test_an_archive_is_judged_by_its_config():
+async def test_an_archive_is_checked_by_its_config():
     nodes = [
         TargetNode("pc", target("x86_64")),
         TargetNode("pi", target("aarch64")),

@@ -1,4 +1,4 @@
-"""The authority for names at home, as another verifier than OpenSSL judges it."""
+"""The certificate authority for local names, checked by a verifier other than OpenSSL."""
 
 from datetime import UTC, datetime, timedelta
 

@@ -20,11 +20,11 @@ async def test_ended_workers_are_freed_without_the_cycle_collector() -> None:
 
     gc.disable()
     try:
-        crew = asyncio.create_task(worker_pool.run_workers(step, 1, authors.node_author("n1")))
+        pool = asyncio.create_task(worker_pool.run_workers(step, 1, authors.node_author("n1")))
         await enough.wait()
         await asyncio.sleep(1)
         assert [each() for each in workers[:9]] == [None] * 9
     finally:
         gc.enable()
-        crew.cancel()
-        await asyncio.wait([crew])
+        pool.cancel()
+        await asyncio.wait([pool])

@@ -1,5 +1,5 @@
 """The golden dialogues of tests/testdata/raft. `REWRITE=1 pytest tests/unit/store/raft/test_dialogues.py` writes
-them anew.
+them again.
 """
 
 import os

@@ -58,7 +58,7 @@ class TestSuspicion:
         assert to(again, VoteRequest(3, 1, 2, 5, 5)) == []
 
 
-class TestHaste:
+class TestEarlyElections:
     """After the loss of a leader, failed elections are repeated before the normal timeout."""
 
     @pytest.mark.parametrize("seed", range(20))

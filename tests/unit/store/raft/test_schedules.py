@@ -279,7 +279,7 @@ class Schedule:
                 assert len(states) == 1
                 return
         if not (self.is_calm):
-            # Then one that does not know of its removal may disturb for ever (thesis §4.2.3).
+            # Then one that does not know of its removal may disturb forever (thesis §4.2.3).
             return
         raise AssertionError("healed, and yet the members do not come to have the same")
 

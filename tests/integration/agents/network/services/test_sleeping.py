@@ -145,7 +145,7 @@ async def test_a_new_agent_keeps_connections_until_it_knows_whether_the_stored_p
         assert await asking == "pod"
 
 
-async def test_beyond_the_bound_clients_that_have_closed_give_way(node: SleepyNode) -> None:
+async def test_beyond_the_bound_clients_that_have_closed_yield(node: SleepyNode) -> None:
     raise_open_files_limit()
     told = await node.web()
     with contextlib.ExitStack() as stack:

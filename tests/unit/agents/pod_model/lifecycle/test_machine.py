@@ -175,7 +175,7 @@ def test_config_error_is_retried_without_counting_a_restart(policy: str) -> None
         assert (container.start_blocked, container.message) == (True, 'configmap "c" not found')
         assert container.termination is None
         assert StartContainer("a", 1) in bench.tell(TimerFired(Timer.BACKOFF, "a", 0))
-        assert container.start_blocked, "until it is known to be mended"
+        assert container.start_blocked, "until it is known to be repaired"
     bench.start()
     assert (container.phase, container.restart_count, container.start_blocked) == (Phase.RUNNING, 0, False)
 

@@ -33,8 +33,10 @@ async def test_only_what_a_master_orders_and_no_pod_uses_is_erased(tmp_path: Pat
         (tmp_path / "volumes" / name / "data").mkdir(parents=True)
     catalog, reports = VolumeCatalog(), asyncio.Queue[wire.VolumeReport]()
     catalog.handle(wire.Orders(orders=[_erasure("stored")]))
-    keeper = VolumeProvisioner("n1", catalog, DiskFolders(tmp_path, are_mounted=True), reports.put_nowait)
-    running = asyncio.create_task(keeper.run())
+    provisioner = VolumeProvisioner(
+        "n1", catalog, DiskFolders(tmp_path, are_mounted=True), reports.put_nowait
+    )
+    running = asyncio.create_task(provisioner.run())
     # The provisioner's step, and that of a task that it must not start.
     for _ in range(2):
         await asyncio.sleep(0)

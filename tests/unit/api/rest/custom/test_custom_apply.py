@@ -69,7 +69,7 @@ async def test_the_owner_of_a_part_owns_a_map_that_becomes_atomic(rest):
     assert await conflicts(rest, env={"c": "d"}) == [".spec.env"]
 
 
-async def test_an_object_of_an_older_schema_can_be_mended_by_an_apply(rest):
+async def test_an_object_of_an_older_schema_can_be_repaired_by_an_apply(rest):
     rest.objects.kinds.add(widgets(env=SPEC["ports"], tags=SPEC["env"]))
     spec = {"env": [{"port": 1, "protocol": "UDP"}], "tags": {"a": "b"}}
     assert (await apply(rest, "one", spec=spec))["spec"] == spec | {"size": 1}

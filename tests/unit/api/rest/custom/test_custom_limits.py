@@ -98,9 +98,9 @@ def test_the_loop_compiles_no_large_pattern():
     schema = schema_of(having(a={**TEXT, "pattern": f"{LARGE}new"}))
     before = patterns._compile_large.cache_info()
     with pytest.raises(TooSlowForInline):
-        run_inline(schema.validate, {"a": "anew"})
+        run_inline(schema.validate, {"a": "other"})
     assert patterns._compile_large.cache_info() == before
-    assert schema.validate({"a": "anew"}) == []
+    assert schema.validate({"a": "other"}) == []
 
 
 def test_unicode_classes_are_limited():

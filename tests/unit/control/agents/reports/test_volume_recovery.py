@@ -79,7 +79,7 @@ def test_the_data_of_a_node_that_comes_very_late_is_kept_aside():
     assert version_of(backup) > version_of(world.volume)
 
 
-def test_an_empty_volume_that_was_made_after_the_restore_gives_way():
+def test_an_empty_volume_that_was_made_after_the_restore_yields():
     world, twin = World(), World().volume
     twin.metadata.uid, twin.metadata.creationTimestamp.seconds = "new", 1001
     twin.metadata.annotations[VERSION] = "0.3"

@@ -127,7 +127,7 @@ async def test_the_older_namespace_keeps_its_path_and_its_certificate(leader):
     assert "default/tls" not in agent.certificates
 
 
-async def test_a_name_that_up_has_made_gives_way_to_a_younger_ingress(leader):
+async def test_a_name_that_up_has_made_yields_to_a_younger_ingress(leader):
     guessed = ingress("guessed", "web.localhost/ web")
     guessed.metadata.labels.update(UP_LABELS)
     await leader.create(service("other"), guessed, ingress("own", "web.localhost/ other"))

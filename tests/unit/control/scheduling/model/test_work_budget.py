@@ -54,20 +54,20 @@ def test_a_decision_that_pauses_while_the_cluster_changes_ends_like_one_that_doe
     ]
 
 
-def test_only_changed_nodes_are_judged_again_for_a_preemption():
+def test_only_changed_nodes_are_evaluated_again_for_a_preemption():
     view, _ = zoned(*NAMES)
-    wanting, judged = replace(shape("web", cpu="3"), priority=5), []
+    wanting, evaluated = replace(shape("web", cpu="3"), priority=5), []
     for name in NAMES:
         view.place(f"high-{name}", name, replace(shape("db", cpu="2"), priority=9))
         view.place(f"low-{name}", name, shape("log", cpu="2"))
     hopeless = NodeReasons(
-        view, lambda node: judged.append(node.name) or why_preemption_cannot_help(view, wanting, node), 1
+        view, lambda node: evaluated.append(node.name) or why_preemption_cannot_help(view, wanting, node), 1
     )
     assert hopeless.current() == {"Insufficient cpu": view.node_index.all}
-    judged.clear()
+    evaluated.clear()
     view.release("high-a3")
     assert hopeless.current() == {"Insufficient cpu": view.node_index.all ^ view.nodes["a3"].bit}
-    assert judged == ["a3"]
+    assert evaluated == ["a3"]
 
 
 async def test_a_scheduler_that_pauses_at_every_step_still_preempts(monkeypatch):

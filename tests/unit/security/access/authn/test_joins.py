@@ -1,4 +1,4 @@
-"""Machines that join at once share transactions, and each is judged as if it had come alone."""
+"""Machines that join at once share transactions, and each is evaluated as if it had come alone."""
 
 import asyncio
 

@@ -110,7 +110,7 @@ async def test_a_pod_counts_to_the_end_of_its_grace_period(objects, clock):
     await create(objects, asking("b"))
 
 
-async def test_a_bound_that_returns_is_counted_anew(objects):
+async def test_a_bound_that_returns_is_counted_again(objects):
     await create(objects, quota({"pods": 2}), asking("a"))
     await objects.update(message(quota({})))
     await create(objects, asking("b"))

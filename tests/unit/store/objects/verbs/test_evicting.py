@@ -9,7 +9,7 @@ from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.kinds import POD
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectStore
-from tests.conformance.place import keeper, message, pod
+from tests.conformance.place import message, pod, workload_manifest
 from tests.conformance.policies import budget
 from tests.unit.store.objects.admission.test_quotas import DistantStore, create
 
@@ -60,8 +60,8 @@ async def is_evicted(objects, name="p0", **options):
     ],
 )
 async def test_the_first_pod_of_a_deployment_of_three(objects, spec, states, expected):
-    deployment = await create(objects, budget(**spec), keeper("Deployment", "web", 3))
-    replica_set = message(keeper("ReplicaSet", "web", 1))
+    deployment = await create(objects, budget(**spec), workload_manifest("Deployment", "web", 3))
+    replica_set = message(workload_manifest("ReplicaSet", "web", 1))
     replica_set.metadata.ownerReferences.append(controller_reference(deployment))
     await add_pods(objects, states, await objects.create(replica_set))
     revision = objects.store.revision

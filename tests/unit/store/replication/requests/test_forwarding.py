@@ -14,7 +14,7 @@ _UNKNOWN = b"\x7a\x00"
 
 
 async def test_the_leader_drops_a_command_that_it_does_not_know(tmp_path: Path) -> None:
-    """In the log, it would stop every member of this version for good."""
+    """In the log, it would stop every member of this version permanently."""
     async with Group(tmp_path, settings=replace(SETTINGS, propose_timeout_ms=500)) as group:
         leader = await group.leader()
         (follower, _) = await group.followers()

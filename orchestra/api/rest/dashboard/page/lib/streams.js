@@ -53,7 +53,7 @@ export function readSocket(socket, signal, take, silenceMs = 0) {
 
 /**
  * Runs `attempt` again and again while the page is visible, and returns the last value that it has shown.
- * `error` is why the last attempt has failed, until one shows a value. A new `key` starts anew.
+ * `error` is why the last attempt has failed, until one shows a value. A new `key` starts a new stream.
  * @template T
  * @param {(show: (value: T) => void, signal: AbortSignal) => Promise<unknown>} attempt
  * @param {string} key
@@ -153,7 +153,7 @@ export function useList(path, query, { limit = 100, asTable = false, keepsValue 
       show({ ...rest, items: [...items.keys()].sort().flatMap((key) => items.get(key) ?? []) });
     publish();
     const { resourceVersion } = list.metadata;
-    // A table's cells hold ages, so its watch ends each minute and it is listed anew.
+    // A table's cells hold ages, so its watch ends each minute and it is listed again.
     const watch = {
       ...query,
       resourceVersion,

@@ -10,17 +10,17 @@ import { useEffect } from "../vendor/preact.js";
 export const latestHealth = new Signal(/** @type {Health | undefined} */ (undefined));
 
 /**
- * Returns the verdict on an overview, and tells the frame.
- * @param {Parameters<typeof healthOf>} judged
+ * Returns the health of an overview, and publishes it in `latestHealth` for the page's frame.
+ * @param {Parameters<typeof healthOf>} args
  */
-export function useHealth(...judged) {
-  const health = healthOf(...judged);
+export function useHealth(...args) {
+  const health = healthOf(...args);
   useEffect(() => latestHealth.set(health), [JSON.stringify(health)]);
   return health;
 }
 
 /**
- * Judges an overview. It is never WELL over something that is broken, on its way, or not known.
+ * Evaluates an overview. The result is never WELL while anything is broken, in progress, or unknown.
  * @param {{ value?: import("../lib/overview.js").Overview, error?: Error }} stream
  * @param {string} namespace
  * @returns {Health | undefined}

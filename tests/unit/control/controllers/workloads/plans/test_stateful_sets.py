@@ -91,7 +91,7 @@ def observe(pods: str = "", **spec: Any) -> StatefulSetObserved:
         ("", rolling(partition=2) | PARALLEL | {"ordinals": {"start": 5}}, "+5old +6old +7new"),
         ("old old old", {"updateStrategy": {"type": "OnDelete"}}, ""),
         ("- old old", {"updateStrategy": {"type": "OnDelete"}}, "+0new"),
-        # A good template mends a bad one.
+        # A good template repairs a bad one.
         ("old bad? bad", {}, "-1"),
         ("old?", {}, "-0"),
         ("old? old? old?", PARALLEL, "-2"),

@@ -1,4 +1,4 @@
-"""A REST door, and the servers that the store calls in place of the network."""
+"""A REST API, and the servers that the store calls in place of the network."""
 
 import pytest
 
