@@ -125,7 +125,8 @@ def main(arguments: list[str]) -> int:
         except Exception as error:  # noqa: BLE001 - one that fails must not stop the others
             why = str(error) or "it took too long"
             print(f"error: {run.__name__} failed: {type(error).__name__}: {why}", file=sys.stderr)
-            failed, figures = 1, error.figures if isinstance(error, Incomplete) else []
+            failed = 1
+            figures = error.figures if isinstance(error, Incomplete) else []
         for figure in figures:
             print(figure.as_json() if as_json else figure.as_text(), flush=True)
     return failed

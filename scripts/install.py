@@ -1,8 +1,8 @@
-"""Installs the programs of others that tests and benchmarks run, unless they are there already.
+"""Installs the external programs that tests and benchmarks run, unless they are there already.
 
-External test tools go into a cache (ORCHESTRA_TOOLS, by default ~/.cache/orchestra) and need no root. So do Go, Node.js and
-etcd, from conda-forge, where the machine lacks them, and Kubernetes' programs. The other programs are Debian's: root installs them with
-apt, after a question unless CI is set or there is no terminal.
+Test tools and Kubernetes' programs go into a cache (ORCHESTRA_TOOLS, by default ~/.cache/orchestra) and need
+no root. So do Go, Node.js and etcd, from conda-forge, if the machine lacks them. The other programs are Debian
+packages: root installs them with apt, after a confirmation unless CI is set or there is no terminal.
 
 This file imports only the standard library, so that it can work while scripts/setup makes .venv.
 """
@@ -387,19 +387,22 @@ def main() -> int:
     names = [name for name in NAMES if name in asked or ("tests" in asked and name in FOR_TESTS)]
     os.environ["PATH"] = search_path()
     steps = [partial(_from_debian, [name for name in names if name in DEBIAN])]
-    steps += [partial(_provide, "etcd")] * ("etcd" in names)
+    if "etcd" in names:
+        steps.append(partial(_provide, "etcd"))
     steps += [partial(_go_program, name) for name in names if name in GO_PROGRAMS]
     steps += [partial(_pinned, name) for name in names if name in PINNED]
-    steps += [_conformance_suite] * ("conformance-suite" in names)
-    steps += [_gateway_api] * ("gateway-api" in names)
-    steps += [_gateway_suite] * ("gateway-suite" in names)
-    steps += [_cert_manager] * ("cert-manager" in names)
-    steps += [_kopf] * ("kopf" in names)
-    if "ansible" in names:
-        steps.append(_ansible)
-    steps += [partial(_from_npm, "grpc-js", EXTERNAL_TOOLS / "node")] * ("grpc-js" in names)
-    steps += [partial(_from_npm, "page-tools", PAGE_TOOLS)] * ("page-tools" in names)
-    steps += [_debian_root] * ("debian-root" in names)
+    other_steps = {
+        "conformance-suite": _conformance_suite,
+        "gateway-api": _gateway_api,
+        "gateway-suite": _gateway_suite,
+        "cert-manager": _cert_manager,
+        "kopf": _kopf,
+        "ansible": _ansible,
+        "grpc-js": partial(_from_npm, "grpc-js", EXTERNAL_TOOLS / "node"),
+        "page-tools": partial(_from_npm, "page-tools", PAGE_TOOLS),
+        "debian-root": _debian_root,
+    }
+    steps += [step for name, step in other_steps.items() if name in names]
     TOOLS.mkdir(parents=True, exist_ok=True)
     status = 0
     with (TOOLS / "lock").open("w") as lock:

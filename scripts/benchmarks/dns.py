@@ -127,13 +127,15 @@ async def _create(client: Client, number: int) -> tuple[str, str]:
     return f"s{number}.{SUFFIX}", (await client.create(service)).spec.clusterIP
 
 
-async def _settled(pid: int) -> None:
-    """Waits until the agent has been idle for a second: it then has all Services."""
+async def _wait_until_idle(pid: int) -> None:
+    """Waits until the agent has been idle for a second, which means that it has received all Services."""
     before = -1.0
     async with asyncio.timeout(120):
-        while (now := cpu_seconds(pid)) - before > 0.02:
+        now = cpu_seconds(pid)
+        while now - before > 0.02:
             before = now
             await asyncio.sleep(1)
+            now = cpu_seconds(pid)
 
 
 async def dns_per_s() -> list[Figure]:
@@ -145,7 +147,7 @@ async def dns_per_s() -> list[Figure]:
     records = {}
     async with cluster_of(1) as (cluster, client):
         pid = cluster.agents["n1"].pid
-        await _settled(pid)
+        await _wait_until_idle(pid)
         node = await client.get(NODE, "", "n1")
         if not any(each.type == POD_NETWORK and each.status == "True" for each in node.status.conditions):
             raise RuntimeError("only a node with a pod network serves DNS: run this as root")
@@ -153,6 +155,6 @@ async def dns_per_s() -> list[Figure]:
         for count in SERVICES:
             while batch := range(len(records), count)[:50]:
                 records.update(await asyncio.gather(*(_create(client, number) for number in batch)))
-            await _settled(pid)
+            await _wait_until_idle(pid)
             figures.append(await _compare(agent, records))
     return figures

@@ -71,9 +71,10 @@ async def agent_idle() -> list[Figure]:
             60,
         )
         network = HOST if await pod_network_obstacle(client) else PODS
-        for pod in (await client.list(POD, "default")).items if network == PODS else ():
-            await output_in(client, pod.metadata.name, "getent", "ahostsv4", "idle")
-        # The spawner keeps a preforked process for so long after the last start.
+        if network == PODS:
+            for pod in (await client.list(POD, "default")).items:
+                await output_in(client, pod.metadata.name, "getent", "ahostsv4", "idle")
+        # The spawner keeps a preforked process for a while after the last start of a container.
         await asyncio.sleep(SETTLE_SECONDS)
         await _wait_until_idle(cluster)
         pids = own_processes(cluster, "n1")

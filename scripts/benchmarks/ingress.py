@@ -107,10 +107,11 @@ def _wrk(address: str, ports: dict[str, int], route: Route) -> Way:
 async def _throughput(
     cluster: LocalCluster, routes: Sequence[Route], server: str, authority: Authority
 ) -> list[Figure]:
-    """wrk on the machine calls the last routes, through both proxies in turns."""
+    """Runs wrk on the host against the last two routes, alternating between the two proxies."""
     figures = []
     proxies = ((cluster.address("n1"), _PORTS), ("127.0.0.1", HAND_PORTS))
-    (folder := cluster.data_dir / "by-hand").mkdir(exist_ok=True)
+    folder = cluster.data_dir / "by-hand"
+    folder.mkdir(exist_ok=True)
     async with proxy_by_hand(folder, routes, f"{server}:{OTHER_PORT}", authority):
         for route in routes[-2:]:
             for proxy in proxies:

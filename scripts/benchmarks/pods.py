@@ -114,7 +114,8 @@ async def start_times(client: Client, count: int) -> list[float]:
     loop = asyncio.get_running_loop()
     for number in range(count + 3):
         name = f"start-{number}"
-        running[name], gone[name] = loop.create_future(), loop.create_future()
+        running[name] = loop.create_future()
+        gone[name] = loop.create_future()
         began = time.perf_counter()
         await client.apply(sleeper(name))
         async with asyncio.timeout(30):

@@ -176,7 +176,8 @@ async def ours(folder: Path, served: Registry) -> _Times:
         await need_pod_network(client)
         user = await Kubectl.of_new_user(client, cluster.server, folder)
         context = Context(cluster.server, authorities=(folder / "ca.crt").read_bytes(), token=user.token)
-        save_config(config := Config(str(folder / "config.yaml"), "bench", {"bench": context}))
+        config = Config(str(folder / "config.yaml"), "bench", {"bench": context})
+        save_config(config)
         program = str(Path(sys.executable).with_name("orchestra"))
         return await _measure(user, program, user.environment | {"ORCHESTRA_CONFIG": config.path}, ROUNDS)
 

@@ -148,7 +148,8 @@ async def kubernetes(*flags: str) -> AsyncIterator[Server]:
             token = secrets.token_hex(16)
             (port,) = free_ports(1)
             (folder / "tokens").write_text(f"{token},bench,bench,{SUPERUSERS}\n")
-            (folder / "key").write_bytes(key := new_key())
+            key = new_key()
+            (folder / "key").write_bytes(key)
             (folder / "public").write_bytes(
                 load_private(key).public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
             )

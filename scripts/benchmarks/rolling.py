@@ -132,6 +132,7 @@ def failures(name: str, tally: Tally, **notes: float | str) -> Figure:
     for failure in tally.failures[:5]:
         print(f"failed: {failure}", file=sys.stderr)
     notes.update(requests=tally.asked, over_900_ms=tally.slow)
-    for label, share in (("p50", 0.5), ("p99", 0.99), ("max", 1.0)) if tally.latencies_ms else ():
-        notes[f"request_{label}_ms"] = round(percentile(tally.latencies_ms, share), 1)
+    if tally.latencies_ms:
+        for label, share in (("p50", 0.5), ("p99", 0.99), ("max", 1.0)):
+            notes[f"request_{label}_ms"] = round(percentile(tally.latencies_ms, share), 1)
     return Figure(name, len(tally.failures), "requests", notes=notes)

@@ -68,12 +68,14 @@ async def partition_agents(trial: Trial) -> None:
     agents = sorted(trial.cluster.agents)
     for number in trial.rounds():
         if number % 2:
-            # Longer than the eviction grace, so that its pods are replaced.
-            trial.network.cut([agent := trial.rng.choice(agents)], masters)
+            agent = trial.rng.choice(agents)
+            # The cut lasts longer than the eviction grace, so that the agent's pods are replaced.
+            trial.network.cut([agent], masters)
             trial.fault(f"{agent} is cut off from all masters")
             await trial.pause(4.0, 7.0)
         else:
-            trial.network.cut(agents, [leader := await trial.cluster.leader()])
+            leader = await trial.cluster.leader()
+            trial.network.cut(agents, [leader])
             trial.fault(f"agents are cut off from {leader}, which leads")
             await trial.pause(0.3, 1.0)
         trial.network.heal()

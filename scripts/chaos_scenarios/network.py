@@ -62,7 +62,7 @@ class Network:
 
     def processes(self, machine: str) -> list[int]:
         """The processes on a machine."""
-        return _inside(f"{self._prefix}-{machine}")
+        return _pids_in(f"{self._prefix}-{machine}")
 
     @contextlib.contextmanager
     def entered(self, machine: str) -> Iterator[None]:
@@ -71,13 +71,14 @@ class Network:
             yield
 
     def cut(self, one: Iterable[str], other: Iterable[str], *, one_way: bool = False) -> None:
-        """Drops all packets between two groups; one_way: only those to the first group."""
+        """Drops all packets between two groups of machines, or with `one_way` only those to the first."""
         one = set(one)
         other = set(other)
         for name in one:
             self._drop_from(name, self._dropped[name] | other - {name})
-        for name in other if not one_way else ():
-            self._drop_from(name, self._dropped[name] | one - {name})
+        if not one_way:
+            for name in other:
+                self._drop_from(name, self._dropped[name] | one - {name})
 
     def heal(self) -> None:
         """Ends all cuts."""
@@ -105,17 +106,19 @@ class Network:
 
 def sweep() -> list[str]:
     """Removes the namespaces of runs that have died. Returns their names."""
+    if not _NETNS.is_dir():
+        return []
     left = []
-    for name in sorted(os.listdir(_NETNS)) if _NETNS.is_dir() else ():
+    for name in sorted(os.listdir(_NETNS)):
         found = _NAMES.match(name)
-        if found and not _runs(int(found[1])):
+        if found and not _is_chaos_process(int(found[1])):
             _remove(name)
             left.append(name)
     return left
 
 
-def _runs(pid: int) -> bool:
-    """Whether the pid is a run of chaos, and not of a later program."""
+def _is_chaos_process(pid: int) -> bool:
+    """Whether the pid still belongs to chaos.py, and has not been reused by another program."""
     try:
         return b"chaos.py" in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
@@ -124,7 +127,9 @@ def _runs(pid: int) -> bool:
 
 def _remove(namespace: str) -> None:
     end = time.monotonic() + _DEATH_SECONDS
-    while (inside := _inside(namespace)) and time.monotonic() < end:
+    while inside := _pids_in(namespace):
+        if time.monotonic() >= end:
+            break
         for pid in inside:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -132,7 +137,7 @@ def _remove(namespace: str) -> None:
         subprocess.run(["ip", "netns", "delete", namespace], check=False, capture_output=True)
 
 
-def _inside(namespace: str) -> list[int]:
+def _pids_in(namespace: str) -> list[int]:
     found = subprocess.run(["ip", "netns", "pids", namespace], check=False, capture_output=True, text=True)
     return [int(word) for word in found.stdout.split() if int(word) != os.getpid()]
 

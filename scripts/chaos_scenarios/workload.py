@@ -97,7 +97,7 @@ class Workload:
                 await watcher.wait_for(revision)
 
     async def stop(self) -> None:
-        """Cancels everything. Raises: the error of a client that has failed."""
+        """Cancels all clients and watches. If one has failed, raises its error."""
         self._ending.set()
         tasks = [*(task for _, task in self._actors), *self._watching]
         for task in tasks:
@@ -107,7 +107,8 @@ class Workload:
         for endpoint, _ in self._actors:
             await endpoint.close()
         for task in tasks:
-            if not task.cancelled() and (error := task.exception()) is not None:
+            error = None if task.cancelled() else task.exception()
+            if error is not None:
                 raise error
 
     async def _write(self, at: Endpoint, rng: random.Random, client: str, number: int) -> None:

@@ -53,8 +53,9 @@ async def _send_grown(sender: Sender, tried: Input, name: str) -> Answer:
     is_status = any(":status" in point for point in points)
     form = "merge" if is_status and tried.form not in PATCH_FORMS else tried.form
     sent = Sent(grown(count))
-    # A grown name has no place in a path.
-    sent.name, sent.path = base.metadata.name, Sent(base).path
+    # An enlarged name would not fit into a URL, so the request uses the original name and path.
+    sent.name = base.metadata.name
+    sent.path = Sent(base).path
     if form in PATCH_FORMS:
         await sender.write(Sent(base), "json")
     return await _write_and_use(sender, sent, tried._replace(form=form), "status" if is_status else "")

@@ -61,7 +61,8 @@ class Maker:
         )
 
     def _place(self, path: str) -> Path:
-        (place := self.root / path.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)
+        place = self.root / path.lstrip("/")
+        place.parent.mkdir(parents=True, exist_ok=True)
         return place
 
     def write(self, files: Mapping[str, str]) -> None:
@@ -73,7 +74,8 @@ class Maker:
             self._place(path).symlink_to(target)
 
     def copy(self, source: str | Path, path: str, mode: int = 0o755) -> None:
-        shutil.copyfile(source, place := self._place(path))
+        place = self._place(path)
+        shutil.copyfile(source, place)
         place.chmod(mode)
 
     def borrow(self, *programs: str) -> None:

@@ -12,7 +12,9 @@ from scripts.tour import expect
 from scripts.virtual.machine import HOST, WAIT_SECONDS, Machine
 from tests.integration.fleet.wheels import wheel_of
 
-MASTER, AGENT = UNITS = ("orchestra-master", "orchestra-agent")
+MASTER = "orchestra-master"
+AGENT = "orchestra-agent"
+UNITS = (MASTER, AGENT)
 NEXT_VERSION = "99.0.0"
 # Debian's own logs, caches and temporary folders come and go.
 TRACES = r"""set -e

@@ -68,16 +68,17 @@ def _versions(folder: Path) -> dict[Path, int]:
 
 
 def _copy_unchanged(source: Path, target: Path, versions: dict[Path, int]) -> bool:
-    """Copies these files. Returns whether they had these versions all the while."""
+    """Copies the files in `versions`. Returns whether they stayed unchanged during the copy."""
 
-    def others(folder: str, names: list[str]) -> list[str]:
-        return [name for name in names if not (path := Path(folder, name)).is_dir() and path not in versions]
+    def files_to_skip(folder: str, names: list[str]) -> list[str]:
+        paths = [Path(folder, name) for name in names]
+        return [path.name for path in paths if not path.is_dir() and path not in versions]
 
     if _versions(source) != versions:
         return False
     shutil.rmtree(target, ignore_errors=True)
     try:
-        shutil.copytree(source, target, ignore=others)
+        shutil.copytree(source, target, ignore=files_to_skip)
     except shutil.Error as error:
         say(f"copying again: {error}")
         return False

@@ -87,13 +87,14 @@ class Latencies:
 
     @contextlib.asynccontextmanager
     async def measuring(self, lists_per_s: float) -> AsyncIterator[None]:
-        """Calls during the block, and waits at its end for the calls that are under way."""
+        """Makes API calls during the block, and waits at its end for the calls that are still running."""
 
         async def repeat(seconds: float, call: Callable[[int], Coroutine[Any, Any, None]]) -> None:
             under_way: set[asyncio.Task[None]] = set()
             for number in itertools.count():
                 if len(under_way) * seconds < _BACKLOG_SECONDS:
-                    under_way.add(task := tasks.create_task(call(number)))
+                    task = tasks.create_task(call(number))
+                    under_way.add(task)
                     task.add_done_callback(under_way.discard)
                 else:
                     self._skipped += 1

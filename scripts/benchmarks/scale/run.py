@@ -51,7 +51,10 @@ def _measurements(settings: Settings) -> Path:
 
 def _measured_before(settings: Settings) -> dict[int, dict[str, float]]:
     """The model's measurements from earlier runs, such as those of the filling that this run skips."""
-    if settings.keep is None or not (file := _measurements(settings)).exists():
+    if settings.keep is None:
+        return {}
+    file = _measurements(settings)
+    if not file.exists():
         return {}
     say(f"the model takes what this run does not measure from {file}")
     return {int(nodes): values for nodes, values in json.loads(file.read_text()).items()}

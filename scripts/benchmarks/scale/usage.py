@@ -85,13 +85,17 @@ class Reading:
     terms: Mapping[str, int]
 
     def since(self, before: "Reading") -> "Reading":
-        """The rise of the counters, with the newer memory. A group that was restarted counts from then."""
+        """Returns the counters' increase since `before`, with the memory use of this reading.
+
+        The counters of a group of processes that was restarted in between count from the restart.
+        """
         used = dict(self.used)
         turns = dict(self.turns)
         for name in (name for name in used if self.pids[name] == before.pids.get(name)):
             used[name] = used[name]._replace(cpu_s=max(0, used[name].cpu_s - before.used[name].cpu_s))
             new = turns.get(name)
-            if new and (old := before.turns.get(name)):
+            old = before.turns.get(name)
+            if new and old:
                 turns[name] = {clock: new[clock].since(old[clock]) for clock in new}
         return Reading(self.seconds - before.seconds, used, turns, self.pids, self.terms)
 
