@@ -134,6 +134,7 @@ def load_documents(
     200 problems.
     """
     loader = _Loader(source, by_name, strict, partial, custom)
+    # What is left of the limits on values and on YAML aliases.
     budget = Budget()
     is_whole = True
     try:
@@ -265,6 +266,7 @@ class _Loader:
             problems = tuple(one for one in problems if len(one.path) < 2 or one.path[0] == "metadata")
         for problem in problems:
             path = (*item.path, *problem.path)
+            # The hint quotes the value, so it is left out for a secret ("sensitive") value.
             message = (
                 problem.message if problem.sensitive else with_quoting_hint(problem.message, root.at(path))
             )
@@ -284,6 +286,7 @@ class _Loader:
             return
         undecoded = [(*item.path, *problem.path) for problem in problems]
         if self._expects_complete_objects:
+            # Only a master compiles CEL expressions.
             found = validate_create(_as_created(obj), compiles=False)
         else:
             found = _check_name(obj)

@@ -52,6 +52,7 @@ class NodeReporter:
     def report(self, report: wire.PodReport) -> None:
         """Sends and stores a pod's new status."""
         parts = self._parts
+        # After a change of the node's IP address, this handler waits for containers to restart.
         parts.address_change.pod_changed()
         if not self.is_stopping:
             parts.session.outbox.report(report)

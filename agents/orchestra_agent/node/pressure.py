@@ -60,7 +60,7 @@ class PressureReading:
 
 
 def pids_max(proc: Path = Path("/proc/sys/kernel")) -> int:
-    """Returns the most processes and threads. On small machines threads-max is lower than pid_max.
+    """Returns the limit on processes and threads. On small machines threads-max is lower than pid_max.
 
     Source: proc(5), pid_max and threads-max.
     """
@@ -126,9 +126,9 @@ def disk_thresholds(path: Path, settings: Mapping[EvictionSignal, str]) -> tuple
     """The bytes and inodes that have to be available on the disk of a path. Raises: OSError."""
     disk = os.statvfs(path)
     size = disk.f_blocks * disk.f_frsize
-    return threshold(EvictionSignal.DISK, settings, size), threshold(
-        EvictionSignal.INODES, settings, disk.f_files
-    )
+    free_bytes = threshold(EvictionSignal.DISK, settings, size)
+    free_inodes = threshold(EvictionSignal.INODES, settings, disk.f_files)
+    return free_bytes, free_inodes
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,7 @@ async def write_kubeconfig(session: Session) -> int:
         raise UsageError("a kubeconfig has your own credentials: give --as to kubectl")
     masters = await reachable_master_addresses(session)
     first_server = settings.server.partition(",")[0]
+    # This is a context of Orchestra's own configuration file, not of a kubeconfig.
     context_name, context = _context_in_use(session)
     name = options.name or (f"orchestra-{context_name}" if context_name else default_name(first_server))
     # Stored with the entries, so that they can be rebuilt when the cluster is replaced by a new one.

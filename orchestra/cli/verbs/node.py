@@ -86,6 +86,7 @@ async def _cancel_reboots(session: Session, nodes: Sequence[core.Node]) -> None:
             raise OrchestraError(
                 f'too late: node "{name}" reboots already (use --force to stop waiting for it)'
             )
+        # `at` returns a copy of the record that has entered this stage at this time.
         return reboot.at(stages.CANCELLED, session.now_ns() // NS_PER_SECOND)
 
     # Waiting reboots are cancelled first. Otherwise one would begin when the running one is cancelled.
@@ -103,7 +104,10 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
         return replace(reboot, force=reboot.force or session.options.force, automatic=False)
 
     if unable := [node for node in nodes if why_cannot_reboot(node)]:
-        raise Reported([f'error: cannot reboot node "{name_of(n)}": {why_cannot_reboot(n)}' for n in unable])
+        # `Reported` is an error that carries formatted lines for the user.
+        raise Reported(
+            [f'error: cannot reboot node "{name_of(node)}": {why_cannot_reboot(node)}' for node in unable]
+        )
     for name in map(name_of, nodes):
         await _update_reboot(session, name, change)
         session.print_line(f"node/{name} reboot requested")
@@ -125,6 +129,7 @@ class _RebootProgress:
             try:
                 await self._watch()
             except Expired:
+                # The watch's revision has been compacted, so list the nodes again.
                 continue
             except (Unavailable, DeadlineExceeded):
                 if self._has_master:

@@ -80,6 +80,7 @@ def _split_last_argument(session: Session, description: str) -> tuple[list[str],
 async def _set_selector(session: Session) -> int:
     object_words, text = _split_last_argument(session, "the selector")
     selector = parse_label_selector(text)
+    # The labels for which the selector requires exactly one value.
     labels = selector.exact()
     if len(labels) != len(selector.requirements):
         raise UsageError(f'a service selects by KEY=VALUE only, each key once: "{text}"')

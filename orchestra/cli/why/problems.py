@@ -51,6 +51,7 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
     subject = problem.subject
     kind = subject.kind.lower()
     words = ["get", "pods"] if subject.kind == _STATIC_PODS else ["why", f"{kind}/{subject.name}"]
+    # `cluster_flags` are the --context and --server flags of this command line.
     remedy = f"see `{shlex.join(['orchestra', *words, '-n', subject.namespace, *session.cluster_flags])}`"
     if problem.remedy:
         remedy = problem.remedy[:1].lower() + problem.remedy[1:].removesuffix(".")

@@ -11,6 +11,10 @@ stream to `AgentHub.Session`, which takes these steps:
 
 The hub also creates and connects the components that all sessions share, above all the *feeds*, each of which
 produces the updates for one subject. It runs on one event loop, and keeps no state in the store.
+
+A *round* sends the collected changes of shared objects, such as Services, to all agents. A terminating pod is
+*drained* once no node routes new connections to it, and a *withdrawal* is the change of an EndpointSlice that
+removes it. The *pace* is the set of heartbeat and ping intervals for the cluster's current size.
 """
 
 import asyncio
@@ -179,6 +183,7 @@ class AgentHub:
         """Subscribes to the informers if necessary, and begins to accept agents."""
         self.liveness.opened_ns = self._objects.clock.monotonic_ns()
         self.follow()
+        # Called for its side effect: it passes the pace on to `liveness`.
         self._welcomes.pace()
         self._feed.start_leading()
 
@@ -289,6 +294,7 @@ class AgentHub:
         clock = NodeClock()
         register = first.register
         await yield_if_due()
+        # Converts the message's timestamps from the node's clock to this master's.
         clock.translate_received(first, received_ns)
         await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
         if refused := refusal_reason(register, is_restricted=has_certificate):
@@ -336,6 +342,7 @@ class AgentHub:
             clock,
             slot,
             Supervisor(f"session/{node}", rng=objects.rng),
+            # The bookmark says which shared objects the agent still has from an earlier session.
             Outbox(node, self.rounds, register.bookmark if register.HasField("bookmark") else None),
             PodReportWriter(objects, self._feed.pods, node, self._writes, is_restricted=has_certificate),
             partial(NodeStatusWriter, objects, node),
@@ -414,6 +421,7 @@ class AgentHub:
         self.image_peers.forget(node)
         self.relays.fail_node(node)
         self.usage_queries.fail_node(node)
+        # A report of None means that the node's session has ended.
         self.service_use.on_report(node, None)
         self._loads.session_closed(node)
         self._drain_notifier.notify(self._drain_notifier.drains.session_closed(node))
@@ -422,9 +430,11 @@ class AgentHub:
             if session.is_agent_expected:
                 self._crash_detector.expect_reconnect(node, session.instance, now_ns)
             elif session.attended and session.restarting_seconds is None:
+                # The agent announced no restart. "Attended" means that its spawner will call if it has died.
                 self._crash_detector.stream_broke(node, session.instance, now_ns, has_tls=has_tls)
             else:
                 self.liveness.disconnected(node, session.restarting_seconds, now_ns, session.instance)
+                # The agent's Goodbye says whether its spawner will call during the restart.
                 if session.spawner_calls:
                     self._crash_detector.expect_attend_call(node, session.instance, now_ns)
         if session.restarting_seconds is not None:

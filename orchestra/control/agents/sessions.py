@@ -1,7 +1,7 @@
 """The leader's table of open agent sessions, by node name. It also resolves conflicts over a name.
 
 A *session* is the long-lived gRPC stream of one node's agent. `hub.AgentHub` adds and removes sessions, and
-the feeds look them up to send updates. An *instance* is the id of one agent process.
+the *feeds*, which produce the updates for agents, look them up. An *instance* is the id of one agent process.
 """
 
 from collections.abc import Iterator
@@ -70,6 +70,7 @@ class SessionTable:
                 f'another agent named "{register.name}" is connected: give this one a name of its own '
                 "(--name), or stop the other"
             )
+        # The flag is only for a new session of the same agent process, not for a restarted agent.
         old.is_replaced = old.instance == register.instance
         old.outbox.close(Unavailable("the agent has dialled again: this session is over"))
         if not await old.wait_until_ended(REPLACE_SECONDS):

@@ -3,6 +3,9 @@
 So the fleet commands need nothing but SSH: no cluster credentials, and no route to the API server, which may
 be behind a jump host. A "master" runs the control plane, and is a member of the cluster's Raft group. An
 "agent" runs a node. A host's master and its node have the same name.
+
+Each wait passes a function `why_not` to `poll_until_ok`. It returns what is still wrong, or "" to end the
+wait.
 """
 
 import asyncio
@@ -64,6 +67,7 @@ class SshClusterClient:
     def master_hosts(self) -> list[RemoteHost]:
         """Returns the hosts whose master has joined, in the order in which to try them."""
         found = [each for each in self._remotes if each.installed.has_joined(MASTER)]
+        # `failure` is set for a host that the running fleet command has given up on.
         return sorted(found, key=lambda each: (each is not self._preferred, bool(each.failure)))
 
     async def run(self, *arguments: str, stdin: bytes = b"") -> str:
@@ -76,8 +80,7 @@ class SshClusterClient:
                 except Unreachable as error:
                     why = f"{master.display_name}: {error}"
                 except CommandFailed:
-                    # If this master runs, the error is the cluster's answer, and another host would repeat
-                    # it.
+                    # If this master runs, the error is the cluster's answer, which any host would repeat.
                     if await master.pid(MASTER):
                         raise
                     why = f"the master of {master.display_name} does not run: `orchestra fleet up` starts it"
@@ -89,8 +92,8 @@ class SshClusterClient:
     async def get_objects(self, kind: Kind[ObjectT], *arguments: str) -> list[ObjectT]:
         """Returns the objects of a kind that `orchestra get` lists, given its further arguments."""
         items = json.loads(await self.run("get", kind.plural, *arguments, "-o", "json"))["items"]
-        objects = (from_manifest(item, strict=False)[0] for item in items)
-        return [obj for obj in objects if isinstance(obj, kind.message)]
+        decoded = (from_manifest(item, strict=False) for item in items)
+        return [obj for obj, _violations in decoded if isinstance(obj, kind.message)]
 
     async def get_nodes(self) -> "dict[str, core.Node]":
         """Returns all nodes by name."""

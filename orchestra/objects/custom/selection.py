@@ -39,6 +39,7 @@ def split(form: CustomVersion, selector: FieldSelector | None) -> tuple[FieldSel
 def matches_content(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Whether the content of an object, already in the requested version, meets all requirements."""
     content = content_of(obj)
+    # `excluded` has, by path, the values that `!=` requirements rule out.
     equalities, excluded = selector.grouped
     if any(
         format_cell_value(_value_at(content, requirement.path)) != requirement.value

@@ -5,6 +5,8 @@ This module checks the metadata, and leaves the rest to the kind's strategy, its
 
 The checks expect objects that have their defaults. They change nothing, and see no other object: the store
 checks what depends on other objects, such as a name that is taken. A check reports at most 1000 violations.
+
+A workload *sleeps* while it is scaled to zero for being idle. Annotations turn that on.
 """
 
 from collections.abc import Iterator
@@ -96,7 +98,7 @@ def status_warnings_of(obj: ApiObject) -> list[Violation]:
 
 
 def _name_warnings(name: str, used_in: str) -> Iterator[Violation]:
-    """Warns if the name is no DNS label. `used_in` says what is derived from it, or is ""."""
+    """Warns if the name is no DNS label. `used_in` says what is derived from the name, or is ""."""
     if not used_in:
         return
     problems = []
@@ -122,5 +124,4 @@ def _validate_object(errors: FieldErrors, obj: ApiObject) -> None:
     validate_metadata(errors, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
     strategy_of(kind).validate(errors, obj)
     if kind in SLEEPING_KINDS:
-        # The annotations that scale an idle workload to zero.
         validate_sleeping(errors, obj)

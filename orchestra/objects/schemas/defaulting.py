@@ -59,6 +59,7 @@ class Defaulter:
     def _copy_default(self, node: SchemaNode) -> Any:
         self.added_weight += node.default_weight
         self._spend(node.default_weight)
+        # `normalized` returns a deep copy.
         return normalized(node.default)
 
     def _spend(self, amount: int) -> None:

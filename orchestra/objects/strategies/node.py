@@ -180,11 +180,11 @@ class NodeStrategy(Strategy[core.Node]):
         _describe_conditions(out, obj)
         out.line("Addresses:")
         for address in obj.status.addresses:
-            out.field(address.type, address.address, 1)
+            out.field(address.type, address.address, level=1)
         for name, amounts in (("Capacity", obj.status.capacity), ("Allocatable", obj.status.allocatable)):
             if amounts:
                 out.line(f"{name}:")
-                describe_resources(out, amounts, 1)
+                describe_resources(out, amounts, level=1)
         _describe_system(out, obj.status.nodeInfo)
         if obj.spec.podCIDR:
             out.field("PodCIDR", obj.spec.podCIDR)
@@ -267,7 +267,7 @@ def _describe_system(out: Description, info: core.NodeSystemInfo) -> None:
         ("Container Runtime Version", info.containerRuntimeVersion),
         ("Kubelet Version", info.kubeletVersion),
     ):
-        out.field(name, value, 1)
+        out.field(name, value, level=1)
 
 
 def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) -> None:
@@ -288,7 +288,7 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
         rows,
     )
     out.line("Allocated resources:")
-    out.line("(Total limits may be over 100 percent, i.e., overcommitted.)", 1)
+    out.line("(Total limits may be over 100 percent, i.e., overcommitted.)", level=1)
     totals = []
     for name in (*_RESOURCES, *sorted(filter(is_extended, allocatable))):
         shares = [

@@ -173,10 +173,10 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         out.field("VolumeMode", spec.volumeMode)
         if spec.dataSource.name:
             out.line("DataSource:")
-            describe_message(out, spec.dataSource, 1)
+            describe_message(out, spec.dataSource, level=1)
         if spec.dataSourceRef.name:
             out.line("DataSourceRef:")
-            describe_message(out, spec.dataSourceRef, 1)
+            describe_message(out, spec.dataSourceRef, level=1)
         out.values(
             "Used By", sorted(pod.metadata.name for pod in related if obj.metadata.name in claim_names(pod))
         )

@@ -98,8 +98,8 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
     def describe(self, out: Description, obj: "RoleBindingLike", related: Sequence[ApiObject]) -> None:
         out.metadata(obj.metadata)
         out.line("Role:")
-        out.field("Kind", obj.roleRef.kind, 1)
-        out.field("Name", obj.roleRef.name, 1)
+        out.field("Kind", obj.roleRef.kind, level=1)
+        out.field("Name", obj.roleRef.name, level=1)
         out.line("Subjects:")
         out.table(
             ("Kind", "Name", "Namespace"), ((each.kind, each.name, each.namespace) for each in obj.subjects)

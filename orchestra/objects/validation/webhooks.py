@@ -171,7 +171,9 @@ def validate_match_conditions(
 
 def validate_expressions(errors: FieldErrors, obj: "ApiObject") -> None:
     """Compiles the CEL expressions of a policy or a webhook configuration. CEL is loaded only if needed."""
+    # A policy, which has no `webhooks` field, always has expressions.
     has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
+    # `errors.compiles` is the caller's choice of whether CEL is compiled at all.
     if errors.compiles and has_expressions:
         from orchestra.objects.validation.expressions import validate_cel_expressions
 

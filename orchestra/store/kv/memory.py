@@ -69,6 +69,7 @@ class _ImmediateLog:
             self.leases.granted(result)
         elif isinstance(decoded, LeaseRevoke):
             self.leases.revoked(decoded.lease)
+        # Notifies the watches.
         self._store.applied()
         compact = plan_compaction(self._machine, self._retention)
         if compact is not None:

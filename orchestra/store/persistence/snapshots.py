@@ -2,8 +2,9 @@
 
     file header, CHUNK record, CHUNK record, …, END record
 
-`records.py` defines the header and the records, whose indexes start at 1. The chunks are opaque here. The END
-record contains a BLAKE2b digest of everything before it. A backup begins with the same format.
+`records.py` defines the header and the records, whose indexes start at 1. Each record begins with a "head" of
+fixed size, which gives its length. The chunks are opaque here. The END record contains a BLAKE2b digest of
+everything before it. A backup begins with the same format.
 
 A snapshot's file name is the index of the last log entry that it includes, in hexadecimal. The file is
 written under a temporary name, and renamed once it is durable. The two newest snapshots are kept, so that the
@@ -38,8 +39,8 @@ KEPT_SNAPSHOTS = 2
 CHUNK = 1
 END = 2
 DIGEST_BYTES = 32
-# A snapshot is synced after each so many bytes, because one large sync at the end would delay those of the
-# log.
+# A snapshot is synced after each so many bytes, because one large sync at the end would delay the syncs of
+# the Raft log.
 _SYNC_BYTES = 4 * 1024 * 1024
 # The most zero bytes that may follow the END record in a backup.
 _PADDING_BYTES_MAX = 4096

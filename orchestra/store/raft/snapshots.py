@@ -36,6 +36,7 @@ _REFUSAL_BACKOFF_MAX = 4
 
 def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
     """Accepts the chunk if it is the next one expected. The last chunk starts the installation."""
+    # A member is "stalled" while its disk is full or hangs.
     if state.pending_snapshot is not None or state.stalled:
         return
     log = state.log
@@ -92,7 +93,7 @@ def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
     index = newest.mark.index
     stream = newest.stream
     answers.append(
-        SnapshotResponse(state.node, newest.frm, state.term, index, 0, stream=stream, refused=True)
+        SnapshotResponse(state.node, newest.frm, state.term, index, received=0, stream=stream, refused=True)
     )
     return replace(
         ready,

@@ -37,6 +37,7 @@ def fs_group(pod: core.Pod) -> int:
     A rootless agent can use only the groups that its user namespace maps.
     """
     context = pod.spec.securityContext
+    # The real root can use any group. `count` is the number of ids in the agent's user namespace.
     can_give = user_ids.host_uid() == 0 or context.fsGroup < user_ids.agent_namespace.count
     return context.fsGroup if context.HasField("fsGroup") and can_give else -1
 
@@ -68,7 +69,7 @@ def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFac
     limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
     amounts = [container.resources.limits for container in pod.spec.containers]
     if node is not None:
-        limits += [limits_of_pod(pod, 0).memory, node.memory_bytes]
+        limits += [limits_of_pod(pod, pids=0).memory, node.memory_bytes]
     elif "memory" in pod.spec.resources.limits:
         limits.append(parse_quantity(pod.spec.resources.limits["memory"].string).value())
     elif amounts and all("memory" in container_limits for container_limits in amounts):

@@ -34,7 +34,7 @@ _HANDSHAKE_BUDGET_SECONDS: Final = 0.006
 # With more connections than this, each further TLS connection uses small buffers.
 _LARGE_BUFFER_CONNECTIONS_MAX: Final = 256
 # How many additional connections are taken from the kernel's queue in one event loop iteration. That happens
-# only while fewer than _EAGER_HANDSHAKES connections are pending.
+# only while fewer than _EAGER_ACCEPT_PENDING_MAX connections are pending.
 _ACCEPTS_AT_ONCE: Final = 16
 _EAGER_ACCEPT_PENDING_MAX: Final = HANDSHAKES_MAX // 4
 
@@ -104,6 +104,7 @@ class Acceptor:
 
         self.context = server_context(tls)
         if self.make_http1 is not None:
+            # Offers HTTP/1.1 in ALPN, and allows TLS 1.2.
             serve_web_clients(self.context)
         self.allows_plain_text = tls.allows_plain_text
 
@@ -245,8 +246,8 @@ class PendingConnection(asyncio.Protocol):
             acceptor.queue_handshake(self, data, has_begun=True)
             return
         if self in acceptor.new_handshakes:
-            # The ClientHello comes in several reads. Reading went on until now to notice a client that gives
-            # up.
+            # The ClientHello comes in several reads. Reading was not paused after the first, in order to
+            # notice a client that disconnects while it is queued.
             self._transport.pause_reading()
         elif acceptor.divert is not None and acceptor.divert(self._transport, data):
             self.abort()

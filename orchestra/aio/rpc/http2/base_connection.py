@@ -76,8 +76,7 @@ class BaseConnection(asyncio.Protocol):
         self.origin = RequestOrigin()
         # Whether a call of `flush` is scheduled.
         self._is_flush_scheduled = False
-        # An empty context for that callback. Otherwise the event loop would copy the current context each
-        # time.
+        # An empty context for that callback, or the event loop would copy the current context each time.
         self._context = Context()
         self._keepalive = keepalive
         # The loop time at which data last arrived, and the loop time at which `_timer` is due.
@@ -136,6 +135,7 @@ class BaseConnection(asyncio.Protocol):
         until = perf_counter() + _READ_BUDGET_SECONDS
         while self.transport is not None:
             data, at = backlog.popleft()
+            # A slice has the rest of an incomplete frame (`missing_bytes`), and _SLICE_BYTES more.
             stop = at + self.http2.missing_bytes + _SLICE_BYTES
             if stop < len(data):
                 backlog.appendleft((data, stop))
@@ -160,6 +160,7 @@ class BaseConnection(asyncio.Protocol):
     def _handle_all(self, events: list[Event]) -> None:
         handle = self.handle
         for event in events:
+            # An event is a tuple that begins with its type.
             if event[0] == CLOSED:
                 _, _, failure, _ = event
                 self.end(failure.reason)
@@ -177,7 +178,7 @@ class BaseConnection(asyncio.Protocol):
         if self.transport is not None:
             self._disconnected(str(error) if isinstance(error, ExplainedConnectionError) else causes.CLOSED)
 
-    # Code that sends calls these.
+    # The code that sends data calls these methods.
 
     def flush_soon(self) -> None:
         """Schedules one `flush` for all output of this event loop iteration."""

@@ -3,6 +3,9 @@
 NodeResources has two parts: the node's extended resources, by which the agent admits pods, and the folders in
 which StorageClasses keep their volumes. The agent measures the file systems of these folders. The results go
 to the `CapacityTracker`, with which the scheduler places volumes. `hub.AgentHub` owns this feed.
+
+A *session* is the gRPC stream of one agent, and its *outbox* is the queue of updates (`Order` messages) to
+send. `session.follows_resources` says whether the agent supports NodeResources.
 """
 
 from collections.abc import Callable
@@ -85,6 +88,7 @@ class ResourceFeed:
             self._send(self._sessions.get(new.metadata.name))
 
     def _class_changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
+        # A class has no "checked folder" (None) if the free space for its claims is not checked.
         checked = set(map(volumes.checked_folder, self._classes.list()))
         folders = sorted(each for each in checked if each is not None and each != volumes.VOLUMES_FOLDER)
         if folders != self._folders:

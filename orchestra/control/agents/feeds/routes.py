@@ -15,12 +15,13 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 
 def _pending(*, removed: bool) -> bytes:
+    """Encodes the update (an `Order` in the protocol) that sets or removes the "routes pending" marker."""
     order = agent.Order(object=agent.OrderedObject(routes_pending=True), removed=removed)
     return agent.Orders(orders=[order]).SerializeToString()
 
 
-# The first update makes an agent keep its current routes for now. The second ends the complete list of
-# routes.
+# Encoded updates, by their keys in an agent's outbox (its send queue). _PENDING makes the agent keep its
+# current routes for now. _COMPLETE ends the complete list of routes.
 _PENDING: Final[Mapping[Hashable, bytes]] = {"routes pending": _pending(removed=False)}
 _COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending(removed=True)}
 
@@ -49,11 +50,12 @@ class RouteFeed:
         """Marks the model as complete, and sends it to the agents that have connected in the meantime."""
         self.completed.set()
         for session in self._sessions:
+            # An outbox "has begun" once the agent's initial snapshot is queued in it.
             if session.outbox.has_begun:
                 session.outbox.push_all({**self.pieces_for(session.node), **_COMPLETE})
 
     def outbox(self, node: str) -> Outbox | None:
-        """Returns the outbox for a node's changed pieces, or None until it has been sent the model."""
+        """Returns the outbox for a node's changed pieces, or None until the node has been sent the model."""
         session = self._sessions.get(node)
         return session.outbox if session and session.outbox.has_begun and self.completed.is_set() else None
 

@@ -27,7 +27,8 @@ class LeaseRenewer:
     Args:
         confirm: raises an ApiError unless this master is the leader.
         pace: returns the intervals for the cluster's current size, with the wanted extension of leases.
-        extend: takes that extension in milliseconds, and returns how much of it may be granted.
+        extend: takes that extension in milliseconds, and returns how much of it may be granted. An extension
+            is added to a lease's normal duration.
     """
 
     def __init__(
@@ -39,7 +40,7 @@ class LeaseRenewer:
         self._confirm = confirm
         self._pace = pace
         self._extend = extend
-        # For each agent's outbox: `Heartbeat.asked_ns` of its last unanswered heartbeat.
+        # For each agent's outbox (its send queue): `Heartbeat.asked_ns` of its last unanswered heartbeat.
         self._unanswered: dict[Outbox, int] = {}
         self._task: asyncio.Task[None] | None = None
 

@@ -55,8 +55,7 @@ from orchestra.store.informer import latest
 
 # The name of the index of autoscalers by "namespace/kind/name" of their target.
 _BY_TARGET: Final = "target"
-# A decision reads every pod. So the next decision waits this long for each pod, and at most a second in
-# total.
+# A decision reads every pod. So the next one waits this long for each pod, and at most a second in total.
 _COOLDOWN_NS_PER_POD: Final = 1_000_000
 
 
@@ -97,6 +96,7 @@ class AutoscalersReconciler:
         self._caches = context.informers.subscribe_all(
             lambda kind: kind.scalable or not kind.is_built_in, self._target_changed
         )
+        # The handler gets an autoscaler's key when one of its pods is first measured, or its usage spikes.
         context.loads.subscribe(lambda key: self.queue.add(cast("Key", key)))
         self.informers = (self._autoscalers, pods, self._adapters.services)
 
@@ -133,7 +133,7 @@ class AutoscalersReconciler:
         autoscaler = self._autoscalers.get(*key)
         if autoscaler is None:
             self._states.pop(key, None)
-            self._follow(key, (), "")
+            self._follow(key, metrics=(), selector="")
             return DONE
         spec = autoscaler.spec
         state = self._states.get(key)
@@ -142,15 +142,15 @@ class AutoscalersReconciler:
             spec.scaleTargetRef,
         ):
             state = self._states[key] = _AutoscalerState(spec, autoscaler.metadata.uid)
-            # Drop the adapters' readings: the new history does not know how many pods were serving at their
-            # time.
+            # Drop the adapters' readings: the new history does not know how many pods were ready when they
+            # were taken.
             self._adapters.follow(key, {})
         try:
             scale = await self._targets.scale(autoscaler)
         except ApiError as error:
             if self._is_store_outage(error, spec):
                 raise
-            self._follow(key, (), "")
+            self._follow(key, metrics=(), selector="")
             state.history = AutoscalerHistory()
             report = AutoscalerReport(autoscaler, self._context.clock.wall_ns())
             report.scale_unreadable(str(error))
@@ -209,6 +209,7 @@ class AutoscalersReconciler:
                 # The measurement's end is in wall time, and the plan needs its start in monotonic time.
                 began_ns = now_ns - max(0, wall_ns - load.at_ns) - load.window_ns
                 loads[uid] = PodUsage(began_ns, load.window_ns, load.containers)
+        # The other autoscalers that select some of the same pods.
         overlapping_names = {name for _, name in self._selectors.overlapping_keys(key, is_active)}
         kind = context.objects.kinds.in_group(group_of(target), target.kind)
         cached = self._caches[kind].get(key[0], target.name) if kind and kind in self._caches else None

@@ -89,7 +89,9 @@ class JobsReconciler:
         self._pods = self._dependents.cache
         self._pods.add_index(_UNCOUNTED, _uncounted_pod_keys)
         self._recorder = context.recorder("job-controller")
-        self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
+        self._control = PodControl(
+            context, self._dependents, self._writes, backoff=None, recorder=self._recorder
+        )
         self._states: dict[Key, _JobState] = {}
         self.informers = (self._jobs, self._pods)
 
@@ -109,11 +111,10 @@ class JobsReconciler:
             for pod in self._pods.by_index(_UNCOUNTED, job.metadata.uid)
             if pod.metadata.namespace == key[0]
         ]
-        # Only active pods are adopted, because a pod that has ended may have been counted by an earlier
-        # owner.
+        # Only active pods are adopted: a pod that has ended may have been counted by an earlier owner.
         pods = plan_ownership(job, own + self._dependents.orphans_for(job), may_adopt=is_active)
         if await self._adopt_and_track(job, pods):
-            return ReconcileResult(0)
+            return ReconcileResult(requeue_after_ns=0)
         state = self._state_of(job)
         now_ns = self._clock.wall_ns()
         step = plan(job, pods.owned, state.streak, now_ns // NS_PER_SECOND)
@@ -147,6 +148,7 @@ class JobsReconciler:
         key = key_of(job)
         uid = job.metadata.uid
         if key not in self._states or self._states[key].uid != uid:
+            # An "ending" says whether a pod has succeeded or failed. It is None for a pod that has not ended.
             endings = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))
             now = self._clock.wall_ns() // NS_PER_SECOND
             self._states[key] = _JobState(uid, FailureStreak().after(filter(None, endings), now))
@@ -186,6 +188,7 @@ class JobsReconciler:
             self._record_condition_events(job, step.status)
         await run_in_batches([partial(self._untrack, job, pod) for pod in step.untrack])
         await run_in_batches([partial(self._stop, job, pod) for pod in step.stop])
+        # Unlike stopped pods, aborted pods count as failed, because the Job has failed.
         aborted = await self._control.apply(job, PodActions(delete=tuple(step.abort)))
         if error := creations.error or aborted.error:
             raise error

@@ -107,6 +107,7 @@ class ControllerContext:
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelectorIndex(self.informers.of(POD)))
         object.__setattr__(self, "bursts", PodBursts(self.clock, is_bulk_work_waiting))
+        # With `replays=False`, the handler is not called for the pods that are cached already.
         self.informers.of(POD).subscribe(self.bursts.pod_changed, replays=False)
 
     @property
@@ -120,6 +121,7 @@ class ControllerContext:
 
         A standby master already runs the informers' handlers, but no workers.
         """
+        # The guards are preconditions of every write. NO_TERM is a guard that never holds.
         return self.objects.guarded_store.guards == NO_TERM
 
 

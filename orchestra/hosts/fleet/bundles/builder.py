@@ -136,4 +136,5 @@ def _platform_of(facts: MachineFacts, has_python: bool) -> HostPlatform:
             f"{facts.user_arch} with {facts.libc} {dotted(facts.libc_version)}: install one on the host"
         )
     python = facts.python_version[:2] if has_python else pythons.DOWNLOADED_PYTHON
+    # `user_arch` is the architecture of the user space, which may be 32-bit under a 64-bit kernel.
     return HostPlatform(facts.user_arch, facts.libc, facts.libc_version[:2], python)

@@ -18,6 +18,7 @@ _SSH_MESSAGES = (
         "the host key of {host} or of its jump host is not known: run `ssh {login}` once, and check the key",
     ),
     (
+        # The "agent" in this message is ssh-agent.
         "Too many authentication failures",
         "{host} refuses the first keys of your agent: set IdentityFile and IdentitiesOnly in ~/.ssh/config",
     ),
@@ -61,6 +62,7 @@ def wants_password(output: str) -> bool:
 
 def explain_ssh_failure(host: InventoryHost, output: str) -> str:
     """Returns a message that explains why no script can start on a host, given the output of ssh and sudo."""
+    # An InventoryHost without a port prints as [USER@]TARGET.
     login = (f"-p {host.port} " if host.port else "") + str(InventoryHost(host.target, host.user))
     known_hosts_name = re.search(r"Host key for ([\w.:\[\]-]+) has changed", output)
     forget = f"ssh-keygen -R '{known_hosts_name[1] if known_hosts_name else host.target}'"

@@ -38,6 +38,7 @@ _CACHED_BYTES_MAX = 16 * 1024
 
 def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
     """Checks a pod."""
+    # This encoding replaces the token volume's random name, so the pods of one template have equal bytes.
     data = encode_for_cache(pod.spec)
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
         _validate_spec_of_pod(errors, pod.spec)
@@ -127,7 +128,10 @@ def validate_pod_spec(errors: FieldErrors, spec: core.PodSpec, path: str) -> Non
 def _validate_containers(
     errors: FieldErrors, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
 ) -> None:
-    """Checks each container, and that their names and host ports are unique."""
+    """Checks each container, and that their names and host ports are unique.
+
+    `volumes` maps the name of each of the pod's volumes to its type, such as "secret".
+    """
     if not spec.containers:
         errors.required(f"{path}.containers", "a pod needs at least one container")
     seen = set[str]()

@@ -8,6 +8,8 @@ Each master registers a public key in the record, and any master that has the ke
 for the others. This one mechanism serves a new cluster, a new master, `orchestra cluster secure` and every
 rotation. The record has the unencrypted keyring only if the masters have no disk for a key file.
 
+The *stage* says how far a cluster has moved from open (no TLS, no credentials) to secure.
+
 A parameter `members` has the names of the masters in the Raft group. It is empty on an external etcd cluster.
 """
 
@@ -133,6 +135,7 @@ def distribute_keys(trust: pb.Trust, keyring: pb.Keyring, members: Collection[st
         return
     if keyring.version >= trust.keyring_version:
         wrap_for_masters(trust, keyring)
+    # `awaited` has the masters of the initial cluster that do not have the keyring yet.
     trust.awaited[:] = [
         name
         for name in trust.awaited
@@ -152,6 +155,8 @@ def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
         for name, master in trust.masters.items()
         if master.stage == trust.stage
         and master.keyring_version >= max(trust.keyring_version, 1)
+        # `trust.encrypted` lists the resources to encrypt besides Secrets, and only grows. `master.encrypted`
+        # is how many of them the master has put into effect.
         and master.encrypted >= len(trust.encrypted)
     }
     return sorted(set(members or trust.masters or ("all",)) - current)

@@ -5,7 +5,9 @@
 their content, because each version declares its own selectableFields.
 
 `form.can_serve_unchanged(value)` tells whether stored bytes are already in that version, pruned and
-defaulted. Such objects are sent without being parsed.
+defaulted. Such objects are sent without being parsed. `form.stored` is the kind under which the objects of
+all versions are stored, and `form.serial` is a unique number for the version. A *served* object has been
+converted to `form`. The *content* of an object is all its fields other than the metadata.
 """
 
 import asyncio
@@ -88,6 +90,7 @@ class CustomReader:
 
 async def _content_matches(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Returns whether an object's content matches the selector. Large content is parsed in a thread."""
+    # The first argument says whether to use a thread.
     return await run_pure(
         estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES,
         partial(selection.matches_content, obj, selector),

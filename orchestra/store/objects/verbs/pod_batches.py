@@ -53,7 +53,8 @@ class _FullCreate(CreateWrite[core.Pod]):
 class PodSeries:
     """Creates the pods that a controller needs from one template in one reconciliation.
 
-    `new_uid` returns a new uid, and `suffix` the random suffix of a generated name.
+    `new_uid` returns a new uid, and `suffix` the random suffix of a generated name. `retrier` runs a write,
+    and repeats it with a new request after a conflict.
     """
 
     def __init__(
@@ -102,6 +103,8 @@ class PodSeries:
 
     def _save_prototype(self, request: CreateWrite[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
+        # `is_reviewed` means that webhooks or policies have run. A reservation, such as an address, is a
+        # resource that the write acquires, and that a copy could not share.
         if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
             return
         metadata = request.obj.metadata

@@ -197,6 +197,7 @@ class Committer:
             ):
                 return written
             # The object and all other comparisons are unchanged, so the conflict was on a quota.
+            # Makes the next attempt read the namespace's quotas from the store.
             self._quotas.expect_quota(namespace)
             if charged.acquired:
                 backoff = backoff or Backoff(1, 100, rng=self._rng)
@@ -218,6 +219,7 @@ class Committer:
         for comparisons in request.preconditions.values():
             compare += comparisons
         read_on_failure = [key]
+        # The operations that delete the keys of earlier reservations.
         extra_ops = reservations.released
         # The two branches are equivalent if nothing is acquired. The second is a fast path for that case.
         if reservations.acquired:
@@ -248,6 +250,7 @@ class Committer:
             gone = copy_of(request.obj)
             gone.metadata.resourceVersion = str(commit.revision)
             return Written(gone, removed=True)
+        # `remember` sets the resourceVersion, and caches the object so that watches need not decode it.
         return Written(self._decoder.remember(request.obj, key, len(data), commit.revision))
 
     async def _dry_run(

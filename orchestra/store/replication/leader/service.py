@@ -1,10 +1,10 @@
 """Answers the requests that only the Raft leader can answer: about leases, members and the leadership.
 
-They come from the `LeaderClient` of another member or of this one. A request is a `pb.LeaderRequest`, whose
-oneof
-"question" holds the operation. `Housekeeping` exists only while this member leads. It has the "lessor", which
-tracks the deadlines of leases, as in etcd. A "read barrier" waits until a majority has confirmed the
-leadership, and this member has applied all committed writes.
+They come from the `LeaderClient` of another member or of this one. A request is a `pb.Ask`, whose oneof
+"question" holds the operation. Between members it travels in a `LeaderRequest`, with the sender's id in
+`frm`. `Housekeeping` exists only while this member leads. It has the "lessor", which tracks the deadlines of
+leases, as in etcd. A "read barrier" waits until a majority has confirmed the leadership, and this member has
+applied all committed writes.
 """
 
 import asyncio
@@ -44,8 +44,7 @@ class LeaderService:
         self._read_barrier = read_barrier
         self._send = send
         self._timeout_seconds = timeout_seconds
-        # The requests in progress, and the most recent answers. The key is the sender's id and the request
-        # id.
+        # The requests in progress, and the most recent answers, by (sender's id, request id).
         self._in_progress: dict[tuple[int, int], asyncio.Task[None]] = {}
         self._answers: OrderedDict[tuple[int, int], pb.Answer] = OrderedDict()
         self._closed = False
@@ -140,6 +139,7 @@ class LeaderService:
         await self._read_barrier()
         if self._housekeeping() is not housekeeping:
             raise NotLeader(self._core.leader)
+        # A majority has confirmed the leadership after `now`, which the next renewals can rely on.
         confirmation.asked_at = now
         return seconds
 

@@ -143,7 +143,7 @@ class ProposalBatcher:
 
 
 class ReplicatedLog:
-    """Implements the store's protocol `Proposer` on Raft, and times out the requests that wait.
+    """Implements the store's protocol `CommandProposer` on Raft, and times out the requests that wait.
 
     The writes wait in `proposals`, the reads in `reads`, and the requests to the leader in `leader`.
     """
@@ -158,12 +158,16 @@ class ReplicatedLog:
         renew: Callable[[int], Awaitable[int]],
         send: Callable[[Sequence[PeerMessage]], None],
     ) -> None:
-        """Creates the queues of requests. `answer` and `renew` are passed on to the LeaderClient."""
+        """Creates the queues of requests.
+
+        While this member leads, `renew` renews a lease, and `answer` answers all other requests to the leader
+        (`pb.Ask`). `send` sends messages to other members.
+        """
         timeout = settings.propose_timeout_ms / 1000
         resend = settings.resend_ms / 1000
         read_resend = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
         # Each kind of id starts at a random value, so that a late answer to this member's previous process
-        # matches no new request.
+        # matches no new request. For proposals that value is the "incarnation", which identifies the process.
         self.proposals = ProposalQueue(core.node, rng.randrange(1 << INCARNATION_BITS), timeout, resend)
         self.reads = ReadQueue(rng.randrange(1 << 48), timeout, read_resend, applied_index)
         self.leader = LeaderClient(core.node, rng.randrange(1 << 62), answer, renew, send, timeout, resend)
@@ -229,6 +233,7 @@ class ReplicatedLog:
         is_up_to_date = (
             len(configuration.all_members) == 1
             and core.node in configuration.voters
+            # `outgoing` has the old voters during a change of the membership.
             and not configuration.outgoing
             and applied >= self._restored_index
             and core.configuration_at(applied) is configuration

@@ -31,7 +31,8 @@ class RotatingLogFile(Serializable):
     file at the same path.
     """
 
-    # The names in the state that is handed over at an upgrade of the spawner.
+    # An upgraded spawner takes over the old one's objects (see `state`). These are the names that the class
+    # and its renamed attributes have in that state. `empty` returns an object with default attributes.
     STATE_NAME = "LogFile"
     STATE_FIELDS: ClassVar = {"_files_max": "_kept", "lost_bytes": "lost"}
 

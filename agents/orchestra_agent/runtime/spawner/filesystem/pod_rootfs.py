@@ -1,4 +1,8 @@
-"""The pod's part of its containers' root file systems: /etc/hosts, /dev/shm, writable layers in memory."""
+"""The pod's part of its containers' root file systems: /etc/hosts, /dev/shm, writable layers in memory.
+
+The spawner, the parent process of all containers, uses it. A container's root is either an image or, if the
+container names none, an overlay of the node's own files.
+"""
 
 from __future__ import annotations
 
@@ -59,6 +63,7 @@ class PodRootfs(Serializable):
         os.mkdir(layer, 0o755)
         self.files = list(files)
         for path, text in files.items():
+            # Creates the file's directory in the layer, with the mode and owner that it has on the node.
             make_like_host(layer, os.path.dirname(path))
             fd = os.open(layer + path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
             with open(fd, "wb") as file:

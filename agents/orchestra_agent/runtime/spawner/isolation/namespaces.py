@@ -123,6 +123,7 @@ def make_shared(
 
     `users` is the user namespace that is to own them, or None for the spawner's.
     """
+    # In the order of _ALL_KINDS. "host_names" means that the pod uses the node's UTS namespace.
     is_own = (not request["host_names"], not request["host_ipc"], request["own_network"])
     kinds = [kind for kind, wanted in zip(_ALL_KINDS, is_own, strict=True) if wanted]
     if not kinds:

@@ -1,12 +1,13 @@
 """Computes the *proposal* of one HorizontalPodAutoscaler metric: the number of replicas that it calls for.
 
 `decision.plan` calls `propose` for each metric. The algorithm is that of Kubernetes' replica_calculator.go.
-Values are in thousandths of their unit, and a *ratio* is a measured value divided by its target.
+Values are in thousandths of their unit, and a *ratio* is a measured value divided by its target. The nodes'
+agents measure CPU and memory. All other metrics are *readings* from a metrics adapter, and a reading's
+`asked_ns` is the monotonic time at which it was requested.
 
 Kubernetes decides every 15 s, on measurements that all pods took at about the same time. Here a decision can
 follow the last within a second, on measurements of different ages. So this module also considers which pods
-were
-*serving* (running and ready) while each measurement was taken:
+were *serving* (running and ready) while each measurement was taken:
 
 - A *latecomer* is a pod that began to serve so recently that its share of the load may also be part of the
   measurement of an older pod. It is treated as unready, so that the load is not counted twice.
@@ -187,7 +188,7 @@ def _propose_from_total(
         # would be multiplied again after each scale-up.
         replicas = _unless_tolerated(observed, ratio, math.ceil(ratio * history.serving_at(reading.asked_ns)))
         current = _value_status("value", total)
-    return Proposal(replicas, replicas, 0, current)
+    return Proposal(replicas, sustained=replicas, floor=0, current=current)
 
 
 def _average_target(target: v2.MetricTarget, resource: str = "") -> _PerPodTarget:
@@ -404,6 +405,7 @@ def _propose_from_pods(
         (name for name in unready if name in serving_since),
         (name for name in values if samples[name].began_ns < serving_since.get(name, samples[name].began_ns)),
     )
-    floor = replicas + len(unsure) + sum(until_ns > began_ns for _, until_ns in history.past_serving_periods)
+    stopped_count = sum(until_ns > began_ns for _, until_ns in history.past_serving_periods)
+    floor = replicas + len(unsure) + stopped_count
     floor = current if has_unmeasured_pod else min(floor, current)
     return Proposal(replicas, sustained, floor, per_pod_target.status(values), bool(brief), bool(late))

@@ -1,4 +1,8 @@
-"""Admission plugins that depend on an object's namespace: Kubernetes' NamespaceLifecycle and PodSecurity."""
+"""Admission plugins that depend on an object's namespace: Kubernetes' NamespaceLifecycle and PodSecurity.
+
+The write chain calls a plugin's `mutate` before validation, and `admit` after it (see `../contract.py`). A
+`LookupPlugin` reads other objects through `self._lookups`.
+"""
 
 from functools import partial
 
@@ -58,14 +62,16 @@ class PodSecurity(LookupPlugin[core.Pod]):
         if request.old is not None and _security_relevant_parts(pod) == _security_relevant_parts(request.old):
             return
         if mirrored_hash(pod) and AUTHOR.get().is_exempt:
-            # This is the mirror pod that Orchestra creates to show a node's own proxy. No agent runs a mirror
-            # pod.
+            # The pod is a mirror pod, and its author is a part of Orchestra that is exempt from webhooks and
+            # policies. Orchestra creates such a pod to show a node's own proxy. No agent runs a mirror pod.
             return
         namespace = await self._lookups.get(request, NAMESPACE, request.namespace)
         level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, "enforce")
         if level != PRIVILEGED:
+            # `run_pure_step` runs the check in a thread if the pod is large.
             if violated := await request.run_pure_step(partial(violations, pod, level)):
                 raise request.forbidden(f"violates {violated}")
+            # CONFINED is the annotation that records the enforced level.
             pod.metadata.annotations[CONFINED] = level
 
 
