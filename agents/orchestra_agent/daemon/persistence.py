@@ -46,6 +46,7 @@ class Persistence:
         if stored.configs:
             self.configs.load(stored.configs)
         self.configs.subscribe(lambda _: self.store.save_configs(self.configs.dump))
+        # The volumes are stored as the message in which a master sends its updates.
         self.volumes.handle(wire.Orders.FromString(stored.volumes))
         self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
         supervisor.start("store", self.store.run)

@@ -24,7 +24,8 @@ def new_worker(
 ) -> "PodWorker":
     """Returns a worker that is not started yet.
 
-    `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod.
+    `machine` (the lifecycle state machine) and `ports` (the host ports) are the restored state of a pod that
+    has run before. Both are None for a new pod.
     """
     from orchestra_agent.pods.worker import PodWorker
 

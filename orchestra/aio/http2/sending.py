@@ -3,6 +3,10 @@
 Header blocks are sent at once. Data is sent as far as the peer's flow-control windows and the socket allow.
 The rest is queued in its stream, and streams with queued data are served round-robin. Each `Http2Connection`
 has one `Sender`, which also holds the table of open streams and accounts for their memory.
+
+`HEADER` packs a frame's header from three numbers: `length << 8 | type`, the flags, and the stream ID. An
+event is (kind, stream, a value that depends on the kind, whether the peer sends nothing more on the stream).
+`OverheadLimiter` is a leaky bucket for the work that the peer causes; if it overflows, the connection fails.
 """
 
 from collections import OrderedDict, deque
@@ -47,8 +51,7 @@ class Sender:
         self._flush_bytes_left = limits.flush_bytes
         # Whether the socket's write buffer is full.
         self._paused = False
-        # Frames other than DATA are written even while paused. `Http2Connection` enforces a limit on this
-        # count.
+        # Frames other than DATA are written even while paused. `Http2Connection` limits this count.
         self.paused_output_bytes = 0
         # The connection-level flow-control window for sending.
         self._connection_window = frames.WINDOW_BYTES_DEFAULT
@@ -65,8 +68,7 @@ class Sender:
         # Header blocks up to this size take the fast path. It is 0 while a table size update is due.
         self._fast_path_block_bytes = frames.FRAME_BYTES_DEFAULT
         self._is_header_table_disabled = False
-        # The ID of the last stream that this side has opened. A client starts at -1, so that its first ID is
-        # 1.
+        # The ID of the last stream that this side has opened. A client starts at -1, so its first ID is 1.
         self.last_local_stream_id = -1 if client else 0
         # The highest ID of a stream that this side has reset.
         self.highest_reset_id = 0
@@ -95,10 +97,7 @@ class Sender:
         return bool(self.output)
 
     def take_events(self) -> list[Event]:
-        """Returns and clears the events.
-
-        Call it after sending too, which can unblock writers or reset streams.
-        """
+        """Returns and clears the events. Sending causes events too, such as WRITABLE and RESET."""
         events, self.events = self.events, []
         return events
 
@@ -303,10 +302,7 @@ class Sender:
         return not stream.is_writer_waiting
 
     def _account_pending(self, stream: Http2Stream, size: int) -> bool:
-        """Counts queued bytes against the memory budget.
-
-        If that is exceeded, resets the stream and returns False.
-        """
+        """Counts queued bytes against the memory budget. Over budget, resets the stream and returns False."""
         if self.account_memory(stream, size):
             return True
         self.reset(stream, ErrorCode.ENHANCE_YOUR_CALM)
@@ -314,18 +310,12 @@ class Sender:
         return False
 
     def _mark_ready(self, stream: Http2Stream) -> None:
-        """Adds the stream to the round-robin queue if it can send.
-
-        Call it when its data or window has grown.
-        """
+        """Adds the stream to the round-robin queue if it can send, after its data or window has grown."""
         if stream.pending and stream.send_window > 0:
             self.ready_streams[stream.id] = stream
 
     def send_pending(self) -> None:
-        """Sends queued data round-robin, one frame per stream.
-
-        The time taken is proportional to the output.
-        """
+        """Sends queued data round-robin, one frame per stream, in time proportional to the output."""
         ready_streams = self.ready_streams
         while ready_streams and self._connection_window > 0 and self._flush_bytes_left > 0:
             stream = ready_streams.popitem(last=False)[1]

@@ -180,6 +180,7 @@ class Watches:
             if changed is kind and kinds.definition(kind) is not defined:
                 asyncio.get_running_loop().call_later(_DRAIN_SECONDS, watch.close)
 
+        # `follow` subscribes to changes of kinds, and returns the function that unsubscribes.
         unfollow = None if kind.is_built_in else kinds.follow(end_if_changed)
         self.count += 1
         try:

@@ -45,6 +45,7 @@ async def keep_service_awake(
                 ready.set()
 
     async def hold_at_each_leader() -> None:
+        # The master makes these calls as itself, and not as the user whose request it serves.
         CALLER.set(MasterCaller())
         try:
             while True:

@@ -147,6 +147,7 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
         host = nodes.get("", node)
         if account is None or host is None:
             return b""
+        # An admission webhook or policy may have to review the TokenRequest.
         if objects.review_dispatcher.wants_subresource(SERVICE_ACCOUNT, "token", namespace, name, author):
             return b""
         token, _ = signed_token(gate, account, (), MOUNTED_SECONDS, bound=pod, node=host, holder=holders[0])

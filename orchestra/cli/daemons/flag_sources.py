@@ -110,7 +110,6 @@ class FlagSources:
         if self._has_join_variable:
             values = _without_join(values)
         for higher in (self._variables, self._command_line):
-            # A join string has two flags: the higher source wins, whichever it uses.
             # A join string in a higher source replaces that of a lower one, even if they use different flags.
             if _without_join(higher) != higher:
                 values = _without_join(values)
@@ -190,7 +189,7 @@ def _validated_entries(
 def _closest_name(word: str, names: Iterable[str]) -> str:
     import difflib
 
-    return "".join(difflib.get_close_matches(word.lower().replace("_", "-"), names, 1, 0.7))
+    return "".join(difflib.get_close_matches(word.lower().replace("_", "-"), names, n=1, cutoff=0.7))
 
 
 def _unknown_key_message(key: str, names: Iterable[str]) -> str:

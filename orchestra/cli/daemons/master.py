@@ -26,9 +26,10 @@ def run_master_command(session: Session) -> int:
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.master.run import run_master
 
+    # `config.live.value` has the current settings, and its `etcd` the addresses of an external etcd cluster.
     if not config.live.value.etcd:
-        # The built-in store. `run_master` would import it too, but by then Python's cycle collector is
-        # enabled, which slows imports.
+        # This is the built-in store. `run_master` would import it too, but by then Python's cycle collector
+        # is enabled, which slows imports.
         import orchestra.master.embedded_backend  # noqa: F401
 
     async def main(stop: asyncio.Event) -> int:
@@ -36,6 +37,7 @@ def run_master_command(session: Session) -> int:
             await run_master(config.live, stop)
         return 0
 
+    # --with-parent makes the process exit when its standard input closes.
     return run_until_stopped(main, with_parent=config.options.with_parent)
 
 

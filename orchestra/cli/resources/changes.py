@@ -63,6 +63,7 @@ class ChangePrinter:
 
     def report(self, obj: ApiObject, action: str) -> None:
         """Prints or collects one changed object. `action` is a past participle, such as "scaled"."""
+        # `_output.name` is the format of -o, or "" without that flag.
         if self._output.name == "name":
             self._session.print_line(object_name(obj))
         elif self._output.name:

@@ -68,7 +68,8 @@ async def _delete(session: Session) -> int:
             f'invalid cascade value ({options.cascade}). Must be "background", "foreground", or "orphan"'
         )
     grace_period = _grace_seconds(session)
-    # An object whose stored data is corrupt cannot be read, but must be deletable by name.
+    # An object whose stored data is corrupt cannot be read, but must be deletable by name. `custom` includes
+    # custom objects.
     found = await find(session, with_unreadable=True, custom=True)
     if options.ignore_not_found or options.all:
         found.ignore_missing()
@@ -85,7 +86,8 @@ async def _delete(session: Session) -> int:
     async def delete_in_order(obj: ApiObject) -> bool:
         """Deletes an object. Returns whether it is gone already, and not just terminating."""
         if kind_of(obj) is CUSTOM_RESOURCE_DEFINITION:
-            # Its custom objects go first. Otherwise they would vanish with it, and deleting them would fail.
+            # The CRD's custom objects, which are ParsedObjects here, go first. Otherwise they would vanish
+            # with it, and deleting them would fail.
             custom_object_deletions = [
                 task
                 for each, task in pairs

@@ -127,6 +127,7 @@ async def _describe(session: Session) -> int:
         raise UsageError('you must specify the type of resource to describe: see "orchestra api-resources"')
     check_arguments(session, selection, need_names=False)
     if filenames(session) or selection.targets:
+        # `custom` includes custom objects. With `need_names=False`, a kind need not be followed by names.
         found = await find(session, need_names=False, custom=True)
         found = await _add_prefix_matches(session, selection, found)
     else:

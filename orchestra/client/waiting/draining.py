@@ -2,7 +2,7 @@
 
 Unlike kubectl, it can also wait for replacements: it does not evict a workload's last ready pod while another
 pod is starting, and it ends only when each workload has as many ready pods as before. Finally it waits until
-the node's replicated volumes have been copied to their replicas. A master is an API server.
+the node's replicated volumes have been copied to their replicas. A "master" is a control plane server.
 """
 
 import asyncio
@@ -177,9 +177,8 @@ class _Evictions:
         owner = owner_of(pod)
         scalable = scalable_controller(pod)
         if owner and scalable and self._options.patience_seconds != 0 and not self._options.dry_run:
-            self._tracked.setdefault(
-                owner, _TrackedWorkload(WorkloadReader(self._client, scalable[0], owner))
-            )
+            owner_kind, _ = scalable
+            self._tracked.setdefault(owner, _TrackedWorkload(WorkloadReader(self._client, owner_kind, owner)))
 
     async def _await_replacements(self, owner: PodOwner, evictions: Sequence[asyncio.Task[None]]) -> None:
         await asyncio.wait(evictions)

@@ -87,8 +87,8 @@ def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: 
 
     `has_routes` says that the cluster is known to have routes. Without routes, nothing is checked.
     """
-    # A user on a node may lack credentials to query the cluster. But the agent stores its routes in this
-    # file.
+    # A user on a node may lack the credentials to ask the cluster whether it has routes. But an agent that
+    # has received routes stores them in the file kept/proxy.
     if AGENT not in purpose.roles or not (
         has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
     ):
@@ -144,7 +144,7 @@ def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
         except (FileNotFoundError, PermissionError):
             continue
         except (OSError, ValueError, yaml.YAMLError):
-            # The parser's message would quote the file, which may hold a join string.
+            # The parser's message would quote the file, which may hold the secret for joining the cluster.
             settings = None
         if not isinstance(settings, dict):
             problem = f"{path} is not a YAML mapping"

@@ -127,7 +127,7 @@ class LocalCluster:
         self.servers: dict[str, str] = {}
         # The file descriptor that locks the data directory, or -1.
         self._lock = -1
-        # Is set when so many masters have failed to start that no majority is left.
+        # This event is set when so many masters have failed to start that no majority is left.
         self.failed = asyncio.Event()
         # The names of the masters that are not restarted any more.
         self._given_up: set[str] = set()

@@ -65,6 +65,7 @@ def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> in
             continue
         size, start = _read_number(data, at)
         at = start + size
+        # The bits above the wire type are the field's number. A valid tag fits into 32 bits.
         field = descriptor.fields_by_number.get(tag >> 3) if tag < 1 << 32 else None
         if field is not None and field.name in _JSON_FIELDS:
             count += sum(data.count(mark, start, at) for mark in b",[{") // _JSON_MARKS_PER_VALUE
@@ -75,6 +76,7 @@ def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> in
             # These are packed numbers, of at least one byte each.
             count += size
             continue
+        # The limit is 2 higher, because 2 may be subtracted below.
         nested_count = count_values(inner, data[start:at], limit - count + 2, depth + 1)
         count += len(inner.fields) // _FIELDS_PER_VALUE
         # The key and the value of a map's entry are one value together, as in JSON.

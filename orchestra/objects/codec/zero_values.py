@@ -7,6 +7,9 @@ Kubernetes these mean the same as no value. So one object has many equivalent fo
 `clear_zeros` gives the body of a REST request its shortest form. The store may hold any form, because our
 gRPC API keeps what it is sent. So `keep_form` gives an update the stored form of everything that it does not
 change, and later steps can compare with `==`. `same` compares messages regardless of their forms.
+
+A `Schema` describes the fields of a message type, and `direct` has them by number. A field's `Shape` is the
+kind of value that it has in JSON. Only a field that holds an ordinary message has a `schema`.
 """
 
 from collections.abc import Callable
@@ -206,6 +209,7 @@ def _pairs(field: Field, new_value: Any, old_value: Any) -> list[tuple[Any, Any]
     if not field.merge_key or len(new_value) == len(old_value) or field.schema is None:
         return list(zip(new_value, old_value, strict=False))
     key = field.schema.by_name[field.merge_key]
+    # The key may be in an inlined sub-message of the item. `holder` returns the message that has it.
     by_key = {getattr(key.holder(item), key.name): item for item in old_value}
     found = ((item, by_key.get(getattr(key.holder(item), key.name))) for item in new_value)
     return [(item, other) for item, other in found if other is not None]

@@ -42,6 +42,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
     def set_defaults(self, obj: storage.CSIDriver) -> None:
         spec: Any = obj.spec
         for flag in _FLAGS:
+            # Only attachRequired defaults to true. `default_number` also sets booleans.
             default_number(spec, flag, flag == "attachRequired")
         if not spec.HasField("fsGroupPolicy"):
             spec.fsGroupPolicy = "ReadWriteOnceWithFSType"

@@ -182,8 +182,7 @@ def _generate_labels(job: batch.Job) -> None:
     output of `get -o yaml`.
     """
     labels = job.spec.template.metadata.labels
-    # Skip this if the name is not a valid label value, so that validation reports it once and not for each
-    # label.
+    # Nothing is generated from a name that is not a valid label value, so that validation reports it once.
     if (
         not job.spec.manualSelector
         and job.spec.HasField("template")

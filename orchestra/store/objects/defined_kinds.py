@@ -97,6 +97,7 @@ class DefinedKinds:
             await self.catch_up()
         if request.kind not in self._kinds:
             raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
+        # The version of the definition with which the request was built.
         view = request.write_options.view
         definition = self._kinds.definition(request.kind)
         if (

@@ -3,6 +3,9 @@
 This module assembles the parts. The "core" is the Raft algorithm without I/O, and the "driver" is the loop
 that does its I/O. The "machine" is the key-value state machine to which committed entries are applied. A
 write is answered when a majority has stored it and this member has applied it.
+
+A "mark" names the last log entry that a snapshot includes. "Housekeeping" is the work that only a working
+leader does: its "lessor" expires leases, and it compacts the history.
 """
 
 import asyncio
@@ -97,6 +100,7 @@ class Member:
         self._serving = asyncio.Event()
         self._closed = False
         self._time = asyncio.get_running_loop().time
+        # Tracks whether this member can serve requests, or is cut off from its leader or far behind it.
         self.contact = GroupContact()
         # The master sets this to `GrpcTransport.report_on_time`. It is called with the term and the leader's
         # id at each heartbeat interval, to show that the event loop is not lagging, and with zeros at a stop.

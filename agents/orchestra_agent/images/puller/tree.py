@@ -234,6 +234,7 @@ class LayerTree:
 
     def _link(self, path: bytes, entry: TarEntry) -> None:
         target = self._resolve(clean_path(entry.target))
+        # The target's file type, or 0 if it is a directory or is not in this layer.
         kind = 0
         if target.rpartition(b"/")[0] in self._directories and target not in self._directories:
             with contextlib.suppress(FileNotFoundError):

@@ -9,8 +9,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, Final
 
-# The longest delay. It is shorter than the 3 s for which a stopping pod waits for all nodes'
-# acknowledgements.
+# The longest delay. It is shorter than the 3 s that a stopping pod waits for all nodes' acknowledgements.
 _WAIT_S: Final = 2.0
 
 

@@ -16,8 +16,7 @@ class LastUseTracker:
     """
 
     def __init__(self) -> None:
-        # By NAMESPACE/NAME, the last reading: HAProxy's reloads, the total of requests, and whether any was
-        # open.
+        # The last reading by NAMESPACE/NAME: HAProxy's reloads, the total of requests, whether any was open.
         self._readings: dict[str, tuple[int, int, bool]] = {}
         # By NAMESPACE/NAME: the time of the last reading that showed an open request or any change.
         self.used_at: dict[str, float] = {}

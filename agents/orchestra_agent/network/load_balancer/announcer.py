@@ -84,8 +84,7 @@ class Announcer:
         self._speakers: dict[Link, Speaker] = {}
         # Each speaker's status as of the last Events.
         self._reported: dict[Link, SpeakerStatus] = {}
-        # The links whose sockets have failed, each with the message. It is cleared when interfaces are next
-        # read.
+        # The error message of each link whose sockets have failed. The next read of interfaces clears it.
         self._failed: dict[Link, str] = {}
         self._interfaces = Interfaces()
         # The subscription to netlink notifications about interfaces; None while there are no addresses.
@@ -210,6 +209,7 @@ class Announcer:
                 link_or_reason = failure
         self._links[address] = link_or_reason
         if isinstance(link_or_reason, Link):
+            # `known` means that a Service has the address, and `wanted` that this node stands for election.
             self._speakers[link_or_reason].set(
                 address, known=True, wanted=all(self._owners[address].values())
             )
@@ -256,7 +256,8 @@ class Announcer:
     # -- events ----------------------------------------------------------------------------------
 
     def _report(self, link: Link, status: SpeakerStatus) -> None:
-        before = self._reported.get(link, SpeakerStatus({}, {}))
+        """Records Events for the changes in the addresses that this node holds, or that no node does."""
+        before = self._reported.get(link, SpeakerStatus(held={}, unheld={}))
         self._reported[link] = status
         for address in addresses_in(difference(status.held, before.held)):
             message = f"node {self._node} announces {ip_address(address)} on {link.name}"
@@ -286,4 +287,4 @@ class Announcer:
     def _record_for_service(self, key: ServiceKey, event_type: str, reason: str, message: str) -> None:
         if (service := self._catalog.service(key)) is not None:
             log.info(message, service="/".join(key))
-            self._record(service, RecordEvent(event_type, reason, message, ""))
+            self._record(service, RecordEvent(event_type, reason, message, container=""))

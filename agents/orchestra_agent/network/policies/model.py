@@ -8,6 +8,8 @@ I/O. `table.py` explains the sets. The terms are:
 - A *row* has the ports that a pod allows to each class in one direction. A *cell* is one entry of a row.
 - A *profile* computes a row, and is shared by pods with the same policies and named ports (`profiles.py`).
 - Each distinct set of ports also has a number, to which the kernel maps a class and a pod's device.
+
+An `Element` is a key, the type of the attribute that follows the key (NOTHING or VALUE), and that attribute.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -113,6 +115,7 @@ class PolicyTableModel:
         used = dict.fromkeys(keys.values())
         has_changed = desired.version != self._version
         self._version = desired.version
+        # The ipBlocks that have no classes, because the number of overlapping blocks would be too high.
         refused = self._classes.refused
         spare = [] if has_changed else [key for key in self._profiles if key not in used][-_SPARE_PROFILES:]
         created_classes, removed_classes = self._classes.take_changes()
@@ -178,8 +181,8 @@ class PolicyTableModel:
                     deleted.append((key, NOTHING, b""))
                 if new_ports_number:
                     added.append((key, VALUE, table.number_key(new_ports_number)))
-        yield SetChange(direction, False, deleted)
-        yield SetChange(direction, True, added)
+        yield SetChange(direction, is_added=False, elements=deleted)
+        yield SetChange(direction, is_added=True, elements=added)
 
     def _isolation_changes(self, before: Mapping[_PodDirection, Row]) -> Iterator[SetChange]:
         """Yields the changes of the sets of isolated pods: first the additions, then the deletions."""

@@ -1,5 +1,8 @@
 """The type of the configuration that the spawner passes to each forked child: a request and its additions.
 
+The spawner is the process that starts a node's containers for the agent. A "command" is a further process in
+a running container, as for `exec`.
+
 Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`. `defaults` creates
 configurations, `forker` fills in the additions, and `child` acts on them. As with the messages in `protocol`,
 every key is always present, and is read by subscript so that mypy checks its spelling.
@@ -20,7 +23,7 @@ class SpawnerDecisions(TypedDict):
 
     # The compiled seccomp filter, or b"" for none.
     seccomp_filter: bytes
-    # For an image, what to mount at /sys/fs/cgroup.
+    # For a container that runs an image, what to mount at /sys/fs/cgroup.
     cgroup_view: CgroupView
     # The files that the child writes to in order to join its cgroups. For a preforked process this is a
     # generator, which first waits until the cgroups exist.

@@ -156,7 +156,7 @@ def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
 
 
 def _split(time_ns: int) -> tuple[int, int]:
-    """Splits a time into seconds and nanoseconds. The seconds are 0 if the time fits into an int64."""
+    """Splits a time into an Entry's far seconds and nanoseconds. The first is 0 if an int64 holds all."""
     return (0, time_ns) if abs(time_ns) <= _NS_MAX else divmod(time_ns, NS_PER_SECOND)
 
 

@@ -93,13 +93,17 @@ class VolumeProvisioner:
     def _volume_to_reconcile(self, name: str) -> storage.PersistentVolume | None:
         """Returns the volume if this node has to provision or erase it now, and otherwise None."""
         volume = self._catalog.volumes.get(name)
+        # The catalog is current once a master has sent its complete list. Until then it is a copy from disk.
         if volume is None or not self._catalog.is_current or self._reconciled.get(name) is volume:
             return None
         if self._catalog.is_outdated(name):
+            # The master lists an older version than this node has seen, and has to catch up first.
             return None
         if volumes.is_marked_for_erasure(volume):
+            # Holders are the nodes with the data or a copy of it. Users are pods that may have it open.
             is_due = self._node in volumes.holders(volume) and not self._catalog.users(name)
         else:
+            # A volume is on hold during a move, for example.
             is_due = self._node == volumes.node_of(volume) and not volumes.why_held(volume)
         return volume if is_due else None
 
@@ -132,6 +136,7 @@ class VolumeProvisioner:
             await self._folders.erase(volume)
             report.erased = True
         elif why := self._catalog.why_erased(volume.metadata.name):
+            # The master still lists a volume that this node has already erased.
             raise VolumeFailure(why)
         else:
             report.has_quota = await self._folders.provide(volume)

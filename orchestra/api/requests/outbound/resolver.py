@@ -47,11 +47,11 @@ async def resolve_endpoints(
             FailureCause.NO_SERVICE, f'no service port {server.port} found for service "{name}"'
         )
     slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
-    listed = slices.items
-    endpoints = ready_endpoints(service, listed, ports[0].name)
-    if not endpoints and not service_may_sleep(listed):
+    endpoints = ready_endpoints(service, slices.items, ports[0].name)
+    if not endpoints and not service_may_sleep(slices.items):
         # kube-apiserver calls the cluster IP, which falls back on terminating pods.
-        endpoints = ready_endpoints(service, listed, ports[0].name, is_last_resort)
+        endpoints = ready_endpoints(service, slices.items, ports[0].name, is_usable=is_last_resort)
+    # While the pods sleep or are waking, new connections are held until there is an endpoint.
     if not endpoints and not are_connections_held(slices.items):
         raise RemoteError(FailureCause.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
     return endpoints, service_may_sleep(slices.items)
@@ -67,6 +67,7 @@ async def tunnel_request_for(
     # This marks the tunnel as a Service proxy, so the agent does not connect to a port that listens only on
     # the pod's loopback interface, as it would for port forwarding.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
+    # With `for_master`, the tunnel has limits of its own, which users' streams cannot use up.
     port = streams.PortRequest(port=endpoint.port, proxy=right, for_master=True)
     if endpoint.pod:
         pods = [await objects.get(POD, namespace, endpoint.pod)]

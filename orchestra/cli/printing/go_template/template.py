@@ -156,6 +156,8 @@ class _Run:
         return value
 
     def _value(self, operand: Operand, scope: _Scope, arguments: Sequence[Operand] = ()) -> Any:
+        # `kind` is constant, dot, variable, function or pipeline. `fields` are `a` and `b` in
+        # `$x.a.b`.
         kind, value, fields = operand
         if kind == "function":
             value = self._call(value, arguments, scope)
@@ -186,6 +188,7 @@ class _Run:
         if function is None or not function.arguments_min <= len(arguments) <= function.arguments_max:
             raise TemplateError(f"wrong number of arguments for {name}: {len(arguments)}")
         values = [self._value(argument, scope) for argument in arguments]
+        # For a function that reads every item of its lists and maps, each item counts as a step.
         self._count(values, recursive=function.reads_all)
         try:
             return function.call(*values)

@@ -3,7 +3,10 @@
 `hub.AgentHub` owns it. An *update* is an object or its removal, encoded for an agent's outbox. A pod goes
 only to the agent of its node, after the NetworkPolicies, volumes, ConfigMaps and Secrets that it needs; this
 module drives the feeds for those. Services, EndpointSlices and the nodes' pod CIDRs go to every agent,
-through `Rounds`, which limits the rate in a large cluster.
+through `Rounds`, which limits the rate in a large cluster. A *session* is the connection to one agent.
+
+Before a pod is sent, `for_agent` replaces its token volume by automountServiceAccountToken, and
+`pod_for_node` converts the times in its status to the node's clock.
 
 The feed also starts the *drain* of each terminating pod: the wait until no node routes new connections to the
 pod, after which its agent may stop it (see `drains.py`).
@@ -100,6 +103,7 @@ class ObjectFeed:
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
+        # From the informers' current revisions on, `Rounds` receives every change.
         self._rounds.record_subscription()
 
     def start_leading(self) -> None:
@@ -142,8 +146,10 @@ class ObjectFeed:
         pods = self.pods.by_index(BY_NODE, node)
         session = self._sessions.get(node)
         if session is not None and self._rounds.table.unsealed_count:
+            # Some changes of Services are not in a round yet. They must reach the agent before these pods.
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for stored_pod in pods:
+            # This is None for a new pod that is still held back until its NetworkPolicies have been sent.
             released_pod = self.policies.visible_state(stored_pod)
             if released_pod is not None:
                 pod = for_agent(released_pod)
@@ -185,6 +191,8 @@ class ObjectFeed:
         awaits_slice = self._needs_slice_update(pod)
         if session is not None:
             session.pod_reports.pod_stopping(pod)
+        # Agents that have not connected to this leader yet may still route to a pod that was already
+        # terminating, so its drain lasts until the deadline.
         self._drain_notifier.pod_stopping(pod, until_deadline=was_terminating, awaits_slice=awaits_slice)
 
     def _pod_gone(self, pod: core.Pod) -> None:
@@ -230,7 +238,8 @@ class ObjectFeed:
     ) -> None:
         service = next(iter(service_of(latest(old, new))), "")
         stand_ins = set() if ready_uids(new) else self._stand_ins(service)
-        # This comes before _share(), so that the update is sent with the drain version that includes it.
+        # This precedes _send_to_all(), so that the update is sent with the version of the drains that
+        # includes this change.
         drained = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
         self._send_to_all(old, new)
         if new is not None and WAKES in new.metadata.annotations:
@@ -247,6 +256,7 @@ class ObjectFeed:
         has_ready_endpoint = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
         if has_ready_endpoint or service_may_sleep(slices):
             return set()
+        # These endpoints are terminating but still serving.
         targets = (
             endpoint.targetRef for each in slices for endpoint in each.endpoints if is_last_resort(endpoint)
         )

@@ -3,7 +3,8 @@
 `dispatcher.ObjectFeed` owns this feed, and reports the changes of pods to it. The *model*
 (`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and groups of addresses each
 node needs. It exists only while the cluster has policies. Changes of objects are collected, and applied to
-the model in *passes*.
+the model in *passes*. The
+model produces *orders*: updates for agents, each with one encoded policy or group (its `piece`).
 
 Informers of different kinds are not synchronized, so a pod may be seen before a policy that was stored
 earlier. The pod is then *held* until the informer of policies has reached the pod's revision. In a cluster
@@ -107,7 +108,10 @@ class PolicyFeed:
                 self._send([node], update)
 
     def owner_of_address(self, address: str) -> "TrafficEndpoint | None":
-        """Returns the pod, proxy or DNS server that owns an IP address. Always None without policies."""
+        """Returns the pod, proxy or DNS server at an IP address, as one `End` of a connection.
+
+        It is always None without policies.
+        """
         return self._model.endpoint_at(address) if self._model is not None else None
 
     def visible_state(self, pod: core.Pod) -> core.Pod | None:

@@ -53,6 +53,7 @@ class PodCidrAllocator:
 
     def __init__(self, objects: ObjectStore, informers: Informers) -> None:
         self._objects = objects
+        # The raw key-value store, with a deadline on each call.
         self._store = GuardedStore(objects.store)
         self._nodes = informers.of(NODE)
         self._cidrs = informers.of(SERVICE_CIDR)
@@ -99,6 +100,8 @@ class PodCidrAllocator:
 
         Raises: ApiError.
         """
+        # With these two values of the label, pods have addresses of their own. Otherwise they share the
+        # node's.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
         await self._nodes.wait_revision(self._objects.store.revision)
@@ -171,6 +174,7 @@ class PodCidrAllocator:
             for informer in (self._nodes, self._cidrs):
                 await informer.wait_revision(self._objects.store.revision)
             self._release(held)
+            # The ServiceCIDR named "kubernetes".
             default = self._cidrs.get("", KUBERNETES)
             if default is None:
                 return "the masters have not settled the cluster's pod range yet"
@@ -217,6 +221,7 @@ class PodCidrAllocator:
             why = self._not_widened.get(cluster_range) or await self._node_within(wider, cluster_range)
             if not why:
                 try:
+                    # This write bypasses admission webhooks and policies.
                     with writing_as(EXEMPT):
                         await self._objects.mutate(SERVICE_CIDR, "", KUBERNETES, replace)
                 except Forbidden as error:

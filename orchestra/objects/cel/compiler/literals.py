@@ -36,7 +36,8 @@ def literal_issues(tree: ExprNode) -> Iterator[Issue]:
         elif node.kind == "call" and node.name in _CONVERSIONS and node.args[0].kind == "const":
             try:
                 # Run the conversion now, only to see whether it fails.
-                node.overloads[0].function(EvalRun([], CALL_COST_MAX, CALL_COST_MAX, {}), node.args[0].value)
+                run = EvalRun(slots=[], cost=CALL_COST_MAX, work=CALL_COST_MAX, patterns={})
+                node.overloads[0].function(run, node.args[0].value)
             except EvalError as error:
                 is_time = node.name in ("duration", "timestamp")
                 yield node.args[0].offset, f"invalid {node.name} argument" if is_time else str(error)
@@ -64,7 +65,8 @@ def _mixed_type_issues(literal: ExprNode) -> Iterator[Issue]:
     # The type of the first item of a list (at 0), or of the first key (at 0) and value (at 1) of a map.
     first_types: dict[int, CelType] = {}
     for position, part in enumerate(literal.args):
-        # An optional element, as in `[?x]`, counts with the type of its content.
+        # `literal.value` has the positions of the optional elements. Such an element, as in `[?x]`, counts
+        # with the type of its content.
         is_unwrapped = position in literal.value and part.type.name == OPTIONAL_NAME
         part_type = part.type.params[0] if is_unwrapped else part.type
         first = first_types.setdefault(position % 2 if literal.kind == "map" else 0, part_type)

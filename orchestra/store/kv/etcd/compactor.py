@@ -1,6 +1,7 @@
 """Compacts the history of an external etcd cluster, as kube-apiserver does.
 
-The leading master runs it. It keeps as much history as the base limits of the built-in store's `Retention`.
+The leading master runs it. It keeps as much history as the `Retention` gives a small built-in store: a number
+of revisions, and of bytes. Unlike there, these limits do not grow with the number of keys.
 """
 
 import asyncio
@@ -91,6 +92,7 @@ class EtcdCompactor:
 
     async def _follow(self, backoff: Backoff) -> None:
         await self._compact()
+        # In etcd's API, this range means all keys.
         with self._store.watch(b"\0", b"\0") as watch:
             async for batch in watch:
                 backoff.reset()

@@ -159,7 +159,7 @@ class BulkFilter:
     def _make_excerpt(self) -> Callable[[bytes], bytes] | None:
         """The function that cuts an encoded object down to its excerpt.
 
-        None if the selector rules that out.
+        It is None if the field selector reads a value that is computed, or is not in the stored bytes.
         """
         object_filter = self._filter
         paths = (
@@ -174,10 +174,7 @@ class BulkFilter:
         return excerpter(cast("Any", object_filter.kind.message), frozenset(paths))
 
     async def all_selected(self, kvs: Sequence[KeyValue], limit: int = 0) -> list[KeyValue]:
-        """Like `selected`, but yields to the event loop.
-
-        With a limit, it stops at that many matches or more.
-        """
+        """Like `selected`, but yields to the event loop. A `limit` stops it at that many matches or more."""
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:

@@ -5,8 +5,8 @@ but runs on the master; Orchestra's gRPC API calls it. `server_apply` is Kuberne
 merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
 
 `write_options.view` is the API version of the request. A `WriteScope` is the context in which managed fields
-are
-recorded: the field manager, the API version, the subresource and the time.
+are recorded: the field manager, the API version (its `form`), the subresource and the time. `_run_pure` runs
+a step without I/O, in a thread if its `size` is large. `weight_of` estimates that size for an object.
 """
 
 from contextlib import suppress
@@ -64,6 +64,7 @@ class ApplyingWriter(Writer):
         )
 
         def make(found: ObjectT, write_options: WriteOptions) -> "ObjectT | None":
+            """Returns the stored object `found`, merged with the manifest."""
             nonlocal old
             old = found
             new = patching.three_way_merged(kind, found, manifest, write_options.view)
@@ -74,7 +75,14 @@ class ApplyingWriter(Writer):
         for _ in range(WRITE_TRIES_WITHOUT_BACKOFF):
             try:
                 new = await self._rewrite(
-                    kind, namespace, name, make, "", dry_run, write_options=write_options, size=size
+                    kind,
+                    namespace,
+                    name,
+                    make,
+                    subresource="",
+                    dry_run=dry_run,
+                    write_options=write_options,
+                    size=size,
                 )
             except NotFound:
                 with suppress(AlreadyExists):
@@ -128,8 +136,8 @@ class ApplyingWriter(Writer):
 
         def parse_manifest() -> dict[str, Any]:
             if not kind.is_built_in:
-                json_size(body, PATCH_BYTES_MAX)
                 # Called only for its check: it raises if the body is too large.
+                json_size(body, PATCH_BYTES_MAX)
             return validate_configuration(SCALE if subresource == "scale" else scope.form, body)
 
         config = await self._run_pure(kind, write_options, size, parse_manifest)
@@ -199,6 +207,7 @@ def _merge_manifest(
     if scope.subresource != "scale":
         new, packed_managed_fields = recording.apply_to_object(scope, old, config, force=force)
         if view is not None:
+            # For a custom kind, this rejects nulls that the schema does not allow.
             view.check_applied(new, config, scope.subresource)
         if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and sets_zero_replicas(config):
             # Orchestra had scaled this idle workload to zero, and the manifest now asks for zero replicas
@@ -210,7 +219,7 @@ def _merge_manifest(
     scale, packed_managed_fields = recording.apply_to_scale(
         scope, old, scaling.scale_of(old, view), config, force=force
     )
-    new = scaling.with_scale(old, scale, None, view)
+    new = scaling.with_scale(old, scale, current_replicas=None, form=view)
     new.metadata.name = scale.metadata.name
     new.metadata.namespace = scale.metadata.namespace
     return new, packed_managed_fields

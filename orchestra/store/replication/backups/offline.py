@@ -75,7 +75,7 @@ def save_offline(
 
 
 def _read_identity(disk: Disk, path: Path) -> MemberIdentity:
-    """Reads the member's identity file. It raises a StorageError where a starting member would create one."""
+    """Reads the member's identity file. Raises: StorageError if it is missing, which says what that means."""
     try:
         identity = load_identity(disk, path)
         names = disk.names(path)
@@ -86,14 +86,15 @@ def _read_identity(disk: Disk, path: Path) -> MemberIdentity:
         ) from error
     if identity is not None:
         return identity
+    # RESTORING and CREATING are marker files. They exist while a directory is being restored or created.
     if RESTORING in names:
         raise StorageError(f"{path}: an unfinished restore of a backup; use that backup instead")
     if non_empty and CREATING not in names:
         raise Damaged(
             path / IDENTITY_FILE,
-            0,
-            f"the file is missing, but there is a {non_empty[0]} directory with files in it",
-            "Put it back from a copy of the directory, or save from another master's data directory.",
+            offset=0,
+            problem=f"the file is missing, but there is a {non_empty[0]} directory with files in it",
+            remedy="Put it back from a copy of the directory, or save from another master's data directory.",
         )
     raise StorageError(
         f"{path}: not a data directory: it has no {IDENTITY_FILE}; "

@@ -2,7 +2,7 @@
 
 `LeaderService` calls it for each such request. A "plan" is a function of `membership.py` that checks a change
 and computes the new configuration (set of members). The "core" is the Raft algorithm, and the "driver" is the
-loop that runs it.
+loop that runs it. The core calls a member a `node`. `active` holds the ids of the healthy members.
 """
 
 import asyncio
@@ -53,7 +53,8 @@ class Reconfiguration:
         self._election_seconds = 2 * settings.election_ticks * settings.tick_ms / 1000
         self._lock = asyncio.Lock()
         self._loop = asyncio.get_running_loop()
-        # `notify` completes this future and replaces it, but only if the count of `_waiters` is not 0.
+        # `notify` completes this future and replaces it, unless `_waiters`, the number of waiting calls, is
+        # 0.
         self._changed: asyncio.Future[None] = self._loop.create_future()
         self._waiters = 0
 

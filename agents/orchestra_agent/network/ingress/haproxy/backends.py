@@ -2,7 +2,9 @@
 
 Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`), and a front is a port on which
 they are served. `hosts.py` calls this module, which does no I/O. A backend's key is a digest of its content,
-so all rules with the same action share one backend.
+so all rules with the same action share one backend. "Map entries" are the lines of HAProxy's routes.map,
+which lead from a request to a backend's key. HAProxy stores the result of that look-up in the variable
+txn.to.
 
 For scale to zero, the agent holds requests while a Service has no pods, and later releases them back to
 HAProxy (see `request_holder.py` in the package above).
@@ -131,8 +133,9 @@ def redirect_backend(rule: routes.Rule, front: routes.Front) -> BackendSpec:
     host = (
         _checked_host(redirect.host) if redirect.host else escape_word("%[req.fhdr(host),regsub(:[0-9]*$,)]")
     )
-    # Each candidate port for the Location header, with its condition. If the node serves the target port on a
-    # substitute, such as 8443 for 443, a client that came by a substitute port is sent there.
+    # Each candidate port for the Location header, with its condition. A node may serve a port on a
+    # substitute, such as 443 on 8443, and `moved_ports` maps the first to the second. A client that came by a
+    # substitute port is then sent to the substitute of the target port.
     ports = [(port, "")]
     if port in front.moved_ports and not (redirect.host and (redirect.scheme or redirect.port)):
         ports.insert(

@@ -98,8 +98,8 @@ def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
 def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
     """Takes the first steps, which do not depend on the pod, so that a preforked process can take them early.
 
-    `node` is None for a process that builds no root file system. Only the keys `base` and `security` are
-    read. Raises: OSError.
+    `node` is None for a process that builds no root file system. Of `config`, only the keys `base` and
+    `security` are read. Raises: OSError.
     """
     _reset_signals()
     os.setsid()
@@ -107,6 +107,7 @@ def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
     os.umask(0o022)
     syscalls.set_parent_death_signal(signal.SIGKILL)
     if node is not None:
+        # Enters a new mount namespace, and prepares the mounts that are the same for every pod.
         rootfs.stage(node, config)
 
 
@@ -131,6 +132,7 @@ def run(
     # stdio: the descriptors for stdin (-1 for /dev/null), stdout and stderr.
     # begin: takes the first steps. A preforked process, which has taken them already, passes its own.
     # users: the pod's user namespace, if it has one and this process is not in it yet.
+    # The current step, which a failure's report names.
     stage = "prepare"
     try:
         security = security_of(config)
@@ -170,6 +172,7 @@ def run(
             streams.use_own_terminal()
         # Through /proc/self/fd, an image's working directory or program could lead to the host's files.
         close_others(status_fd, *(users.descriptors(config) if users else ()))
+        # Whether the container runs an image, and not a program among the node's files.
         of_image = security["of_image"]
         if pod is not None and stdio[0] < 0:
             _use_own_null(as_pipe=of_image and mount_namespace >= 0)
@@ -254,7 +257,7 @@ def find_program(name: str, environment: Mapping[str, str]) -> str:
 
 
 def run_pause(program: str = "") -> None:
-    """Becomes the pause program at this path (see `pause`), or `sleep` if the path is ""."""
+    """Becomes the idle PID 1 of a PID namespace: the pause program at this path, or with "" `sleep`."""
     try:
         _reset_signals()
         os.setsid()

@@ -126,7 +126,8 @@ def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str
     if streams["tty"]:
         config["env"] = {"TERM": "xterm", **config["env"]}
         if config["security"] and config["security"]["of_image"]:
-            # containerd overrides the container's own value, which is often "dumb".
+            # The container runs an image. There, containerd overrides the container's own value, which is
+            # often "dumb".
             config["env"]["TERM"] = "xterm"
         return _terminal(streams["rows"], streams["columns"], root)
     return _pipes(stdin=streams["stdin"], large=True)
@@ -142,7 +143,7 @@ def for_container(config: ProcessConfig, *, own_terminal: bool) -> Stdio:
         return _pipes(stdin=config["stdin"])
     config["env"] = {"TERM": "xterm", **config["env"]}
     if not own_terminal:
-        return _terminal(0, 0, "")
+        return _terminal(rows=0, columns=0, root="")
     config["own_terminal"] = True
     outer, inner = (each.detach() for each in socket.socketpair())
     return Stdio((inner, inner, inner), [outer])

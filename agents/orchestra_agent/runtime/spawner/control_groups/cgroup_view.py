@@ -7,6 +7,9 @@ Every container has a cgroup in the hierarchies that enforce limits and count us
 cpuset and name=systemd, it stays in the agent's cgroup, which saves time at each start. A container gets
 "extra" cgroups in those only if it could write there, or if it must not see the node's cgroups.
 
+A container's `group` is the name of its cgroup below the node's cgroup: POD/CONTAINER. A container is
+"confined" if its namespace enforces a level of Pod Security.
+
 Source: runc's mount of the type `cgroup`; cgroup_namespaces(7).
 """
 
@@ -55,7 +58,7 @@ class _Hierarchy:
 class Hierarchies(StatePart):
     """All cgroup hierarchies of the machine, and the containers that have extra cgroups."""
 
-    # After an upgrade of the spawner, `find` fills these again.
+    # The attributes of a StatePart survive an upgrade of the spawner, except these, which `find` fills again.
     TRANSIENT = ("_all", "_shown")
 
     def __init__(self) -> None:
@@ -70,8 +73,9 @@ class Hierarchies(StatePart):
     ) -> None:
         """Finds the hierarchies.
 
-        `own` is the result of `cgroupfs.own_groups`. `used` has the directory of the node's cgroup by
-        controller, and `name` is that cgroup's name.
+        `agent_groups` has the mount point and the directory of the agent's cgroup, by controller ("" for
+        cgroup v2). `node_groups` has the directory of the node's cgroup by controller, and `name` is that
+        cgroup's name.
         """
         by_mount_point: dict[str, _Hierarchy] = {}
         for controller, (point, agent_group) in agent_groups.items():
@@ -92,7 +96,9 @@ class Hierarchies(StatePart):
     def prepare(self, group: str, config: ProcessConfig, host_pids: bool, devices_group: str) -> CgroupView:
         """Creates the extra cgroups that a container needs, and returns what `mount_view` is to mount for it.
 
-        `devices` is the directory of the container's cgroup in the devices controller, or "" if it has none.
+        `host_pids` is the pod's hostPID. `devices_group` is the directory of the container's cgroup in the
+        devices controller, or "" if it has none. The result is a list of mounts, each (name below
+        /sys/fs/cgroup, a cgroup's directory, writable), and whether the container gets a cgroup namespace.
         """
         security = security_of(config)
         is_privileged = security["privileged"]
@@ -131,7 +137,7 @@ class Hierarchies(StatePart):
                         _inherit_cpuset(path)
                 except OSError:
                     # The agent may not write there, and so the container may not either.
-                    cgroupfs.remove(f"{each.node_group}/{group}", 0)
+                    cgroupfs.remove(f"{each.node_group}/{group}", seconds=0)
 
     def join_files(self, group: str) -> Iterator[str]:
         """Yields the files through which a process joins the container's extra cgroups."""
@@ -145,7 +151,10 @@ class Hierarchies(StatePart):
                 yield f"{path}/{'cgroup.procs' if each.is_unified else 'tasks'}"
 
     def remove(self, group: str, seconds: float) -> None:
-        """Removes the extra cgroups of a container or a pod, or with "" those of the node."""
+        """Removes the extra cgroups of a container or a pod, or with "" those of the node.
+
+        It gives up on a cgroup that still has processes after `seconds`.
+        """
         if not group or group in self.in_all_hierarchies:
             self.in_all_hierarchies.discard(group)
             for each in self._all:

@@ -1,7 +1,10 @@
 """Sets a container's user, groups, capabilities and seccomp filter, right before exec.
 
-Users and groups are those of the container's own /etc/passwd and /etc/group. Source: credentials(7),
-capabilities(7).
+Users and groups are those of the container's own /etc/passwd and /etc/group. The fields of a line are
+name:password:uid:gid:comment:home:shell in the first, and name:password:gid:members in the second.
+
+This runs in a child of the spawner, the process that starts a node's containers. `protocol.SecuritySettings`
+documents each key of `security`. Source: credentials(7), capabilities(7).
 """
 
 from __future__ import annotations
@@ -36,6 +39,7 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
     # them.
     syscalls.forbid_tracing()
     is_root = os.geteuid() == 0
+    # `new_privileges` is allowPrivilegeEscalation.
     if seccomp_filter and security["new_privileges"] and is_root:
         # Without no_new_privs, installing a filter takes CAP_SYS_ADMIN, so it cannot wait: see seccomp(2).
         syscalls.filter_system_calls(seccomp_filter)
@@ -44,7 +48,7 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
             if not mask >> capability & 1 and not syscalls.drop_from_bounding_set(capability):
                 break
     # Only root keeps capabilities through exec. But with no_new_privs, a program gets its file's capabilities
-    # only if the process had them before.
+    # only if the process had them before. `of_image` means that the container runs an image.
     keeps_capabilities = is_root and security["of_image"]
     if keeps_capabilities:
         syscalls.keep_capabilities()
@@ -112,6 +116,7 @@ def use_image_user(security: SecuritySettings) -> None:
             security["group"] = _resolve_id("group", group_name, "/etc/group", root)
         if root is not None and security["user"] is not None:
             security["group"], security["groups"] = _all_groups(security["user"], security, root)
+            # The groups that list the user in /etc/group are now in `groups`, and are not looked up again.
             security["named_groups"] = False
     finally:
         if root is not None:

@@ -5,7 +5,8 @@ and applies the limit of a rolling update (maxUnavailable or maxSurge) across no
 a change on one node needs no pass over the others. The DaemonSet controller marks nodes as *stale* when they
 or their pods change, and then plans them again.
 
-A `name` is a node's name. Times are monotonic, except for `wall_ns`.
+A `name` is a node's name. Times are monotonic, except for `wall_ns`. In a node's back-off state, `round`
+counts the waits that have begun, and `held` the replacements that are waiting now.
 """
 
 from bisect import bisect_left, insort
@@ -158,7 +159,9 @@ class DaemonRollout:
         else:
             delete += starting_update.values()
         return PodActions(
-            OwnershipPlan((), tuple(pod for plan in plans.values() for pod in plan.release), ()),
+            OwnershipPlan(
+                adopt=(), release=tuple(pod for plan in plans.values() for pod in plan.release), owned=()
+            ),
             create=tuple(map(self.daemon.pod_for, create)),
             delete=tuple(delete),
             remove=tuple(pod for plan in plans.values() for pod in plan.remove),

@@ -1,8 +1,8 @@
 """Decides which pods a DaemonSet creates and deletes on one node.
 
-`daemon_set_rollouts` calls the pure function `plan` for each node, and combines the results. It also decides
-when it is a node's *turn* in a rolling update, that is, when maxUnavailable or maxSurge lets it replace its
-old pod.
+`daemon_set_rollouts` calls the pure function `plan` for each node, and combines the results. That module also
+decides when it is a node's *turn* in a rolling update, that is, when maxUnavailable or maxSurge lets the node
+replace its old pod.
 
 Source: Kubernetes' pkg/controller/daemon. Unlike in Kubernetes, a node that is not ready gets no pod whatever
 the template tolerates, so that a dead machine does not hold up later updates.
@@ -158,7 +158,7 @@ def plan(
     """Plans for one node. `node` is None if the Node does not exist.
 
     `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that a new pod has
-    to wait because of the back-off.
+    to wait for a back-off, because the node's earlier pods have failed or ended early.
     """
     ownership = plan_ownership(daemon.owner, pods)
     min_ready_seconds = daemon.owner.spec.minReadySeconds

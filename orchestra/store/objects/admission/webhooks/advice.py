@@ -1,4 +1,4 @@
-"""Words the explanation and the advice for a user when an admission or conversion webhook cannot be called.
+"""Builds the explanation and the advice for a user when an admission or conversion webhook cannot be called.
 
 The error of a blocked write and `orchestra doctor` both use these texts. The module does no I/O.
 """
@@ -52,6 +52,7 @@ def fix_advice(client_config: "WebhookClientConfig", why: FailureCause) -> str:
 
 def bypass_advice(hook: Hook, why: FailureCause) -> str:
     """Returns a clause with the commands that let writes bypass a failing webhook."""
+    # The kind and the name of the webhook's configuration object, as arguments of a command.
     named = f"{hook.kind.singular} {shlex.quote(hook.configuration)}"
     remove = f"`orchestra delete {named}`"
     # With `failurePolicy: Ignore`, a webhook that times out would still delay each write.
