@@ -1,9 +1,9 @@
 """Parses and writes the JSON of API objects so that a large object does not block the event loop.
 
-The C code of the module `json` holds the GIL for a whole document, which is half a second for
-the largest object, even in a worker thread. So in a worker thread (see `orchestra.base.offloading`), a
-document with many values goes through that module's Python code, which is slower but lets Python switch
-threads. The results are the same.
+The C code of the module `json` holds the GIL for a whole document, which is half a second for the largest
+object, even in a worker thread. So in a worker thread (see `orchestra.base.offloading`), a document with many
+values goes through the Python code of `json`, which is slower but lets Python switch threads. The results are
+the same.
 """
 
 import heapq

@@ -81,6 +81,7 @@ async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remot
             if piece.data:
                 writer.write(piece.data)
                 await writer.drain()
+            # The pod has closed its sending side of the connection.
             if piece.ended:
                 writer.write_eof()
     finally:

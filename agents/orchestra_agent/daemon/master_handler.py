@@ -33,6 +33,7 @@ class MasterHandler:
         parts.updates.start_session()
         parts.ingress.start_session()
         parts.scale_to_zero.start_session()
+        # `instance` identifies this run of the agent, and `registry` has the workers of the node's pods.
         register = parts.status.register(parts.instance, parts.registry.reports())
         # The bookmark lets the master skip the Services and EndpointSlices that this node already has.
         register.bookmark = self._shared.start_session()
@@ -62,10 +63,12 @@ class MasterHandler:
         for order in orders.orders:
             if order.object.HasField("node_resources"):
                 parts.allocatable.set_extended(order.object.node_resources.extended)
+                # The node measures the disk space of these folders, which belong to StorageClasses.
                 parts.disks.set_folders(order.object.node_resources.folders)
         catching_up = await parts.updates.handle(orders)
         # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
+            # `store` is the on-disk copy of the node's objects. It keeps only the pods that have a worker.
             parts.store.delete_other_pods(parts.registry.uids())
         catching_up = parts.ingress.handle(orders, catching_up)
         self._shared.end(received)

@@ -4,7 +4,12 @@
 removed object, and `Orders` is a batch of them. Each session (the agent's stream to the master) begins with a
 snapshot of all objects that the node needs, which ends with the batch marked `synced`.
 
-Each pod on the node has a worker, an actor in the `PodRegistry` that runs the pod's state machine.
+Each pod on the node has a worker, an actor in the `PodRegistry` that runs the pod's state machine. `tell`
+sends it a message.
+
+After the cluster's store was restored from a backup, the master's objects are out of date. For a grace
+period, `RestoreGracePeriod` then keeps old EndpointSlices and the unlisted pods behind them, and defers the
+start of pods with PersistentVolumeClaims.
 """
 
 import asyncio
@@ -41,7 +46,7 @@ class _InitialSnapshot:
         # By uid: the listed pods that do not run yet. They start only after the unlisted pods have been told
         # to stop, because they may need the same ports.
         self.new: dict[str, core.Pod] = {}
-        # Both have (namespace, name).
+        # The (namespace, name) of the listed Services and EndpointSlices.
         self.services: set[tuple[str, str]] = set()
         self.slices: set[tuple[str, str]] = set()
 
@@ -117,7 +122,7 @@ class UpdateHandler:
                     "give this agent its own --name and --data-dir",
                     pod=worker.title,
                 )  # fmt: skip
-                # `undrained` means not to wait until other nodes have stopped routing to the pod.
+                # `skip_drain` means not to wait until other nodes have stopped routing to the pod.
                 await self._registry.tell(
                     worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True)
                 )
@@ -216,6 +221,7 @@ class UpdateHandler:
 
     async def fail_unroutable_pods(self) -> None:
         """Fails the pods whose IP addresses are no longer routable, so that controllers replace them."""
+        # Until the agent knows whether the node has a pod network, every address would seem stale.
         if not self._network.is_mode_known:
             return
         for worker in self._registry:
@@ -275,6 +281,7 @@ class UpdateHandler:
 
     async def _update_pod(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid
+        # Only a mirror pod has such a hash, which is that of its static pod.
         if mirrored_hash(pod):
             self._update_mirror_pod(pod)
             return

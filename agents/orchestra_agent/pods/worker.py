@@ -5,6 +5,7 @@ carries out the instructions that it returns, mostly in background tasks. Their 
 through the worker's mailbox (`tell` adds a message, and `receive` handles it). `registry.py` starts the
 workers.
 
+- A plan is the part of a pod's or a container's spec that the state machine needs.
 - A run is one start of a container. The first is number 1, and each restart is the next.
 - A checkpoint is the pod's serialized state. The container runtime keeps it, so that a restarted agent can
   take over the running pod.
@@ -82,12 +83,13 @@ class PodWorker(Actor[Message]):
         self._is_resumed = machine is not None and machine.state.stage is not Stage.OPENING
         self.network = network = NetworkAttachment(pod, self.state, context, ports or {})
         self._directory = PodDirectory.of(context.settings.data_dir, pod)
-        root = context.runtime.spawner_root
+        # The path through which the agent sees the mount namespace of the spawner, the runtime's process.
+        spawner_root = context.runtime.spawner_root
         self._tokens = tokens = PodTokens(
             pod,
             context.tokens,
             self._directory,
-            root,
+            spawner_root,
             self._sources_changed,
             partial(context.record, pod, "Warning", "TokenMissing"),
             network.api_addresses_for_pod,
@@ -97,7 +99,7 @@ class PodWorker(Actor[Message]):
             self._directory,
             context.node,
             context.configs,
-            root,
+            spawner_root,
             tokens.projected,
             VolumeAccess(context.volumes, context.mount_namespace, partial(context.record, pod, "Normal")),
         )
@@ -106,6 +108,7 @@ class PodWorker(Actor[Message]):
         self._tasks: set[asyncio.Task[None]] = set()
         self._timers = Timers(self._send_soon)
         self.resizer = PodResizer(self.state, pod, context, self.tell, self._spawn, self._on_resized)
+        # The pod with the resources that the node has allocated, which during a resize differ from its spec.
         self._volumes.pod = allocated = self.resizer.allocated()
         self._runner = ContainerRunner(
             allocated, context, self._directory, self.tell, tokens, network, self._images, self.resizer
@@ -373,6 +376,7 @@ class PodWorker(Actor[Message]):
             case instructions.SetTimer():
                 self._timers.set(instruction)
             case instructions.AwaitDrain():
+                # Only a marker: `drained` or a timer ends the wait.
                 pass
             case instructions.RecordEvent():
                 self._context.reporter.record(self._pod, instruction)
@@ -392,7 +396,6 @@ class PodWorker(Actor[Message]):
             await work
         except RuntimeLost:
             # The agent is about to restart, because its stream of container exits fails with the same error.
-            # The spawner is the runtime's process.
             log.error("lost the spawner", pod=self.title)
         except Exception as error:  # noqa: BLE001 - logs bugs instead of losing them
             log.error("a step of a pod failed", error, pod=self.title)

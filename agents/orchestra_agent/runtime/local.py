@@ -2,7 +2,11 @@
 
 The spawner is a separate process that is the parent of every container, and outlives the agent. An agent of
 another version upgrades it in place when it connects. If that fails, the agent works with the older spawner,
-so this module supplies defaults for the keys that older replies lack. `spawner.protocol` documents each key.
+so this module supplies defaults for the keys that older replies lack. `spawner.protocol` documents each key,
+and `contract.Runtime` each method. Requests and keys keep the names that released spawners know. Among them,
+"given" is the list of file descriptors that came with a reply, "groups" are cgroups in the reply to "list",
+and
+"renew" is the upgrade.
 
 The code here is the same with and without Linux namespaces: the spawner omits what the machine does not
 allow.
@@ -140,6 +144,7 @@ class LocalRuntime:
             log.warning("the spawner is too old to be upgraded: its containers are restarted", why=error)
             await self.close(stop=True)
             return None
+        # `build` and the last argument of the command line are checksums of the spawner's code.
         if build == program[-1]:
             return self
         try:
@@ -389,6 +394,7 @@ class LocalRuntime:
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
     ) -> bool:
+        """Gives the spawner a `call` to send to a master if the agent dies. See `contract.Runtime`."""
         reply = await self._client.call(
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
         )

@@ -81,6 +81,7 @@ class PodVolumes:
         access: VolumeAccess | None = None,
     ) -> None:
         access = access or VolumeAccess()
+        # The node's record of PersistentVolumes, and of the pods that use them.
         self._catalog = access.catalog
         self._persistent = PersistentVolumes(pod, directory, access, spawner_root)
         self._has_persistent = any(map(is_persistent, pod.spec.volumes))
@@ -90,6 +91,8 @@ class PodVolumes:
         self._node = node
         self._configs = configs
         self._spawner_root = spawner_root
+        # Whether the volumes get exactly the kubelet's modes and sizes. They do not on a node that cannot
+        # mount, or in a pod without images.
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         self._changed = asyncio.Event()
         self._write_lock = asyncio.Lock()
@@ -180,6 +183,7 @@ class PodVolumes:
 
         With `repeat_on_change`, a successful attempt is repeated if its inputs have changed while it ran.
         """
+        # `complete` means that the master has sent all ConfigMaps and Secrets, which variables may need too.
         if not self.pod.spec.volumes and self._configs.complete:
             return not self._closed
         backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)
@@ -226,6 +230,7 @@ class PodVolumes:
                     provide_host_path(core.HostPathVolumeSource(path=str(root), type=source.hostPath.type))
                     continue
                 if has_generated_files(source):
+                    # The result is not needed yet. The call raises if a source is missing.
                     contents_of(source, self._sources())
                 root.mkdir(parents=True, exist_ok=True)
 
@@ -270,6 +275,7 @@ class PodVolumes:
     def _write(self, volume: core.Volume) -> bool:
         """Writes the files of one volume. Returns whether they have changed."""
         files = contents_of(volume.volumeSource, self._sources())
+        # It is -1 if there is no usable fsGroup.
         group = fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
             mode_mask = _OWNER_AND_GROUP if group >= 0 else _OWNER_ONLY
@@ -348,6 +354,7 @@ class PodVolumes:
                 await asyncio.to_thread(self._persistent.unmount)
             except OSError as error:
                 log.warning("cannot unmount a pod's volume", pod=self.pod.metadata.name, why=error)
+            # Records that the pod uses no volumes any more.
             self._catalog.use(self.pod.metadata.uid, set())
 
 

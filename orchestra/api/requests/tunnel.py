@@ -31,7 +31,7 @@ class Tunnel:
     """A `ByteStream` through an agent.
 
     `outputs` are the agent's encoded StreamOutputs. Data that is put into `outbox` is sent, and ending
-    `outbox` half-closes the connection.
+    `outbox` half-closes the connection. "The server" is the program at the other side of the tunnel.
     """
 
     def __init__(self, outputs: AsyncIterator[bytes], outbox: Pipe) -> None:

@@ -17,6 +17,8 @@ _TERMINAL_INPUT = 0x200
 _PROCESSED_OUTPUT = 0x1
 _TERMINAL_OUTPUT = 0x4
 _NO_AUTO_RETURN = 0x8
+# The file descriptor of standard output.
+_STDOUT: Final = 1
 # The size of one read, in UTF-16 code units.
 _READ_UNITS: Final = 4096
 
@@ -49,7 +51,7 @@ def _temporary_mode(descriptor: int, on: int, off: int = 0) -> Iterator[None]:
 
 def ansi_escapes_enabled() -> contextlib.AbstractContextManager[None]:
     """Makes standard output interpret ANSI escape sequences during the block."""
-    return _temporary_mode(1, _PROCESSED_OUTPUT | _TERMINAL_OUTPUT)
+    return _temporary_mode(_STDOUT, _PROCESSED_OUTPUT | _TERMINAL_OUTPUT)
 
 
 @contextlib.contextmanager
@@ -57,7 +59,7 @@ def raw_mode(descriptor: int) -> Iterator[None]:
     """Puts the console into raw mode during the block: all keys, even Ctrl-C and arrows, arrive as bytes."""
     with (
         _temporary_mode(descriptor, _TERMINAL_INPUT, _PROCESSED_INPUT | _LINE_INPUT | _ECHO_INPUT),
-        _temporary_mode(1, _NO_AUTO_RETURN),
+        _temporary_mode(_STDOUT, _NO_AUTO_RETURN),
     ):
         yield
 

@@ -6,7 +6,8 @@
 - A "target" is an end and a port at which connections to the destination finally arrive, after a Service, a
   node port or a hostPort has been translated.
 
-`PolicyEvaluator.endpoint_at` finds the end that has an IP address.
+`PolicyEvaluator.endpoint_at` finds the end that has an IP address. It needs only the pods and the nodes, so
+the evaluator's other arguments are empty here. `cluster.note` adds a remark to the command's answer.
 """
 
 from collections.abc import Iterator
@@ -118,6 +119,7 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
         return Party([end for end in ends if end.role is Role.PROXY] or [PROXY_ENDPOINT])
     if argument == "dns" and not is_source:
         return Party([DNS_ENDPOINT])
+    # `ip_problem` returns an error message unless its argument is an IP address.
     if not ip_problem(argument):
         return await _party_at_address(cluster, canonical_address(argument), is_source=is_source)
     namespace, _, rest = argument.partition("/")
@@ -171,7 +173,8 @@ def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> T
     node = cluster.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
         return pod_endpoint(pod)
-    # The ingress proxy's mirror pod is an exception: policies can select it as a source.
+    # The ingress proxy's mirror pod (only those have a `mirrored_hash`) is an exception: policies can select
+    # it as a source.
     if is_source and mirrored_hash(pod) and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
         return next(proxy_and_dns_endpoints(node or core.Node()), PROXY_ENDPOINT)
     cluster.note(
@@ -262,11 +265,11 @@ async def _service_targets(
         if service.spec.selector
         else await cluster.list_all_namespaces(POD)
     )
-    world = PolicyEvaluator((), pods, (), cluster.nodes.values())
+    evaluator = PolicyEvaluator((), pods, (), cluster.nodes.values())
     by_name = {name_of(pod): pod for pod in pods}
     has_ready = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
     # Without a ready endpoint, terminating ones that still serve are used. That is not so for a headless
-    # Service, nor while the Service holds connections for a workload that is scaled to zero (`is_waiting`).
+    # Service, nor while the Service holds connections for a workload that is scaled to zero.
     falls_back = not has_ready and not are_connections_held(slices) and service.spec.clusterIP != "None"
     is_used = is_last_resort if falls_back else is_ready
     targets = []
@@ -281,7 +284,7 @@ async def _service_targets(
                 end = (
                     _end_of(cluster, pod, is_source=False)
                     if pod
-                    else world.endpoint_at(endpoint.addresses[0])
+                    else evaluator.endpoint_at(endpoint.addresses[0])
                 )
                 if service.spec.clusterIP == "None":
                     # Clients of a headless Service call the pods themselves, and nothing translates the port.

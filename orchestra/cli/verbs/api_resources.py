@@ -36,8 +36,9 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
 def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Resource | Kind]:
     """Returns the built-in and custom resources that match the flags, in the order of --sort-by."""
     options = session.options
-    # Of several versions of a resource, kubectl lists only the preferred one. A "view" is another form of a
-    # stored kind, such as autoscaling/v1 of v2, so it is listed only if it is in another API group.
+    # Of several versions of a resource, kubectl lists only the preferred one. A "view" is an API version that
+    # is converted from a stored kind, as autoscaling/v1 is from autoscaling/v2. So a view is listed only if
+    # it is in another API group than its stored kind.
     built_in_resources: list[Resource | Kind] = [
         resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
     ]

@@ -85,6 +85,7 @@ async def _diff(session: Session) -> int:
 
 async def _compare(session: Session) -> int:
     applier = await Applier.read(session)
+    # These are the errors from reading the manifests.
     session.warn_all(applier.loaded.problems)
     failed = bool(applier.loaded.problems)
     # For each object that would change: its file name, its live YAML and its merged YAML.
@@ -95,6 +96,7 @@ async def _compare(session: Session) -> int:
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
+            # `Reported` carries the validation errors of the manifest.
             session.warn_all(apply_error_lines(error))
             failed = True
             continue

@@ -51,7 +51,9 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     facts = local_facts(purpose)
     found = host_findings(facts, purpose)
     found += rootless_findings(purpose)
+    # These routes are the HTTP routes of Ingresses and Gateways.
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
+    # `clock` is the offset of a master's clock from this machine's.
     if cluster.clock is not None:
         found += clock_skew_findings(facts, cluster.clock, "the master's", MASTER in purpose.roles)
     return found
@@ -111,9 +113,9 @@ def _report_as_text(session: Session, report: _DoctorReport, has_cluster: bool) 
     lines = [f"Applied the fix for: {problem}" for problem in report.fixed]
     title = f"This machine, as {' and '.join(report.roles) or 'client'}"
     if IS_LINUX:
-        lines += _section_lines(title, report.machine, not session.options.fix)
+        lines += _section_lines(title, report.machine, offers_fix=not session.options.fix)
     if has_cluster:
-        lines += _section_lines(f"The cluster at {session.settings.server}", report.cluster, False)
+        lines += _section_lines(f"The cluster at {session.settings.server}", report.cluster, offers_fix=False)
     return "\n".join([*lines, *(f"Not checked: {what}" for what in report.skipped)])
 
 
@@ -135,7 +137,9 @@ async def _doctor(session: Session) -> int:
         report, all_fixed = _examine_machine(session, cluster)
     else:
         skipped = f"this computer (it runs {SYSTEM_NAME}, and masters and agents need Linux)"
-        report = _DoctorReport([], [], worst_first(cluster.findings), [skipped, *cluster.skipped])
+        report = _DoctorReport(
+            roles=[], machine=[], cluster=worst_first(cluster.findings), skipped=[skipped, *cluster.skipped]
+        )
         all_fixed = True
     if options.output:
         session.write(FORMATTERS[options.output](_report_as_data(report)))
@@ -148,8 +152,8 @@ def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorR
     """Examines this machine, and repairs it with --fix. Returns the report, and whether all fixes ran."""
     options = session.options
     purpose, setup_findings = local_purpose()
-    # If no role is installed here: a client of a named cluster is checked for no role, and any other machine
-    # for both, since it may be about to join a cluster.
+    # If no role is installed here, a client with a configured server is checked for no role. Any other
+    # machine is checked for both, since it may be about to join a cluster.
     default_roles = () if session.settings.is_server_configured else ROLES
     purpose = replace(purpose, roles=frozenset(options.role or purpose.roles or default_roles))
     found = _machine_findings(purpose, cluster)

@@ -85,6 +85,7 @@ class ImageCalls:
                 raise Unavailable("the master has ended the pull: try again")
             except CallError as error:
                 failed = self._connection.api_error(error)
+                # A retry is safe only if the request was not sent, or certainly had no effect (`not_done`).
                 if error.sent and not failed.not_done:
                     raise failed from None
                 self._connection.fail_over(endpoint)

@@ -51,6 +51,7 @@ def restore_updates(restored_ns: int | None, now_ns: int) -> dict[Hashable, byte
     age_ms = abs(now_ns - restored_ns) // NS_PER_MS
     if age_ms >= _RECENT_MS:
         return {}
+    # In the agents' protocol, an update is called an Order.
     order = agent.Order(object=agent.OrderedObject(restored=agent.Restored(age_ms=age_ms)))
     return {"restored": agent.Orders(orders=[order]).SerializeToString()}
 
@@ -73,6 +74,7 @@ async def last_restore_ns(
     # A new cluster has no recorded id.
     if recorded_cluster:
         log.warning("the store was restored from a backup: asking the nodes what they run and hold")
+        # These writes bypass all webhooks and admission policies.
         with writing_as(EXEMPT):
             await _mark_pods_not_ready(objects, informers)
         restored_ns = objects.clock.wall_ns()
@@ -128,6 +130,8 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
             outdated.discard(key)
         changed.set()
 
+    # "In slices" is unrelated to EndpointSlices: the call yields to the event loop while it replays the
+    # cache.
     unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)
     try:
         with contextlib.suppress(TimeoutError):

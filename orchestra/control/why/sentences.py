@@ -1,9 +1,9 @@
 """Words the results of `orchestra why` as sentences, for the CLI and for the masters' diagnosis.
 
-An `answer` explains the scheduling of one pod. Its `nodes` are sorted so that, if the pod fits nowhere, the
-first is the *nearest*: the node that comes closest to fitting. Its `holds` are the reasons that keep the pod
-off all nodes, such as a scheduling gate. An `Advice` is a set of changes that would help, with its simulated
-outcome.
+An `answer` explains the scheduling of its `subject`, a pod or a workload, by the example of one pod. Its
+`nodes` are sorted so that, if the pod fits nowhere, the first is the *nearest*: the node that comes closest
+to fitting. Its `holds` are the reasons that keep the pod off all nodes, such as a scheduling gate. An
+`Advice` is a set of changes that would help, with its simulated outcome.
 """
 
 from orchestra.control.scheduling.advice.changes import commands_of
@@ -18,7 +18,8 @@ def describe_nearest_node(answer: SchedulingExplanation) -> str:
     if not answer.nodes or not answer.nodes[0].reasons:
         return ""
     node = answer.nodes[0]
-    # For each resource that the pod requests and the node lacks: what the workload's running pods really use.
+    # For each resource that the pod requests (`asked` is the amount) and the node lacks: what the workload's
+    # running pods really use.
     usages = [answer.uses[each.key].text for each in node.reasons if each.asked and each.key in answer.uses]
     return ", and ".join([nearest_text(node.name, node.reasons), *usages])
 
@@ -31,11 +32,13 @@ def describe_advice(answer: SchedulingExplanation, advice: Advice, namespace: st
     if replicas == 1:
         effect = f"the pod fits on {outcome.placements[0].node}"
     elif outcome.stuck is None:
+        # `stuck` would be the first pod that gets no node.
         effect = "every pod has a node"
     else:
         effect = f"{outcome.placed} of {replicas} pods have a node"
     subject = answer.subject
-    # An edit of the pod template starts a rollout, during which old pods still take up room.
+    # An `edit` of the pod template starts a rollout if the workload has rolling updates (`rolls`). Its pods
+    # of the current template (`placed`) and of older ones (`outdated`) then still take up room.
     if subject.rolls and (subject.placed or subject.outdated) and any(each.edit for each in advice.changes):
         effect += ", also during the rollout"
     victims = [name for each in outcome.placements for name in each.victims]

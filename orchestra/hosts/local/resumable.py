@@ -2,7 +2,7 @@
 
 `orchestra up` runs a cluster's masters and agents as its children. While it is idle, it replaces its own
 program with a small one to save memory, and later executes the full program again (see `hibernation.py`).
-This module saves and restores what it knows about its children across those execs.
+This module saves and restores what it knows about its children, the cluster's "members", across those execs.
 """
 
 import os
@@ -36,6 +36,7 @@ class ClusterState(TypedDict):
     block_lock: int
     masters: list[ProcessState]
     agents: list[ProcessState]
+    # The load balancer in front of several masters, if there is one.
     balancer: ProcessState | None
 
 

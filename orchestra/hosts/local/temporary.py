@@ -20,6 +20,7 @@ def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
 
     Returns a message for the user if the directory stays, and otherwise "".
     """
+    # `why_no_ids` returns "" if the user can have a user namespace with subordinate ids.
     has_subordinate_ids = os.geteuid() != 0 and not rootless.why_no_ids()
     if has_subordinate_ids:
         # This takes a separate process, because a process cannot leave a user namespace again.
@@ -36,6 +37,7 @@ def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
 
 
 def _remove(data_dir: Path, keeps_volumes: bool) -> None:
+    # The first `*` stands for the directory of each node, and the second for each of its volumes.
     if keeps_volumes and any(map(_may_have_data, data_dir.glob(f"*/{VOLUMES_FOLDER}/*/{DATA_FOLDER}"))):
         return
     shutil.rmtree(data_dir, ignore_errors=True)

@@ -24,8 +24,8 @@ DOCS = {
     "ServiceCIDRSpec": {"": "The range.", "cidrs": "One range, or an IPv4 and an IPv6 range."},
 }
 # The default ServiceCIDR, whose name is `ranges.KUBERNETES`, holds the cluster's other network settings in
-# these annotations. Each has a parser that raises ValueError. POOL is the address pool for LoadBalancer
-# Services.
+# these annotations. Each has a parser that raises ValueError. POD_CIDR_LIMITS are the ranges within which a
+# full pod range may grow, and POOL is the address pool for LoadBalancer Services.
 _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.POD_CIDRS: lambda text: ranges.parse_pod_cidrs(ranges.split(text)),
     ranges.POD_CIDR_LIMITS: lambda text: (

@@ -208,6 +208,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("Update Strategy", update.type)
+        # The last argument of `field`, `labels` and `annotations` is the level of indentation.
         if update.HasField("rollingUpdate"):
             out.field("Partition", update.rollingUpdate.partition, 1)
         if update.rollingUpdate.HasField("maxUnavailable"):

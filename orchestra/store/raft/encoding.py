@@ -3,7 +3,8 @@
 `*_to_wire` and `*_from_wire` convert to and from a protobuf message, and `encode_*` and `decode_*` to and
 from its bytes. `orchestra.store.replication` uses them for messages between members, for snapshot files and
 for the journal, which is Raft's log on disk. A "mark" is a snapshot's metadata: its last index and term, and
-the members at that point. `frm` and `to` are the member ids of a message's sender and receiver.
+the members at that point. `frm` and `to` are the member ids of a message's sender and receiver. The fields
+are copied one to one, and `model.py` explains each of them.
 """
 
 from collections.abc import Callable

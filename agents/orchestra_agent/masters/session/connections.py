@@ -128,11 +128,10 @@ class MasterDialer:
         async with asyncio.timeout(self._masters.connect_timeout_seconds()):
             attempts = [partial(self._open, address) for address in addresses]
             stagger_s = self._masters.stagger_seconds()
-            return (
-                await first_to_succeed(
-                    attempts, CONNECTION_ERRORS, MasterConnection.close, stagger_seconds=stagger_s
-                )
-            )[1]
+            _, connection = await first_to_succeed(
+                attempts, CONNECTION_ERRORS, MasterConnection.close, stagger_seconds=stagger_s
+            )
+            return connection
 
     async def _open(self, master: str) -> MasterConnection:
         exit_stack = contextlib.AsyncExitStack()
@@ -167,6 +166,7 @@ class MasterDialer:
                     log.warning("the master is silent: turning to another one", master=connection.address)
                     await self._set_replacement(new_connection.detach())
                     return
+        # Without `wait_until_silent` there is nothing to detect, so wait until cancelled.
         await asyncio.Event().wait()
 
     def probe_all_masters(self) -> None:
@@ -188,6 +188,7 @@ class MasterDialer:
                     await self._probe_requested.wait()
             is_probe = self._probe_requested.is_set()
             self._probe_requested.clear()
+            # `announced` has the addresses of all masters, as a master has last sent them.
             addresses = sorted(set(masters.announced) - {current} if is_probe else masters.unreachable)
             reached = await asyncio.gather(*map(self._is_reachable, addresses))
             before = masters.unreachable

@@ -59,6 +59,7 @@ class SharedUpdateDecoder(Bookmark):
         Raises: ConnectionResetError if a Pack is damaged or a patch does not apply. That ends the session,
         and the next session receives all objects.
         """
+        # `resumed` means that the master has accepted the bookmark, and sends only the changes since then.
         if self._is_first and not orders.resumed:
             self._slices.clear()
         self.begin(orders)

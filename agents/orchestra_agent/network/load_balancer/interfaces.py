@@ -29,8 +29,8 @@ class Interfaces:
         with rtnetlink.Rtnetlink() as kernel:
             links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
-        # A directly connected network has a route without a gateway. Default routes and Orchestra's own
-        # routes to pods do not count.
+        # A directly connected network (`to`) has a route without a gateway (`via`). Default routes and
+        # Orchestra's own routes to pods do not count.
         networks = tuple(
             (route.to, links[route.link])
             for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))

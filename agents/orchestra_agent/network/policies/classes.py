@@ -77,11 +77,11 @@ class AddressClasses:
             if old:
                 del self._members[address]
                 name, element = table.member_element(address, self._release(old))
-                yield SetChange(name, False, [element])
+                yield SetChange(name, is_added=False, elements=[element])
             if new:
                 self._members[address] = new
                 name, element = table.member_element(address, self._acquire(new))
-                yield SetChange(name, True, [element])
+                yield SetChange(name, is_added=True, elements=[element])
 
     def set_ranges(self, ranges: Mapping[str, str]) -> Iterator[SetChange]:
         """Sets the ranges of all rules, and yields the changes of the table's maps.
@@ -98,12 +98,15 @@ class AddressClasses:
             kept = {text: spans for text, spans in kept.items() if ranges[text] != worst}
         self.refused = frozenset(ranges.keys() - kept.keys())
         before, self._pieces = self._pieces, pieces
+        # The table has a map of ranges for each IP version, which is the first item of a span.
         for span, peers in before.items():
             if pieces.get(span) != peers:
-                yield SetChange(f"ranges{span[0]}", False, table.range_elements(*span, self._release(peers)))
+                elements = table.range_elements(*span, self._release(peers))
+                yield SetChange(f"ranges{span[0]}", is_added=False, elements=elements)
         for span, peers in pieces.items():
             if before.get(span) != peers:
-                yield SetChange(f"ranges{span[0]}", True, table.range_elements(*span, self._acquire(peers)))
+                elements = table.range_elements(*span, self._acquire(peers))
+                yield SetChange(f"ranges{span[0]}", is_added=True, elements=elements)
         self._sorted = [(*span, self.numbers[peers]) for span, peers in pieces.items()]
 
     def take_changes(self) -> tuple[dict[AddressClass, int], set[int]]:

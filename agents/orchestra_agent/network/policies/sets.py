@@ -1,7 +1,9 @@
 """Changes and reads the sets of the NetworkPolicy table in nftables, directly over netlink.
 
 That takes a hundredth of the time of running the nft program. `installer.py` uses it. `table.py` describes
-the sets, and defines an `Element` as (key, type of its second attribute, bytes of that attribute).
+the sets, and defines an `Element` as (key, type of its second attribute, bytes of that attribute). That type
+is NOTHING if there is no such attribute, VALUE for a map's value, and LAST_KEY for the end of a range. A
+netlink `Request` is (message type, flags, body).
 
 All methods block, and raise OSError. Source: linux/netfilter/nf_tables.h.
 """

@@ -6,7 +6,8 @@ Service, and writes the result to nftables. Text that users wrote reaches nftabl
 and only as parsed addresses and numbers. This module does no I/O.
 
 A master is a control-plane server, which serves the Kubernetes API. A Service scales to zero if its workload
-is stopped when idle; the imported `service_may_sleep` tests for that.
+is stopped when idle; the imported `service_may_sleep` tests for that. A `NetworkLayout` has the node's name,
+its address, and the cluster's address ranges for each IP family.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """

@@ -64,6 +64,7 @@ def with_own_copy(
 
     A volume with a mountPath below /app becomes a symbolic link in the copy. Raises: OSError.
     """
+    # The runtime's name of a container is POD/CONTAINER/RUN, where the runs are numbered.
     _, container, run = spec.container.split("/")
     layer = directory.layer(container, int(run))
     # A start that has failed may have left its copy behind.
@@ -71,6 +72,7 @@ def with_own_copy(
         remove_tree(old)
     layer.mkdir(parents=True)
     app_copy = f"{layer.resolve()}{_APP}"
+    # On a node without overlayfs, the image's layers have been merged into this one directory.
     _copy_tree(spec.root.layers[0] + _APP, app_copy)
     for volume in sorted(volumes, key=lambda each: each.target):
         link = Path(_path_in_copy(os.path.normpath(volume.target), app_copy))

@@ -102,10 +102,10 @@ class NetworkAttachment:
     async def choose_network(self) -> None:
         """On a rootless node, decides whether a new pod joins the pod network or shares the node's network.
 
-        A pod whose containers all run on the node's own files (with no image, or one that "stands on the
-        node") shares the node's network, so that it reaches the machine's localhost. The exceptions are the
-        node's ingress proxy, and pods that need their own network for Pod Security, sysctls or a
-        NetworkPolicy.
+        A pod whose containers all run on the node's own files shares the node's network, so that it reaches
+        the machine's localhost. Such a container has no image, or a "pushed folder": an image with only /app.
+        The exceptions are the node's ingress proxy, and pods that need their own network for Pod Security,
+        sysctls or a NetworkPolicy.
         """
         spec = self._pod.spec
         images = self._context.images
@@ -131,6 +131,7 @@ class NetworkAttachment:
         """Whether the pod is running with an IP address that is no longer in the node's pod range."""
         layout = self._links.layout
         is_running = self.has_own_namespace and bool(self.ports) and self._state.stage is not Stage.CLOSED
+        # `pod_number_of` returns 0 for an address that is not one of this node's pod addresses.
         return is_running and (layout is None or not pod_number_of(layout, self.addresses[0]))
 
     async def reserve(self) -> events.PodFailed | None:
@@ -151,6 +152,7 @@ class NetworkAttachment:
                 containers = (*spec.initContainers, *spec.containers)
                 # After a reboot the pod gets its previous ports again, unless it had its own network then.
                 previous_status = self._pod.status if not addresses_in(self._pod.status) else None
+                # Service proxies on this machine may be listening on ports that the containers require.
                 await free_fixed_ports(containers, context.node.address)
                 self.ports = self._reserved_ports = await reserve_ports(
                     containers, context.ports, context.node.address, previous_status
@@ -178,6 +180,7 @@ class NetworkAttachment:
         if self.has_own_namespace:
             self._links.adopt(self._uid, self.addresses[0], self._open_namespace)
             published = self._publish_host_ports()
+            # These entries only reserve ports of the node, so they have no container, name or containerPort.
             self._reserved_ports = {
                 "": [
                     HostPort("", 0, port.hostPort, port.protocol, port.hostIP, fixed=True)
@@ -203,6 +206,7 @@ class NetworkAttachment:
         await self._links.connect(self._uid, self.addresses[0], self._open_namespace)
         await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
         if self._publish_host_ports():
+            # A hostPort must not capture a loopback address at which a program listens on the same port.
             await self._links.loopback.scan()
             await self._links.rules.sync()
             if self._links.rules.error:

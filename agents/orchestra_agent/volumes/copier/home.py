@@ -40,7 +40,8 @@ _LOCK_TIMEOUT_S: Final = 10.0
 class VolumeHome:
     """The directory of one volume, with the renames that move its folders from one role to the next.
 
-    Use it inside `locked`. Its methods raise OrchestraError and OSError.
+    Use it inside `locked`. Its methods raise OrchestraError and OSError. `thresholds` are the node's eviction
+    thresholds as [bytes, inodes], or empty for the defaults.
     """
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:

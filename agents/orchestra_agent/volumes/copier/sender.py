@@ -70,7 +70,8 @@ class _Sender:
     def __init__(self, frames: FrameStream, root: Path, hash_cache: dict[str, bytes]) -> None:
         self._frames = frames
         self._root = root
-        # The block hashes of the settled files, by their `TreeItem.version`.
+        # The block hashes of the settled files, by their `TreeItem.version`: a string of a file's inode, size
+        # and times. A file's hashes are the packed (offset, digest) of each block, in the format BLOCK_HASH.
         self.hash_cache = hash_cache
         self._trusts_times = not _is_in_memory(root)
         # The version of each file as the last round saw it, and whether all these files were settled.
@@ -96,6 +97,7 @@ class _Sender:
             sum(len(each.hashes) // BLOCK_HASH.size for each in self.receiver_tree.values())
             * tree.BLOCK_BYTES
         )
+        # `same_as` marks a hard link to an earlier path.
         sizes = [item.entry.size for item in tree.walk(self._root) if not item.entry.same_as]
         needed_inodes = len(sizes) - len(self.receiver_tree)
         if needed_inodes > free_inodes:
@@ -145,6 +147,7 @@ class _Sender:
                 if settled and entry.size and item.version not in self.hash_cache:
                     # A write through mmap updates the file's times only if its page was clean. Syncing cleans
                     # all pages, so that later writes invalidate the cached hashes.
+                    # `handle` is the file's path in /proc/self/fd.
                     with tree.opened(item.handle, os.O_RDONLY) as fd:
                         os.fdatasync(fd)
                 self._send(item)

@@ -74,6 +74,7 @@ class ClientConnection(BaseConnection):
             left = max(self._probe_sent_at, self._last_received_at) + keepalive.probe_timeout_ms / 1000 - now
             if left <= 0 and not is_uploading(self.transport) and not has_unread(self.transport):
                 return
+            # While data is still being sent or waits to be read, check again after a quarter of the timeout.
             await asyncio.sleep(max(left, keepalive.probe_timeout_ms / 4000))
 
     def close_when_idle(self) -> None:
@@ -96,7 +97,10 @@ class ClientConnection(BaseConnection):
 
     @property
     def slices_reads(self) -> bool:
-        """True only with many open calls, because then each message wakes a different task."""
+        """Whether a large read is parsed over several event loop iterations.
+
+        That is needed only with many open calls, because then each message wakes a different task.
+        """
         return len(self.http2.streams) > BATCH_SIZE
 
     def receive(self, data: bytes) -> None:
@@ -129,9 +133,7 @@ class ClientConnection(BaseConnection):
         super().connection_lost(error)
 
     def flush_after_poll(self) -> None:
-        """Flushes after the event loop has polled the socket once more.
-
-        Use it for a call on an idle connection.
+        """Flushes after the event loop has polled the socket once more, for a call on an idle connection.
 
         The server may have closed the connection while this process was busy or suspended. The poll finds
         that out first, so the call counts as not sent, and can be retried.
@@ -165,7 +167,8 @@ class ClientConnection(BaseConnection):
             self._probe_sent_at = None
             return
         if kind == http2.GOING_AWAY:
-            self._go_away(value[0])
+            last_stream_id = value[0]
+            self._go_away(last_stream_id)
             return
         call = None if stream is None else stream.owner
         if call is None:

@@ -123,7 +123,10 @@ class ConnectionPools:
         seconds: float,
         limit: int,
     ) -> ExtensionResponse:
-        """Sends a request and returns its whole response. See `ExtensionTransport.send`."""
+        """Sends a request and returns its whole response. See `ExtensionTransport.send`.
+
+        `target` is the path with its query, `seconds` the timeout, and `limit` the most bytes of the body.
+        """
         agent = "kube-aggregator" if server.is_aggregated else "kube-apiserver-admission"
         request = OutboundRequest(method, target, (("user-agent", agent), *headers), body)
         async with self.exchange(server, request, seconds, is_stream=False) as connection:
@@ -340,6 +343,7 @@ class ConnectionPools:
                 # The pod keeps running while its agent is disconnected, so try it directly. If the master has
                 # no route to the pod network, another machine may have the same address, so this is safe only
                 # if the certificate is verified.
+                # An error about a Node means that its agent is not connected.
                 if error.kind == "nodes" and not pool.server.skips_verification:
                     with suppress(RemoteError, *CONNECTION_ERRORS):
                         async with asyncio.timeout(_DIRECT_SECONDS):
@@ -352,6 +356,7 @@ class ConnectionPools:
     async def _secure(
         self, pool: "_Pool", endpoint: ServiceEndpoint, transport: BackgroundConnection
     ) -> HttpConnection:
+        """Waits until the transport is connected, and performs the TLS handshake."""
         self._transports.add(transport)
         transport.task.add_done_callback(lambda _: self._transports.discard(transport))
         try:
@@ -409,7 +414,7 @@ class _Pool:
     def next_endpoints(self) -> list[ServiceEndpoint]:
         """Returns the endpoints in the order in which the next call tries them."""
         now = self._loop.time()
-        self._round_robin = self._round_robin + 1
+        self._round_robin += 1
         failed = [each for each, until in self._failed_until.items() if until > now]
         good = [each for each in self.endpoints if each not in failed] if failed else self.endpoints
         at = self._round_robin % (len(good) or 1)

@@ -54,7 +54,7 @@ class SharedTable:
     """
 
     def __init__(self) -> None:
-        self.position = TablePosition(0, 0, 0, 0)
+        self.position = TablePosition(number=0, revision=0, digest=0, drain_version=0)
         # The id of the store's cluster, within which revisions can be compared. Empty if it has none.
         self.cluster = ""
         # How many changes there have been since the last seal.
@@ -119,7 +119,12 @@ class SharedTable:
         self._removals_seen_after = max(self._removals_seen_after, revision)
 
     def seal(self, revision: int, drain_version: int) -> None:
-        """Closes the changes so far into a chunk. The arguments become fields of the new `TablePosition`."""
+        """Closes the changes so far into a chunk. The arguments become fields of the new `TablePosition`.
+
+        The changes include everything up to the store's `revision`, and every removal of a ready endpoint up
+        to `drain_version` (see `feeds.drains.Drains`).
+        """
+        # For each changed object: its previous entry, if any, and its new entry.
         changes: list[tuple[SharedEntry | None, SharedEntry]] = []
         for key, entry in self._changed.items():
             changes.append((self._existing.pop(key, None), entry))
@@ -158,15 +163,15 @@ class SharedTable:
         digest = rest[_REVISION_BYTES:]
         if digest == self.position.digest.to_bytes(_DIGEST_BYTES):
             # The agent lacks at most the objects that the digest does not cover.
-            return InitialChunks([self._newer_than(ALWAYS_NEW - 1)], True)
+            return InitialChunks([self._newer_than(ALWAYS_NEW - 1)], is_resumed=True)
         is_comparable = self.cluster and cluster == _hash(self.cluster.encode())
         oldest = max(self._removals_seen_after, self._removals_kept_after)
         if is_comparable and len(rest) >= _REVISION_BYTES and oldest <= revision <= self.position.revision:
-            return InitialChunks([self._newer_than(revision)], True)
+            return InitialChunks([self._newer_than(revision)], is_resumed=True)
         if self._full_chunk is None:
             self._full_chunk = Chunk(self.position, [(None, entry) for entry in self._existing.values()])
         return InitialChunks(
-            [self._full_chunk, *(self._chunks_since(self._full_chunk.position) or ())], False
+            [self._full_chunk, *(self._chunks_since(self._full_chunk.position) or ())], is_resumed=False
         )
 
     def chunks_after(self, position: TablePosition) -> list[Chunk] | None:

@@ -1,10 +1,12 @@
 """The StatefulSet controller, which runs pods with stable names and PersistentVolumeClaims ("claims").
 
 `plans/stateful_sets.py` decides which pods to create and delete. This module performs those actions, together
-with the claims and ControllerRevisions that the pods need, and writes the status.
+with the claims and ControllerRevisions that the pods need, and writes the status. Among the actions, `remove`
+has the pods that have ended and are to be replaced. `OwnWrites` tracks the controller's writes, so that it
+can wait until its caches show them.
 
-If pods keep ending soon after their creation, `PodBackoff` delays their replacements. Those are called
-*held*.
+If pods keep ending soon after their creation, `PodBackoff` delays their replacements. The delayed
+replacements are called *held*.
 """
 
 from dataclasses import replace

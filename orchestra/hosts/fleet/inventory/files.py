@@ -2,7 +2,8 @@
 
 The hosts come from command-line arguments, from a YAML file in Orchestra's own format, or from an Ansible
 inventory, which `ansible.py` reads. `docs/inventory.md` describes the formats. A `TreeNode` here is a parsed
-YAML value with its line number, not a Kubernetes Node.
+YAML value with its line number, not a Kubernetes Node; its `members` are the entries of a mapping. The line
+number 0 means that an error concerns no particular line.
 """
 
 import re
@@ -45,8 +46,8 @@ def parse_hosts(patterns: Iterable[str]) -> tuple[InventoryHost, ...]:
     hosts: dict[tuple[object, ...], InventoryHost] = {}
     try:
         for pattern in patterns:
-            for host in parse_host_pattern(pattern, 0):
-                add_host(hosts, host, 0)
+            for host in parse_host_pattern(pattern, line=0):
+                add_host(hosts, host, line=0)
     except InventoryError as error:
         raise UsageError(str(error)) from None
     return tuple(hosts.values())

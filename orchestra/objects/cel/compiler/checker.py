@@ -208,6 +208,7 @@ class _Checker:
             case "list":
                 node_type = list_of(self._check_elements(node, range(len(node.args))))
             case "map":
+                # The children alternate between keys and values.
                 node_type = map_of(
                     *(self._check_elements(node, range(first, len(node.args), 2)) for first in (0, 1))
                 )
@@ -257,10 +258,11 @@ class _Checker:
         return optional_of(field_type) if optional else field_type
 
     def _check_call(self, node: ExprNode) -> CelType:
-        # The `value` of a call node is whether it is a method call.
+        # "_?._" is the optional field selection `a.?b`.
         if node.name == "_?._":
             self.check(node.args[1])
             return self._check_field(node, node.args[1].value, optional=True)
+        # The `value` of a call node is whether it is a method call.
         if node.value:
             # `sets.contains(a, b)` is parsed as a method of `sets`, but is a function with a dotted name.
             qualified = f"{_dotted_name(node.args[0])}.{node.name}"
@@ -332,6 +334,7 @@ class _Checker:
         return common_type or self.bindings.new_variable()
 
     def _check_fold(self, node: ExprNode) -> CelType:
+        # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
         source, start, condition, step, result = node.args
         range_type = self.check(source)
         accumulator_type = self.check(start)

@@ -2,9 +2,9 @@
 
 Orchestra has no Windows nodes. The rules exist so that it accepts and rejects the same pods as Kubernetes.
 
-Source: Kubernetes' validateOS, validateWindows and validateWindowsSecurityContextOptions.
+`with_kubernetes_path` gives the path that Kubernetes reports for an error, where ours differs.
 
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+Source: Kubernetes' validateOS, validateWindows and validateWindowsSecurityContextOptions.
 """
 
 import re

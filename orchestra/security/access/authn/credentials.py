@@ -59,6 +59,7 @@ class CredentialManager:
 
         def plan() -> CredentialChange:
             before = self.find_by_name(Credential.USER, new.name) if new.type == Credential.USER else []
+            # Expired credentials and browsers' login sessions do not keep the name taken. They are replaced.
             if any(not (0 < each.expires_seconds <= now or each.HasField("session")) for each in before):
                 raise AlreadyExists(
                     f'user "{new.name}" has credentials already: end them first with '

@@ -105,14 +105,17 @@ class Gate:
     ) -> None:
         self.keys = keys
         self.audit = audit
+        # Counts each caller's requests and streams, and enforces `limits`.
         self.usage = CallerUsage(limits)
         self.limits = limits
+        # API Priority and Fairness.
         self.flows = FlowControl()
         # The open streams, by the task that serves each.
         self.streams: dict[asyncio.Task[Any], OpenStream] = {}
         # Incremented whenever a credential or a right may have been removed.
         self.epoch = 0
         self._authenticator = Authenticator(keys, trusts_local=trusts_local)
+        # Tests whether a caller is a trusted process on this machine.
         self.is_local = self._authenticator.is_local
         # Limits the audit records of denied calls, because a flood of them would rotate older records away.
         self.denials = CallerUsage(CallerLimits(requests_per_second=5))
@@ -137,6 +140,7 @@ class Gate:
         """Connects the caches of credentials and roles, once the store is open."""
         self._authenticator.attach(credential_cache, authorizer)
         self.flows.attach(authorizer.informers.of)
+        # `on_session_end` is called when a browser's login session ends.
         credential_cache.on_removal = self._invalidate_all
         credential_cache.on_session_end = authorizer.on_permission_loss = self._invalidate_object_dependents
 
@@ -165,6 +169,7 @@ class Gate:
 
     def cached_caller(self, context: Context) -> AuthenticatedCaller | None:
         """Returns the caller that is cached on the call's connection, if it is valid for this call."""
+        # `origin` is the call's connection.
         caller: AuthenticatedCaller | None = context.origin().state
         if (
             caller is not None
@@ -186,9 +191,9 @@ class Gate:
             lambda: self._authenticator.identify(context, _bearer_token(metadata))
         )
         user, rights = parse_impersonation(metadata)
-        is_free = identity.user.is_superuser and not rights and not identity.expires_seconds
+        is_exempt = identity.user.is_superuser and not rights and not identity.expires_seconds
         caller = context.origin().state = AuthenticatedCaller(
-            metadata, epoch, identity, user or identity.user, rights, is_free, source
+            metadata, epoch, identity, user or identity.user, rights, is_exempt, source
         )
         return caller
 
@@ -200,6 +205,7 @@ class Gate:
         try:
             caller = self.cached_caller(context) or await self.identify(context)
         except RetiredToken:
+            # The ServiceAccount token was signed before the cluster's certificate authority was rotated.
             raise Unavailable("the cluster's authority was replaced: call again with the new token") from None
         if caller.user != before.user and not caller.user.is_superuser:
             # The stream began while the cluster enforced no access control, and `cluster secure` has run.

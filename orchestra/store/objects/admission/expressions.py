@@ -7,7 +7,9 @@ that.
 CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
 evaluation is aborted at each new check, and repeated once the decision is known.
 
-A "form" (a `Resource`) is the API group and version in which the expressions see the request's objects.
+A "form" (a `Resource`) is the API group and version in which the expressions see the request's objects; its
+`stored` is the kind as which they are stored. `Attributes` describes the request: its `author` is the user
+who makes it, and its `snapshot` has the webhooks and policies that review it.
 """
 
 import asyncio
@@ -102,6 +104,7 @@ class Expressions:
             except _AuthorizationNeeded as needed:
                 authorize = self._attributes.snapshot.authorize
                 access_check = needed.args[0]
+                # A store without authorization allows everything.
                 self._decisions[access_check] = (
                     AccessDecision(True)
                     if authorize is None

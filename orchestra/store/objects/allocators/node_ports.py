@@ -43,7 +43,7 @@ def port_key(port: int) -> bytes:
 def _node_ports_of(service: core.Service | None) -> dict[int, str]:
     """Maps each node port of a Service to the path of the first field that has it.
 
-    Protocols may share one.
+    Several fields have the same node port if it serves several protocols.
     """
     if service is None or service.spec.type not in _WITH_NODE_PORTS:
         return {}
@@ -52,6 +52,7 @@ def _node_ports_of(service: core.Service | None) -> dict[int, str]:
         found.setdefault(port.nodePort, f"spec.ports[{index}].nodePort")
     if has_health_check(service.spec):
         found.setdefault(service.spec.healthCheckNodePort, "spec.healthCheckNodePort")
+    # 0 stands for a field without a node port.
     found.pop(0, None)
     return found
 

@@ -3,9 +3,10 @@
 The verbs in `verbs/` build these requests. `chain.py` calls their methods in this order, with admission in
 between: `set_defaults`, `prepare`, `violations`, `warnings`, `storage_error`, `commit`.
 
-A "strict" write is validated exactly as in Kubernetes; other writes get only a warning for some mistakes that
-earlier releases of Orchestra accepted. Managed fields are stored in a compressed ("packed") form, which
-`prepare` puts into the object.
+A request has the new object `obj`, the stored object `old`, and `removes`, which is whether the write deletes
+the object from the store. A "strict" write is validated exactly as in Kubernetes; other writes get only a
+warning for some mistakes that earlier releases of Orchestra accepted. Managed fields are stored in a
+compressed form, a "pack", which `prepare` puts into the object.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
@@ -91,6 +92,7 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
+        # `form` is that API version, and `form.view` converts between it and the stored version.
         form = self.write_options.view
         return [] if form is None or form.view is None else form.view.violations(self.obj, self.old)
 
@@ -186,6 +188,7 @@ class PhaseChangeWrite(UpdateWrite[ObjectT_co]):
     __slots__ = ()
 
     def prepare(self, now_ns: int) -> bool:
+        # An admission plugin or a webhook may have changed more than the status.
         if self.is_mutated:
             return super().prepare(now_ns)
         strategy_of(self.kind).prepare_status_update(self.obj, self.old)

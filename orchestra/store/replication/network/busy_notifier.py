@@ -87,6 +87,7 @@ class BusyNotifier:
         address, tls = endpoint
         try:
             if self._channel is None:
+                # The two timeouts are for connecting and for the response.
                 self._channel = BlockingChannel(address, tls, (NOTIFY_SECONDS_MAX, NOTIFY_SECONDS_MAX))
             self._channel.unary(BUSY, pb.BusyRequest(term=term).SerializeToString(), self._metadata)
             self._used_at = time.monotonic()

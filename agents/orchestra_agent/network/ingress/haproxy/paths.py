@@ -22,7 +22,8 @@ from orchestra_agent.network.ingress.haproxy.escaping import (
     quote_for_message,
 )
 
-# HAProxy's maps confuse keys that share more than 2,047 bytes. A key also has the host and the front.
+# HAProxy's maps confuse keys that share more than 2,047 bytes. Besides the path, a key also names the host
+# and the port on which the proxy has received the request.
 _PATH_BYTES_MAX: Final = 1750
 _KEPT_ENCODED: Final = re.compile(rb"[\x00-\x20#%?\x7f]")
 _SLASH: Final = r"(?:[/\\]|%2[fF]|%5[cC])"
@@ -83,6 +84,8 @@ def normalized_path(match: routes.Match) -> str:
 
 def path_rewrite_rules(change: routes.PathChange, match: routes.Match) -> list[str]:
     """Returns the backend rules that rewrite a path which `match` has matched. Raises: UnservableRule."""
+    # The new path is a whole path, a "prefix" that replaces the matched prefix, or a "template" with $1 to
+    # $9.
     how = change.WhichOneof("change")
     if how is None:
         return []

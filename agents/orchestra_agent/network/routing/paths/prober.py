@@ -52,6 +52,7 @@ class SentProbe:
 
     # The packed IP address from which the reply has to come.
     destination: bytes
+    # The number that the probe carries and its reply repeats.
     token: int
     is_answered: bool = False
     # Whether the other node's kernel has replied, and not only its agent.

@@ -35,6 +35,7 @@ _READ_BYTES: Final = 128
 # One event loop iteration reads at most this many packets, so that a flood cannot stall the agent.
 _READS_MAX: Final = 64
 _TUNNEL_KINDS: Final = (ProbeKind.TUNNEL_PING, ProbeKind.USE_TUNNEL)
+# Creates a socket in the pod network's namespace, which for a rootless agent is not the agent's own.
 _open_socket: Final = netns.in_pod_network(socket.socket)
 
 
@@ -163,6 +164,7 @@ def _probe_filter(version: int) -> list[bpf.Instruction]:
     """Returns the filter of a packet socket, which accepts only the probes that are meant for the agent."""
     identifiers = (probes.AGENT_ID, probes.AGENT_ID)
     icmp_filter = _icmp_filter(version, probes.IP_HEADER_BYTES[6], probes.ECHO_REQUEST[version], identifiers)
+    # The offset of the field Protocol (IPv4) or Next Header (IPv6).
     protocol_offset = 9 if version == 4 else 6
     return [
         (bpf.LOAD_BYTE, 0, 0, protocol_offset),
@@ -178,6 +180,8 @@ def _icmp_filter(
     """Returns a filter that accepts an ICMP echo of this type with either identifier.
 
     `icmpv6_offset` is where the ICMP message begins in IPv6. In IPv4 it follows a header of variable length.
+    A probe has the identifier AGENT_ID if the other node's agent is to receive it, and KERNEL_ONLY_ID if only
+    that node's kernel replies. An instruction is (opcode, instructions to skip if true, if false, operand).
     """
     return [
         (bpf.FIND_IPV4_PAYLOAD, 0, 0, 0) if version == 4 else (bpf.SET_PAYLOAD_OFFSET, 0, 0, icmpv6_offset),

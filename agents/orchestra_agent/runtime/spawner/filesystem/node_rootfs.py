@@ -1,15 +1,16 @@
 """The node's part of every container's root file system, prepared once when the spawner starts.
 
-The spawner is the parent of every container. A container may run a program of the node instead of an image.
-Its root is then an overlay of the host's `/` and three layers, the upper one first:
+The spawner is the process that starts all containers, and is their parent. A container may run a program of
+the node instead of an image. Its root is then an overlay of the host's `/` and three layers, the upper one
+first:
 
     container   writable; on the disk if that can hold a layer, or else in memory
     pod         files such as /etc/hosts (see `pod_rootfs`)
     node        an empty /tmp and /run, a /dev with the standard devices, an empty data directory
 
-So hiding something takes no mount in each container. An ordinary user cannot create the node's layer; each
-container then mounts something empty over these paths. Without overlayfs, a container sees the host's
-directories read-only.
+The node's layer thus hides the host's files at these paths, without a mount in each container. An agent that
+is not root cannot create that layer; each container then mounts something empty over these paths. Without
+overlayfs, a container sees the host's directories read-only.
 """
 
 from __future__ import annotations
@@ -96,10 +97,12 @@ class NodeRootfs(Serializable):
         self.upper_in_memory = False
         # Whether `directory` is a shared mount, so that later mounts in it reach processes forked earlier.
         self.is_shared = False
-        # The mount options for an overlay of the host's `/`. They are "" if that does not work, and why.
+        # The mount options for an overlay of the host's `/`. If such an overlay does not work, they are "",
+        # and `why_no_overlay` has the reason.
         self.overlay_options = ""
         self.why_no_overlay = ""
-        # The same two settings for images. An ordinary user can put an image below an overlay, but not `/`.
+        # The counterparts of `overlay_options` and `upper_in_memory` for images. They can differ, because an
+        # ordinary user can put an image below an overlay, but not `/`.
         self.image_options = ""
         self.image_upper_in_memory = False
         # A layer with only /proc, /sys and /dev, for a root that starts empty.
@@ -115,7 +118,11 @@ class NodeRootfs(Serializable):
 
     @classmethod
     def make(cls, data: str, programs: Sequence[str], hidden: Sequence[str] = ()) -> Self:
-        """Mounts the spawner's tmpfs, creates the node's layer, and tests overlayfs. Raises: OSError."""
+        """Mounts the spawner's tmpfs, creates the node's layer, and tests overlayfs. Raises: OSError.
+
+        `data` is the agent's data directory, `programs` are the directories that Orchestra's own programs run
+        from, and `hidden` are further directories that containers must not see.
+        """
         self = cls(data)
         private = [path for path, _ in PRIVATE_DIRECTORIES]
         self.program_directories = sorted({path for path in programs if _is_below(path, private)})
@@ -151,8 +158,8 @@ class NodeRootfs(Serializable):
     def prepare_images(self) -> None:
         """Creates the layers for roots that do not consist of the node's `/`, once. Raises: OSError."""
         try:
-            # It goes on the images' disk: with layers on two file systems, files and directories differ in
-            # st_dev.
+            # The layer belongs on the same disk as the images. In an overlay of layers from two file systems,
+            # files and directories differ in st_dev.
             self.mount_points_layer = _make_mount_points(f"{self.data_directory}/{MOUNT_POINTS}")
         except OSError:
             # The disk is full. An error during an upgrade of the spawner would end its running containers.
@@ -199,6 +206,7 @@ class NodeRootfs(Serializable):
             *(path for path, _ in PRIVATE_DIRECTORIES),
             *KERNEL_DIRECTORIES,
             *self.hidden,
+            # The spawner has mounted its Python interpreter read-only at this path.
             own_program.path(),
         )
         hidden = tuple(f"{path}/" for path in own)

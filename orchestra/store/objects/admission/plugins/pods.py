@@ -55,6 +55,7 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         if request.old is None:
+            # Only the mirror pods of static pods have a `mirrored_hash`. They get no ServiceAccount.
             if not mirrored_hash(request.obj):
                 await self._set_account(request)
         elif not request.write_options.strict:
@@ -72,6 +73,7 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
                 f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
             )
         if wants_token(spec, account):
+            # This runs in a thread if the pod is large.
             await request.run_pure_step(
                 partial(token_volume.mount, spec, token_volume.PREFIX + self._suffix())
             )
@@ -85,6 +87,7 @@ def _keep_account(request: "Request[core.Pod]") -> None:
     A client can then update a pod with the manifest from which it was created, as in Orchestra 0.4.0.
     """
     spec = request.obj.spec
+    # `existing` is `request.old`, asserted not to be None.
     old = request.existing.spec
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT

@@ -2,7 +2,7 @@
 
 `LimitRanger` is an ordinary admission plugin. `Quotas` is called by `writes/commit.py`: a write adds its
 usage to each quota's status in its own transaction (as a "reservation"), which fails if a quota has changed
-since it was read.
+since it was read. `run_pure_for_kind` calls a function, in a thread if its second argument is true.
 
 A write first assumes that its namespace has no quota, and its transaction checks that. Only after that check
 has failed are the namespace's quotas read. So writes in a namespace without quotas need no extra read.
@@ -97,6 +97,7 @@ class Quotas:
         kind = request.kind
         if request.operation is CREATE:
             return kind.namespaced and kind is not EVENT
+        # `removes` means that the write deletes the object. `existing` is `old`, asserted not to be None.
         return (
             request.subresource in _USAGE_SUBRESOURCES
             and kind in quotas.USAGE_FUNCTIONS
@@ -134,6 +135,8 @@ class Quotas:
         kind = request.kind
         new = request.obj
         old = request.old
+        # A pod must specify each CPU and memory amount that the quota limits. `why_unspecified` returns an
+        # error message if it does not. That is tolerated in an update of a pod that already lacked an amount.
         if kind is POD and (old is None or not quotas.why_unspecified(quota, old)):
             _forbid(request, quotas.why_unspecified(quota, new))
         now_ns = self._clock.wall_ns()
@@ -158,6 +161,7 @@ class Quotas:
 
 @lru_cache(256)
 def _without_quota(namespace: str) -> ReservationSet:
+    """Returns the precondition that a namespace has no quota: none was written after revision 0."""
     return ReservationSet(preconditions=(Filter(RESOURCE_QUOTA, namespace).unwritten_since(0),))
 
 
