@@ -1,7 +1,7 @@
 """Reads and sets the status conditions of a CustomResourceDefinition.
 
-The kind's create and delete rules and the custom resource controllers set them. Each master reads Established
-to decide whether it serves the custom kind.
+The rules for creating and deleting a definition set these conditions, and so do the custom resource
+controllers. Each master (API server) reads Established to decide whether it serves the custom kind.
 """
 
 from typing import Final, NamedTuple
@@ -27,10 +27,10 @@ class Condition(NamedTuple):
 
 
 DELETION_PENDING: Final = Condition(
-    TERMINATING,
-    True,
-    "InstanceDeletionPending",
-    "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
+    type=TERMINATING,
+    is_true=True,
+    reason="InstanceDeletionPending",
+    message="CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
 )
 
 

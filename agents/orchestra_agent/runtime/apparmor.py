@@ -59,7 +59,8 @@ def default_profile(agent: str, *, has_abi: bool) -> str:
     )  # fmt: skip
     body = "".join(f"  {rule},\n" for rule in rules)
     head = f"profile {DEFAULT_APPARMOR} flags=(attach_disconnected, mediate_deleted)"
-    return "abi <abi/3.0>,\n" * has_abi + f"{head} {{\n{body}}}\n"
+    abi = "abi <abi/3.0>,\n" if has_abi else ""
+    return f"{abi}{head} {{\n{body}}}\n"
 
 
 def load_default() -> str:

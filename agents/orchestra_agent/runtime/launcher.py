@@ -28,13 +28,14 @@ _BOOTSTRAP = (
     "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start(sys.argv[2:]); "
     "from orchestra_agent.runtime.spawner.main import main; sys.exit(main(sys.argv[2:]))"
 )
-# Directories that are hidden from containers. The first is where the documentation has masters keep their
-# data.
+# Directories that are hidden from containers:
+# Where the documentation tells users to keep the data of masters (control plane processes).
 _MASTERS_DATA = Path("/var/lib/orchestra")
-# It has the credentials for joining the cluster, and the passwords of registries.
+# The credentials for joining the cluster, and the passwords of registries.
 _CONFIGURATION = Path("/etc/orchestra")
-# It has the logs of all pods, which a container should only see through a hostPath volume.
+# The logs of all pods, which a container should only see through a hostPath volume.
 _POD_LOGS = Path("/var/log/pods")
+
 _SPAWNER = Path(spawner.__file__).parent
 # A killed process exits only when it is scheduled, which takes a while on a busy machine.
 _KILL_TIMEOUT_S = 10.0
@@ -187,8 +188,9 @@ def _hidden_directories(directory: Path) -> list[str]:
 def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[int, socket.socket]:
     """Starts a spawner. Returns its pid (0 if it is not this process's child) and a connection to it.
 
-    `runtime` and `linger_s` are as for `LocalRuntime.open`. The agent's threads do no harm here, because
-    subprocess runs no Python between fork and exec. Raises: RuntimeFailure.
+    `runtime` is `namespaces`, `host` for plain processes, or `auto`. A spawner without an agent keeps its
+    containers for `linger_s`, or indefinitely if that is negative. The agent's threads do no harm here,
+    because subprocess runs no Python between fork and exec. Raises: RuntimeFailure.
     """
     with contextlib.suppress(FileNotFoundError):
         files.socket_path.unlink()

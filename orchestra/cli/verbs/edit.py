@@ -1,6 +1,7 @@
 """Implements `orchestra edit`, which opens objects in the user's editor, and sends the changes as a patch.
 
 Like `kubectl edit`, it reopens the editor after an invalid edit, with the errors as comments at the top.
+The exception `Reported` carries error lines that are printed as they are.
 """
 
 import asyncio
@@ -139,6 +140,7 @@ def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
     It is a strategic merge patch for a built-in kind, and a JSON merge patch for a custom object, which is
     parsed as a plain dictionary.
     """
+    # `before` is both the original and the current object, which makes these three-way patches plain diffs.
     if isinstance(edited, dict):
         return three_way_merge(before, edited, before)
     shown = {key: value for key, value in before.items() if key not in ("apiVersion", "kind")}
@@ -194,6 +196,7 @@ async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject,
             session.warn(f'A copy of your changes has been stored to "{_save_copy(path)}"')
             raise
         except ApiError as error:
+            # `edited.node` is the parsed YAML, with its line numbers.
             has_line_numbers = isinstance(error, Invalid) and error.violations and edited.node is not None
             # The server's validation errors get the line numbers of their fields, if those are known.
             errors_found = (

@@ -3,7 +3,7 @@
 Beyond kubectl, `rollout status` also prints the progress of image pulls, and explains why pods cannot be
 scheduled or are not ready. A revision's "holder" is the ReplicaSet or ControllerRevision that stores its pod
 template. `ChangePrinter` prints the results, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`.
+`is_server_dry_run`. `target_of` returns an object's kind, namespace and name.
 """
 
 import asyncio
@@ -95,7 +95,7 @@ class _RolloutStuck(OrchestraError):
 async def _error_with_reasons(
     session: Session, obj: "RevisionedObject", message: str, is_explained: bool
 ) -> Reported:
-    """Returns the error with the reasons why pods are not ready.
+    """Returns an error with preformatted lines: `message`, and the reasons why pods are not ready.
 
     It adds why pods cannot be scheduled, unless `is_explained` says that this was printed already.
     """
@@ -109,6 +109,7 @@ async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: 
     if done or not session.options.watch:
         return
     labels = str(selector_from(obj.spec.selector))
+    # The progress of image pulls and their failures both go to standard error.
     pull_progress = PullReporter(session.warn, session.warn).watch(
         session.client, obj.metadata.namespace, labels
     )

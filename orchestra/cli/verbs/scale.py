@@ -2,6 +2,7 @@
 
 It works on built-in workloads, and on custom objects whose definition has that subresource. `ChangePrinter`
 prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
+`target_of` returns an object's kind, namespace and name.
 """
 
 import asyncio

@@ -75,6 +75,7 @@ def short_lines(result: SchedulingResult, namespace: str) -> list[str]:
         lines += [f"  {sentence}", *(f"    {command}" for command in commands)]
     metadata = result.asked.metadata
     namespace_flags = ["-n", metadata.namespace] if metadata.namespace != namespace else []
+    # `subject.flags` are the flags with which the user has chosen the cluster.
     where = [*namespace_flags, *answer.subject.flags]
     return [*lines, f"  See: {shlex.join(['orchestra', 'why', target_of(result.asked), *where])}"]
 
@@ -194,6 +195,7 @@ def _permission_lines(result: SchedulingResult) -> list[str]:
     lines = []
     if message:
         lines.append(f"The scheduler reports: {message}")
+    # The real scheduler's Event about the nearest node.
     if result.event:
         lines.append(result.event)
     lines.append(f"You may not list {hidden}. The whole answer and its advice need that.")

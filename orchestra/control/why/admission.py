@@ -3,6 +3,8 @@
 Admission changes where a pod fits: it adds default requests, tolerations and a priority. Where possible, this
 module asks the API for a dry run. Otherwise it applies the built-in admission plugins locally. A *draft* is
 such a pod, built from a template or a manifest. The *manifests* are the objects of `why -f`, not applied yet.
+
+The `ClusterReader` lists objects with the user's permissions, and its `note` adds a caveat to the answer.
 """
 
 from typing import Final
@@ -64,8 +66,7 @@ async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool
             elif isinstance(error, NotFound):
                 reader.note(_NO_DRY_RUN.format(error.message))
             elif "exceeded quota" not in error.message:
-                # A full quota is ignored here. The simulation checks quotas, after old pods have been
-                # removed.
+                # A full quota is ignored here. The simulation checks quotas after it has removed old pods.
                 refusal = error.message.split(" is forbidden: ", 1)[-1]
     try:
         await _admit_locally(reader, pod)
@@ -107,7 +108,7 @@ async def _unapplied_dependency(reader: ClusterReader, pod: core.Pod) -> str:
 
 async def _admit_locally(reader: ClusterReader, pod: core.Pod) -> None:
     """Applies default tolerations, the priority class and the runtime class in place. Raises: Forbidden."""
-    default_tolerations.add_defaults(pod, None)
+    default_tolerations.add_defaults(pod, old=None)
     classes = {each.metadata.name: each for each in await reader.with_manifests(kinds.PRIORITY_CLASS)}
     name = pod.spec.priorityClassName
     priority_class = (

@@ -23,7 +23,7 @@ Step: TypeAlias = Callable[[], Awaitable[None]]
 async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Step, then: Step | None) -> None:
     """Runs the step `bring_up` and then the step `then`. Returns once `stop` is set, which cancels either.
 
-    Raises: the error of a step; OrchestraError if too few masters are left running.
+    Raises: the error of a step; OrchestraError if too few masters (control plane processes) are left running.
     """
     bringing_up = asyncio.ensure_future(bring_up())
     await first_of(stop.wait(), asyncio.shield(bringing_up))

@@ -8,6 +8,8 @@ RE2 holds the GIL while it compiles, which stops all threads. So a master sends 
 compile to "the worker", a child process (see `orchestra.objects.pattern_worker_hook`). Waiting for the worker
 blocks, so it should happen in a thread. `YIELD_HOOK.get() is None` means that the code is running on the
 event loop instead.
+
+A "budget" limits the CPU time of one CEL evaluation or one validation.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -219,6 +221,7 @@ def _is_quick_to_compile(pattern: str) -> bool:
 def _compile_in_worker(pattern: str, memory_bytes: int) -> Pattern | str:
     """Lets the worker compile a pattern first, and compiles it in this process too if that was quick."""
     assert PatternWorker.ask is not None
+    # With an empty text and at most 0 matches, the worker only compiles. None means that it took too long.
     answer = PatternWorker.ask(utf8(pattern), memory_bytes, b"", 0)
     if answer is None:
         return _TOO_SLOW

@@ -2,7 +2,8 @@
 
 The REST API and the manifest loader use it. It does not stop at the first problem, but collects all of them,
 each with its path and often with a hint for the user. A `Schema` (see `schema.py`) describes the JSON fields
-of a message type, and a `Shape` is the JSON form of one value.
+of a message type, and a `Shape` is the JSON form of one value. `shown` describes a value for an error
+message, as in `5 (a number)`.
 """
 
 from base64 import b64decode

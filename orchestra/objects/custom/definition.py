@@ -1,8 +1,7 @@
 """A master's in-memory form of one revision of a CustomResourceDefinition.
 
 `orchestra.store.objects.defined_kinds` creates a CustomDefinition whenever a CustomResourceDefinition
-changes, and adds it to the registry of kinds. The base class documents the attributes; `forms` has the served
-versions.
+changes, and adds it to the registry of kinds. A master is an API server.
 """
 
 import copy
@@ -25,8 +24,11 @@ class CustomDefinition(KindDefinition):
     names in `status.acceptedNames`, or those in the spec until any are accepted.
     """
 
+    # The versions that are served. There may be none.
     forms: Sequence[CustomVersion]
+    # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, CustomVersion]
+    # The version in which objects are stored.
     storage: CustomVersion
 
     def __init__(self, crd: apiextensions.CustomResourceDefinition) -> None:
@@ -42,7 +44,7 @@ class CustomDefinition(KindDefinition):
         if sum(entry.storage for entry in spec.versions) != 1:
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" needs exactly one storage version')
         self._revision = _revision_key(crd)
-        self.kind = added_kind(spec.group, names.kind, names.plural, spec.scope == "Namespaced")
+        self.kind = added_kind(spec.group, names.kind, names.plural, namespaced=spec.scope == "Namespaced")
         # None for the conversion strategy `None`, where converting only changes the apiVersion and prunes.
         self.webhook: apiextensions.WebhookConversion | None = (
             copy_of(spec.conversion.webhook) if spec.conversion.strategy == "Webhook" else None

@@ -111,7 +111,7 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
         "reason": "The binding that allows the request.",
     },
     "SelfSubjectRulesReview": {"": "Asks what the caller may do in a namespace.", **_REVIEW_FIELDS},
-    "SelfSubjectRulesReviewSpec": {"": "Where the rules are to hold.", "namespace": "The namespace."},
+    "SelfSubjectRulesReviewSpec": {"": "The namespace whose rules to list.", "namespace": "The namespace."},
     "SubjectRulesReviewStatus": {
         "": "The rules of the caller's roles.",
         "evaluationError": "Why some rules could not be listed.",

@@ -98,6 +98,7 @@ def _compile(
             rule.message_expression, cel.STRING, error_prefix, "messageExpression must evaluate to a string"
         )
     try:
+        # These steps are the parts of a path, and have nothing to do with the budget.
         steps, _ = resolve_field_path(node, rule.field_path)
     except ValueError:
         # `checks/costs.py` reports an invalid fieldPath when the definition is written.

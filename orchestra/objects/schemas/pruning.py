@@ -1,7 +1,8 @@
 """Prunes a custom object: removes the fields that its schema does not declare, and disallowed nulls.
 
 It also normalizes numbers, and reports each unknown field with a suggestion. `CustomSchema.prune` calls it. A
-`node` is the compiled schema of a value, and a `link` is the value's path (see `paths.py`).
+`node` is the compiled schema of a value. A `link` is the value's path as a linked list: the pair of its
+parent's link and its key or index, or None for the root.
 """
 
 from typing import Any, Final
@@ -45,6 +46,7 @@ class Pruner:
                 continue
             child = properties.get(key, map_values)
             if child is None:
+                # `additionalProperties` is a boolean here. Even with false, pruning keeps the key.
                 if node.allows_additional is not None:
                     child = _EMPTY_SCHEMA
                 elif keep_unknown:
@@ -124,6 +126,7 @@ class Pruner:
         # Search breadth first for a property of this name. Each entry is a path prefix and its schema.
         level = [("", node)]
         for _ in range(DEPTH_MAX):
+            # Looking a name up is cheaper than testing it for similarity, so it counts as an eighth.
             if not self._may_compare(sum(len(parent.properties) for _, parent in level) // 8):
                 break
             level = [

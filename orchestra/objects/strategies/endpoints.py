@@ -98,11 +98,10 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
         out.line("Subsets:")
         for subset in obj.subsets:
             ports = (f"{each.name} {each.port}/{each.protocol}".strip() for each in subset.ports)
-            out.field("Addresses", ",".join(each.ip for each in subset.addresses) or "<none>", 1)
-            out.field(
-                "NotReadyAddresses", ",".join(each.ip for each in subset.notReadyAddresses) or "<none>", 1
-            )
-            out.field("Ports", ", ".join(ports) or "<none>", 1)
+            out.field("Addresses", ",".join(each.ip for each in subset.addresses) or "<none>", level=1)
+            not_ready = ",".join(each.ip for each in subset.notReadyAddresses)
+            out.field("NotReadyAddresses", not_ready or "<none>", level=1)
+            out.field("Ports", ", ".join(ports) or "<none>", level=1)
 
 
 def _is_trivially_valid(address: core.EndpointAddress) -> bool:

@@ -65,9 +65,9 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
             reference = obj.spec.parameters
             out.line("Parameters:")
             if reference.HasField("apiGroup"):
-                out.field("APIGroup", reference.apiGroup, 1)
-            out.field("Kind", reference.kind, 1)
-            out.field("Name", reference.name, 1)
+                out.field("APIGroup", reference.apiGroup, level=1)
+            out.field("Kind", reference.kind, level=1)
+            out.field("Name", reference.name, level=1)
 
 
 STRATEGY = IngressClassStrategy()

@@ -106,7 +106,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
 
         spec = obj.spec
-        validate_access_modes(errors, spec.accessModes, "spec.accessModes", "")
+        validate_access_modes(errors, spec.accessModes, "spec.accessModes", detail="")
         if not spec.capacity:
             errors.required("spec.capacity")
         elif list(spec.capacity) != ["storage"]:
@@ -154,6 +154,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
                 "spec.volumeMode", new.spec.volumeMode
             )
         # Unlike in Kubernetes, a volume that Orchestra has provisioned on one node may move to another node.
+        # `node_of` returns that node, and "" for any other volume.
         may_move = node_of(old) and node_of(new)
         if (
             old.spec.HasField("nodeAffinity")
@@ -222,7 +223,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         out.field("Message", obj.status.message)
         out.line("Source:")
         for field, source in spec.persistentVolumeSource.ListFields():
-            out.field("Type", field.name[:1].upper() + field.name[1:], 1)
+            out.field("Type", field.name[:1].upper() + field.name[1:], level=1)
             describe_message(out, source, 1)
 
 
@@ -249,13 +250,13 @@ def _describe_node_affinity(out: Description, spec: storage.PersistentVolumeSpec
     terms = spec.nodeAffinity.required.nodeSelectorTerms
     out.line("Node Affinity:" + ("" if terms else "\t<none>"))
     if terms:
-        out.line("Required Terms:", 1)
+        out.line("Required Terms:", level=1)
     for index, term in enumerate(terms):
         requirements = [
             f"{each.key} {each.operator.lower()}" + (f" [{', '.join(each.values)}]" if each.values else "")
             for each in (*term.matchExpressions, *term.matchFields)
         ]
-        out.values(f"Term {index}", requirements, 2)
+        out.values(f"Term {index}", requirements, level=2)
 
 
 STRATEGY = PersistentVolumeStrategy()

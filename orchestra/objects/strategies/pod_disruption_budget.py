@@ -110,7 +110,7 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
         )
         out.line("Status:")
         for field, title in _COUNT_TITLES.items():
-            out.field(title, str(getattr(obj.status, field)), 1)
+            out.field(title, str(getattr(obj.status, field)), level=1)
 
 
 def _bounds(obj: policy.PodDisruptionBudget) -> dict[str, meta.IntOrString]:

@@ -126,6 +126,7 @@ class FieldErrors:
                 path = kubernetes_path + path.removeprefix(own_path)
         reason = self._kubernetes_reason or reason
         if path != violation.path or reason != violation.reason:
+            # The violation keeps our path and reason, and also carries the form that Kubernetes reports.
             violation = with_kubernetes_version(violation, Violation(path, _message(reason, detail), reason))
         self._append(violation)
 

@@ -1,12 +1,14 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
 `loader.py` starts this on a node without a pod network, and on an ordinary user's node, whose pod network is
-*hidden* in a separate network namespace (`netns.pod_network`). The module computes the
-proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell users the addresses.
+*hidden* in a separate network namespace (`netns.pod_network`). The module computes the proxy's routes,
+provides the names for pods' /etc/hosts, and records Events that tell users the addresses.
 
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
-A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, and those at which the
-proxy listens.
+A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, those at which the proxy
+listens, and the ports that are *ceded* to other programs. The agent's *block* is the range 127.N.0.0/16 that
+it has reserved for Services. A *detour* replaces an unreachable pod address by the node port at the pod's
+node. Pods *sleep* while their workload is scaled to zero for being idle.
 """
 
 import asyncio
@@ -94,6 +96,7 @@ class LoopbackServices:
             block_number = LOOPBACK_BLOCKS[zlib.crc32(seed) % len(LOOPBACK_BLOCKS)]
             assignments = {}
         if idle:
+            # Keep each Service's address, of which `low` is the last two bytes, and forget its chosen ports.
             assignments = {key: Assignment(each.low, each.port_count) for key, each in assignments.items()}
         self._block = LoopbackBlock(block_number)
         self._addresses = LoopbackAddresses(self._block.number, assignments)
@@ -170,6 +173,7 @@ class LoopbackServices:
             why_awake = self._why_cannot_sleep(key, unserved)
             served = {place for place, _ in places}
             places = places + unserved
+            # Whether the Services come from this node's disk, and the control plane has not confirmed them.
             offline = self._catalog.offline
             direct = routes_of(service, slices, self._node, ports=places, zone=self._zone, offline=offline)
             for route, (_, port) in zip(direct, places, strict=True):
@@ -263,7 +267,7 @@ class LoopbackServices:
                     else "has no pod network"
                 )
                 text = f"node {self._node} {cause}: it {message}"
-                self._record(service, RecordEvent(event_type, reason, text, ""))
+                self._record(service, RecordEvent(event_type, reason, text, container=""))
 
     # -- ports that pods need --------------------------------------------------------------------
 

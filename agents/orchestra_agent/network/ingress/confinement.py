@@ -22,14 +22,13 @@ def detect_environment(
     """
     program_folders = _folders_of(program)
     is_root = not user_ids.host_uid()
-    # The folders that the proxy's user must be able to enter. Without a mount namespace these include all
-    # parents.
+    # The folders that the proxy's user must be able to enter: without a mount namespace, also their parents.
     required_folders = (
         program_folders
         if is_isolated
         else [each for path in (*program_folders, folder) for each in (path, *path.parents)]
     )
-    # An agent that is not root can switch only to the user ids that its user namespace maps.
+    # An agent that is not root can switch only to the ids that its user namespace maps: 0 to `count` - 1.
     can_use_own_user = (is_root or user_ids.agent_namespace.count > PROXY_USER_ID) and all(
         map(_is_world_searchable, required_folders)
     )

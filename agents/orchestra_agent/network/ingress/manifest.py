@@ -59,6 +59,7 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
     meta.name = proxy_name(name, environment.node)
     meta.generation = 1
     meta.labels["app.kubernetes.io/name"] = name
+    # Kubernetes' annotations of a static pod are kubernetes.io/config.source (SOURCE) and config.hash (HASH).
     meta.annotations[SOURCE] = FROM_FILE
     meta.annotations[VERSION_ANNOTATION] = "{}.{}".format(*environment.program.version)
     spec.nodeName = environment.node
@@ -87,6 +88,7 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
             spec.volumes.add(name=volume).volumeSource.hostPath.path = path
             container.volumeMounts.add(name=volume, mountPath=target, readOnly=target != RELAY_SOCKETS_PATH)
     digest = hashlib.md5(pod.SerializeToString(deterministic=True), usedforsecurity=False).hexdigest()
+    # PROXY_UID is a prefix that no other pod's uid has.
     meta.uid = meta.annotations[HASH] = PROXY_UID + digest[:_DIGEST_CHARS]
     return pod
 

@@ -26,8 +26,7 @@ from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 
 _PROBE_TIMEOUT_S: Final = 2.0
 _PROBE_INTERVAL_S: Final = 1.0
-# For this long after its start, HAProxy may still be reading a large configuration, so its silence is no
-# failure.
+# For this long after its start, HAProxy may still be reading a large configuration, and need not answer.
 _STARTUP_GRACE_S: Final = 20.0
 # How long to wait for the responses of a removed endpoint. HAProxy is polled, because it does not announce
 # the end of a request.
@@ -80,8 +79,7 @@ class ProxyPod:
         self._probed_at = self._begun_at = asyncio.get_running_loop().time()
         # The configuration that HAProxy has, or None if that is unknown.
         self._applied: DesiredConfig | None = None
-        # Why HAProxy cannot serve a rule or a certificate, by the name of the Kubernetes object that it came
-        # from.
+        # Why HAProxy cannot serve a rule or a certificate, by the name of its Kubernetes object.
         self.refused: dict[str, str] = {}
 
     @property
@@ -112,8 +110,9 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return f"the pod {self.name} is not there"
         state = worker.state
-        # `state.failed` is a reason and a message, and `opening_message` says why the sandbox is not ready.
+        # `failure` is the (reason, message) of a failed pod.
         why = (state.failure and state.failure[1]) or state.sandbox_error
+        # A container's start is blocked if its image or its configuration is missing.
         if state.app_containers[0].start_blocked:
             why = why or state.app_containers[0].message
         logs = f"see `orchestra logs -n kube-system {worker.pod.metadata.name}`"
@@ -141,6 +140,7 @@ class ProxyPod:
             self._start(manifest.with_unique_uid(desired, os.urandom(6).hex()))
             return False
         state = worker.state
+        # A CLOSED pod has ended, and is kept only until it is deleted.
         if (
             state.deleted
             or state.stage is Stage.CLOSED
@@ -164,6 +164,7 @@ class ProxyPod:
         state = worker.state
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
             grace_ns = 0 if at_once else state.plan.grace_ns
+            # The usual drain before a stop needs a confirmation by the control plane, which will not come.
             await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
     async def prepare(self, program: HAProxyProgram, desired: DesiredConfig) -> None:
@@ -254,6 +255,6 @@ class ProxyPod:
                 (ProbeType.READINESS, readiness_failure),
                 (ProbeType.LIVENESS, liveness_failure),
             ):
-                result = events.ProbeResult(manifest.CONTAINER, run[1], probe, not why, why)
+                result = events.ProbeResult(manifest.CONTAINER, run[1], probe, passed=not why, message=why)
                 await self._registry.tell_by_uid(worker.uid, result)
         return serves

@@ -1,8 +1,10 @@
 """Answers ARP and NDP on one Ethernet interface (*link*), for this node's LoadBalancer addresses.
 
 `announcer.py` starts a *speaker*, as MetalLB calls it, on each link that has such addresses. The speaker
-drives the election (`election.py`) in which the agents choose one *holder* for each address. `Blocks` is a
-set of addresses, as a bitmap for each prefix (an address without its last byte).
+drives the election (`election.py`) in which the agents choose one *holder* for each address. They do so by
+sending *advertisements* to each other, while an *announcement* is a gratuitous ARP or NDP message to the
+link's other machines. A *sibling* is another agent on this machine. `Blocks` is a set of addresses, as a
+bitmap for each prefix (an address without its last byte).
 
 The speaker has a thread of its own, so that a busy event loop does not look like a dead node. The kernel
 keeps forwarding an address's traffic meanwhile, and a takeover would needlessly break the clients'
@@ -35,8 +37,7 @@ from orchestra_agent.network.load_balancer.blocks import (
 from orchestra_agent.network.load_balancer.election import Election
 from orchestra_agent.network.load_balancer.link_sockets import LinkSockets
 
-# At most this many gratuitous ARP or NDP messages are sent each millisecond, because receivers drop longer
-# bursts.
+# At most this many announcements are sent each millisecond, because receivers drop longer bursts.
 _BURST: Final = 16
 # How often the thread updates `status`.
 _REPORT_MS: Final = 400
@@ -79,6 +80,7 @@ class Speaker:
         # An eventfd that wakes the thread after `_committed` has changed.
         self._wake = os.eventfd(0, os.EFD_CLOEXEC)
         # Only the thread uses the remaining fields.
+        # The argument is this speaker's random identity in the election.
         self._election = Election(int.from_bytes(os.urandom(8)))
         # The addresses whose gratuitous ARP or NDP message is due, and is delayed by _BURST.
         self._unannounced: Blocks = {}

@@ -8,7 +8,8 @@ retransmits it.
 
 `loader.py` creates the holder, and `KernelServices`, which writes the rules, calls `attach`, `release` and
 `detach`. A `Ruleset` is the agent's model of those rules. A *frontend* is an IP address, protocol and port
-that clients connect to, and its *target* has the endpoints.
+that clients connect to, and its *target* has the endpoints. The *layout* is the node's network configuration
+for which the rules are written.
 """
 
 import asyncio
@@ -78,7 +79,7 @@ class PacketHolder:
                 f"{error}. Its kernel needs the modules nfnetlink_queue and nft_queue"
             )
             log.warning(message)
-            self._record(RecordEvent("Warning", "CannotHoldConnections", message, ""))
+            self._record(RecordEvent("Warning", "CannotHoldConnections", message, container=""))
             self._is_unsupported = True
         else:
             self._attached = queue, rules
@@ -225,6 +226,7 @@ def _release_verdict(packet: Packet, rules: Ruleset) -> PacketVerdict:
     family = rules.layout.family(packet.source.version)
     is_outside = packet.is_forwarded and family is not None and packet.source not in family.cluster_cidr
     has_moved = outside is not None and outside.rank is Rank.LOAD_BALANCER and not outside.endpoints
+    # PASS lets the packet continue without DNAT, and REPEAT sends it through the rules again.
     if is_outside and has_moved and inside and inside.endpoints:
         return PacketVerdict.PASS
     return PacketVerdict.REPEAT

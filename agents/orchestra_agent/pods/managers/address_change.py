@@ -4,7 +4,8 @@ A container depends on the address if it listens on it, which is possible when i
 network, or if it has the address in a downward API variable. Only containers with restart policy Always are
 restarted. The node agent (`agent.py`) calls `address_changed`.
 
-A run is one start of a container, numbered from 1. A worker is the task that runs one pod.
+A run is one start of a container, numbered from 1. A worker is the task that runs one pod, and
+`registry.tell` sends it a message. A container's `plan` has the settings from its manifest.
 """
 
 from __future__ import annotations

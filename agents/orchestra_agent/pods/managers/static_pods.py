@@ -129,7 +129,8 @@ class StaticPodManager:
         """Reads the folder, then starts and stops pods."""
         await asyncio.to_thread(self._read_folder)
         while self._new_errors:
-            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", self._new_errors.pop(0), ""))
+            why = self._new_errors.pop(0)
+            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, container=""))
         await self._apply()
 
     async def run(self) -> None:
@@ -215,7 +216,7 @@ class StaticPodManager:
                 f"{path}: is passed over, because {winner.name} has the pod {_title(self._wanted[path])} too"
             )
             log.warning("ignoring the manifest of a static pod", why=why)
-            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, ""))
+            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, container=""))
         wanted = {pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._duplicates}
         # The node's ingress proxy is a static pod too, but has no file in this folder.
         workers = [worker for worker in self._registry if is_static(worker.pod) and not is_proxy(worker.pod)]
@@ -229,6 +230,8 @@ class StaticPodManager:
             unwanted = worker.uid not in wanted and worker.uid not in self._protected_uids
             if unwanted and not worker.state.deleted:
                 log.info("stopping a static pod: its file was removed or changed", pod=worker.title)
+                # The usual drain before a stop needs a confirmation by the control plane, which will not
+                # come.
                 await self._registry.tell(
                     worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True)
                 )

@@ -1,8 +1,8 @@
 """Measures the node and its pods for the usage history that the leading master keeps for the dashboard.
 
-The master requests readings periodically, through `metering.py`. Each reading has the CPU usage, the network
-traffic and the restarts since the previous request, and the current memory. docs/history.md describes the
-feature.
+The master (control plane) requests readings periodically, through `metering.py`. Each reading has the CPU
+usage, the network traffic and the restarts since the previous request, and the current memory. The uid ""
+stands for the node. A worker is the task that runs one pod. docs/history.md describes the feature.
 """
 
 import contextlib
@@ -34,7 +34,7 @@ class HistoryMeter:
         self._read_totals = read_totals
         self._pods = pods
         self._last = UsageSnapshot()
-        # As of the last reading, by pod uid, or "" for the node: the total bytes received and sent.
+        # As of the last reading, by uid: the total bytes received and sent.
         self._traffic: dict[str, tuple[int, int]] = {}
         # As of the last reading, by pod uid: the total number of container restarts.
         self._restarts: dict[str, int] = {}
@@ -49,6 +49,7 @@ class HistoryMeter:
         restarts = {}
         for worker in list(self._pods):
             uid = worker.uid
+            # `run` numbers a container's starts from 1.
             restarts[uid] = sum(max(0, state.run - 1) for state in worker.state.containers)
             reading = named_reading(worker.pod)
             reading.restarts = max(0, restarts[uid] - self._restarts.get(uid, 0)) if seconds else 0
@@ -93,7 +94,7 @@ def _traffic(table: str) -> tuple[int, int]:
     """
     found = (
         each.values
-        for each in interface_counters("", table)
+        for each in interface_counters(uid="", text=table)
         if not each.interface.startswith(_POD_NETWORK_DEVICE_PREFIX)
     )
     return max(((values["rx_bytes"], values["tx_bytes"]) for values in found), key=sum, default=(0, 0))

@@ -67,5 +67,6 @@ def main(volume_directory: str, lock: str, descriptor: str, command: str, *thres
 
 
 if __name__ == "__main__":
+    # Exit faster, without Python's final garbage collections.
     skip_last_collections()
     main(*sys.argv[1:])

@@ -1,7 +1,7 @@
 """Reports the size and free space of the disks on which this node provisions PersistentVolumes.
 
-A StorageClass may name a folder for its volumes. The master sends the list of these folders, and the
-scheduler uses the reports to choose a node with enough space for a claim.
+A StorageClass may name a folder for its volumes. The master (control plane) sends the list of these folders,
+and the scheduler uses the reports to choose a node with enough space for a claim.
 """
 
 import asyncio
@@ -56,6 +56,7 @@ def _measure(folders: Sequence[str]) -> wire.DiskReport:
         try:
             disk = os.statvfs(folder or "/")
         except OSError:
+            # Sizes of 0 mean that this node has no such folder.
             report.disks.add(folder=folder)
         else:
             size = disk.f_blocks * disk.f_frsize

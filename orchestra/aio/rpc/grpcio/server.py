@@ -1,6 +1,9 @@
 """Adapts a `grpc.aio` server to the interfaces `EngineServer` and `Context` of `rpc.contract`.
 
 It is used instead of our own HTTP/2 server when ORCHESTRA_RPC_ENGINE=grpcio is set. It does not support TLS.
+
+With `Keepalive.allows_pauses`, a peer that does not answer pings, such as a suspended program, stays
+connected as long as its kernel acknowledges TCP segments. `KeepaliveMonitor` implements that.
 """
 
 import asyncio
@@ -54,7 +57,7 @@ class GrpcioServer:
 
     @property
     def accepted(self) -> int:
-        """Always 0, because grpcio does not expose its connections."""
+        """The count of accepted connections. It is always 0, because grpcio does not expose them."""
         return 0
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:

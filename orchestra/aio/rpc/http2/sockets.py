@@ -46,8 +46,7 @@ def acknowledges(connected: socket.socket) -> bool:
     """Works like `is_acknowledged`, but takes a socket."""
     if connected.family == socket.AF_UNIX:
         return True
-    # The first four fields of tcp_info. Probes are sent to a receiver whose buffer is full. Source:
-    # linux/tcp.h.
+    # The first four fields of linux/tcp.h's tcp_info. Probes are sent to a receiver whose buffer is full.
     _, _, retransmits, probes = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
     return bool(max(retransmits, probes) < _UNANSWERED_MAX)
 

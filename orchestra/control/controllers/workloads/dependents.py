@@ -42,7 +42,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         kind: the kind of the workloads.
         dependent_kind: the kind of the objects that they control.
         queue: the controller's work queue.
-        writes: records the controller's writes.
+        writes: makes the controller's writes, and records them under the owner's key.
         is_relevant_change: whether a change of a dependent, from old to new, needs a reconcile of its owner.
         may_adopt: whether a workload still needs a reconcile when a matching orphan appears.
 
@@ -67,6 +67,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         self._queue = queue
         self._writes = writes
         self._is_relevant_change = is_relevant_change
+        # `of_metadata` says that the index depends only on the metadata.
         self.cache.add_index(_ORPHANS, _orphan_namespace, of_metadata=True)
         self.owners.add_index(
             _ADOPTING, lambda owner: (owner.metadata.namespace,) if may_adopt(owner) else ()

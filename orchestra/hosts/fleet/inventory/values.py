@@ -50,10 +50,10 @@ def read_text(path: Path) -> str:
 
 def read_tree(text: str) -> TreeNode:
     """Parses a YAML or JSON text that holds one document, and returns its root."""
-    root = TreeNode(1, None)
-    # The parser rejects Ansible's YAML tags, so they are removed. They mostly mark variables that are
-    # ignored.
+    root = TreeNode(line=1, value=None)
+    # The parser rejects Ansible's YAML tags, so they are removed. Most are on variables that we ignore.
     text = text.replace(": !vault |", ": |").replace(": !unsafe ", ": ")
+    # The budget limits the document's size, also after its YAML aliases are expanded.
     for document in read_documents(text.encode(), Budget()):
         if document.problems:
             raise InventoryError(document.problems[0].line, document.problems[0].message)
@@ -90,6 +90,7 @@ def text_of(node: TreeNode, what: str) -> str:
 def name_of(node: TreeNode) -> str:
     """Returns the name of a fleet or a node, which has to be a DNS subdomain."""
     name = text_of(node, "name")
+    # The checks in `names` return an error message, or None if the text is valid.
     if names.dns_subdomain(name):
         raise InventoryError(node.line, f'"{name}" cannot be a name: use lower-case letters, digits and "-"')
     return name
@@ -105,7 +106,8 @@ def split_words(text: str, line: int, *, comments: bool = False) -> list[str]:
 def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost:
     """Returns the host with one key of Orchestra's own format applied.
 
-    Flags, labels and ssh options are added to the ones that the host already has.
+    Flags, labels and ssh options are added to the ones that the host already has. `host.master` and
+    `host.agent` are the flags of the host's control plane process and of its node agent.
     """
     match key:
         case "user":
@@ -172,8 +174,7 @@ def _ssh_options(node: TreeNode) -> list[str]:
         words = _list(node, "ssh-options")
     else:
         words = split_words(text_of(node, "ssh-options"), node.line)
-    # Each word must be an option, or the value of the option before it. ssh would take any other for the
-    # host.
+    # Each word must be an option or an option's value, because ssh would take any other word for the host.
     for before, word in zip(["", *words], words, strict=False):
         follows_option = before.startswith("-") and before[1:].isalpha()
         if "\0" in word or not (word.startswith("-") or follows_option):

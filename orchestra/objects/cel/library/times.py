@@ -1,7 +1,8 @@
 """CEL's functions and operators for timestamps and durations.
 
-Getters such as `getHours` use UTC unless they are given a time zone. `overloads.py` explains the declarations
-at the end, and the `run` argument.
+Getters such as `getHours` use UTC unless they are given a time zone. Each implementation's first argument,
+`run`, is the current evaluation, whose budget of CPU time is charged in units of "work". The declarations at
+the end have a name, the argument types, the result type and the implementation (see `overloads.py`).
 """
 
 import re
@@ -49,7 +50,10 @@ _DURATION_GETTER_UNITS: Final = {
 
 
 def _checked_timestamp(ns: int, offset: int = 0) -> Timestamp:
-    """Returns a timestamp. Raises: EvalError unless it is in the years 1 to 9999."""
+    """Returns a timestamp, whose zone is `offset` minutes east of UTC.
+
+    Raises: EvalError unless it is in the years 1 to 9999.
+    """
     if not -62_135_596_800 <= ns // NS_PER_SECOND <= 253_402_300_799:
         raise EvalError("timestamp overflow")
     return Timestamp(ns, offset)

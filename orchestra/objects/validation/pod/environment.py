@@ -4,6 +4,7 @@ Source: Kubernetes' ValidateEnv and ValidateEnvFrom.
 
 A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
 `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+The checks in `names` return an error message, or None if the text is valid.
 """
 
 from collections.abc import Mapping

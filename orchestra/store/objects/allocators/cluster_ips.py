@@ -3,7 +3,8 @@
 Each allocated address is recorded as an IPAddress object. The allocator writes nothing itself. It returns
 "reservations", which create and delete these objects in the transaction that writes the Service.
 
-Addresses come from the ServiceCIDRs. The one named `kubernetes` also records the cluster's other ranges.
+Addresses come from the ServiceCIDRs. The one named `kubernetes` also records the cluster's other ranges, such
+as the pod CIDRs. An address is "held" if the Service has it already, and so needs no new reservation.
 """
 
 import random

@@ -48,10 +48,7 @@ class ListPosition:
         return bool(self.began) and now - self.began > TOKEN_SECONDS
 
     def expired(self) -> Expired:
-        """Returns the error for an expired token.
-
-        It includes a token that continues at the newest revision.
-        """
+        """Returns the error for an expired token, with a new token that continues at the newest revision."""
         error = Expired(
             "The provided continue parameter is too old to display a consistent list result. You can start a "
             "new list without the continue parameter, or use the continue token in this response to retrieve "

@@ -85,9 +85,11 @@ class Writer:
     All verbs except the deletes return the object in that version.
     """
 
-    # ObjectStore sets these.
+    # ObjectStore sets these three.
     kinds: Registry
+    # The client for calls to webhooks, which custom kinds need for their conversions.
     remote: ExtensionClient
+    # Whether a kind's objects are stored encrypted.
     encrypts: Callable[[Kind], bool]
 
     def __init__(
@@ -145,10 +147,7 @@ class Writer:
         )
 
     async def _run_pure(self, kind: Kind, write_options: WriteOptions, size: int, step: Callable[[], T]) -> T:
-        """Runs a step without I/O.
-
-        It uses a thread if `size` is large, or a large schema must be compiled.
-        """
+        """Runs a step without I/O, in a thread if `size` is large or a large schema must be compiled."""
         is_slow = write_options.view is not None and write_options.view.is_slow_to_load
         return await run_pure_for_kind(kind, size > OFFLOAD_THRESHOLD_BYTES or is_slow, step)
 
@@ -222,7 +221,7 @@ class Writer:
     ) -> tuple[ObjectT, bool]:
         """Like `update`, but creates a missing object if its kind allows that.
 
-        Also returns whether it did.
+        Returns the object, and whether it was created.
         """
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
@@ -266,7 +265,7 @@ class Writer:
             return None if change(new) is False else new
 
         return await self._rewrite(
-            kind, namespace, name, make, subresource, False, write_options=write_options
+            kind, namespace, name, make, subresource, dry_run=False, write_options=write_options
         )
 
     async def _rewrite(
@@ -282,9 +281,9 @@ class Writer:
         write_options: WriteOptions = DEFAULT_OPTIONS,
         size: int = 0,
     ) -> ObjectT:
-        """Updates an object with the result of `make`.
+        """Updates an object with the result of `make`. `size` is the weight of any patch or manifest.
 
-        `size` is the weight of the patch or manifest, if any.
+        pipelined: `make` may be given the result of a write that is not committed yet.
         """
 
         async def request(old: ObjectT) -> UpdateWrite | None:
@@ -292,7 +291,8 @@ class Writer:
                 return await self._custom.writer.update(
                     kind,
                     old,
-                    lambda _, now, shown: (make(shown, now), None),
+                    # The None asks for the managed fields to be computed as usual.
+                    lambda _, attempt_options, converted: (make(converted, attempt_options), None),
                     subresource,
                     dry_run,
                     write_options,
@@ -302,7 +302,7 @@ class Writer:
             # controller's function, which may read caches that are not thread-safe.
             is_long = size > 0 and max(size, weight_of(old)) > OFFLOAD_THRESHOLD_BYTES
             new = (
-                await run_pure_for_kind(kind, True, partial(make, old, write_options))
+                await run_pure_for_kind(kind, is_long, partial(make, old, write_options))
                 if is_long
                 else make(old, write_options)
             )
@@ -457,9 +457,9 @@ class Writer:
         name: str,
         plan: Callable[[ObjectT], Awaitable[ReservationSet]],
     ) -> ObjectT:
-        """Like `mutate`, but without validation.
+        """Like `mutate`, but without validation, for allocating cluster IPs and pod CIDRs.
 
-        The reservations that `plan` returns join the transaction.
+        `plan` changes the object, and returns the reservations that are committed in the same transaction.
         """
 
         async def request(old: ObjectT) -> AllocateWrite:

@@ -2,7 +2,8 @@
 
 `watch_cache.py` groups the watchers that have equal filters, and stores each group here. A group is indexed
 by its namespace and by one "term": a name, a node or a label that an object must have to match the filter.
-The index only finds candidates, to which the caller still applies the whole filter.
+The index only finds candidates, to which the caller still applies the whole filter. A filter's `scope` is its
+namespace, or "" for all, and `exact` returns what a selector requires to be equal.
 """
 
 from collections import Counter
@@ -17,8 +18,7 @@ from orchestra.store.objects.lists.filters import Filter
 from orchestra.store.objects.watches.events import lacks_previous_state
 
 GroupT = TypeVar("GroupT")
-# One of (_NAME, name), (_NODE, node), (_LABEL, key, value), or (_ANY,) for a filter that requires none of
-# them.
+# (_NAME, name), (_NODE, node), (_LABEL, key, value), or (_ANY,) for a filter that requires none of these.
 Term = tuple[str, ...]
 _NAME: Final = "metadata.name"
 _NODE: Final = "spec.nodeName"
@@ -47,8 +47,7 @@ class WatcherIndex(Generic[GroupT]):
         self.by_filter: dict[Filter, GroupT] = {}
         # The groups by namespace ("" for all), then by term, then by filter.
         self._index: dict[str, dict[Term, dict[Filter, GroupT]]] = {}
-        # The number of filters for each type of term. Objects are decoded only if a node or a label is
-        # needed.
+        # The number of filters for each type of term. Only terms with a node or a label need decoded objects.
         self._term_counts: Counter[str] = Counter()
 
     def add(self, object_filter: Filter, group: GroupT) -> None:

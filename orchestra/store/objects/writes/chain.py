@@ -11,6 +11,11 @@ the request's preconditions, which the transaction checks.
 Steps on large objects run in a thread, so that they do not block the event loop. A "value" in this module is
 one field or list item of an object; the number of values is limited because it determines the cost of a
 write.
+
+In a request, `obj` is the desired object and `old` the stored one, which is None for a create. `existing` is
+`old` where that cannot be None. A "preadmitted" request copies an admitted object, and only needs its commit.
+`write_options.strict` asks for exactly Kubernetes' validation, as the REST API does. `write_options.manager`,
+the field manager, is empty for Orchestra's own controllers.
 """
 
 import asyncio
@@ -107,7 +112,7 @@ class FieldManagers:
         self._clock = clock
 
     def record(self, request: WriteRequest) -> None:
-        """Computes `request.packed_managed_fields`, after defaulting and before mutating admission.
+        """Computes the compressed ("packed") managedFields, after defaulting and before mutating admission.
 
         A server-side apply has computed them already. Deletes, bindings and allocations do not change them.
         """
@@ -226,6 +231,7 @@ class WriteChain:
             # A dry run has no transaction that would detect outdated webhook and policy configurations.
             await self._review_dispatcher.configurations.refresh()
         if not request.kind.is_built_in:
+            # Make the cached revision of the kind's CustomResourceDefinition a precondition.
             await self._defined.admit(request)
         review = self._review_dispatcher.begin(request)
         if review is not None and kv is not None and is_pending(kv.mod_revision):
@@ -234,8 +240,9 @@ class WriteChain:
         if request.write_options.hidden_annotations and request.operation is UPDATE:
             _keep_hidden_annotations(request)
         is_large = (kv is not None and len(kv.value) > OFFLOAD_THRESHOLD_BYTES) or request.is_large
+        # `run_pure_for_kind` runs a step in a thread if its second argument is true.
         if is_large:
-            await run_pure_for_kind(request.kind, True, partial(self._default_large, request))
+            await run_pure_for_kind(request.kind, is_large, partial(self._default_large, request))
         else:
             request.set_defaults()
             self._managers.record(request)
@@ -254,7 +261,7 @@ class WriteChain:
             is_large = request.is_large
         prepare = partial(request.prepare, now)
         if is_large:
-            is_changed = await run_pure_for_kind(request.kind, True, prepare)
+            is_changed = await run_pure_for_kind(request.kind, is_large, prepare)
         else:
             is_changed = prepare() if request.kind.is_built_in else await request.run_pure_step(prepare)
         if not is_changed:
@@ -271,11 +278,11 @@ class WriteChain:
         # `run_inline` limits the cost of validation, and raises TooSlowForInline if it needs a thread.
         try:
             if is_large:
-                await run_pure_for_kind(request.kind, True, partial(run_inline, _validate, request))
+                await run_pure_for_kind(request.kind, is_large, partial(run_inline, _validate, request))
             else:
                 run_inline(_validate, request)
         except TooSlowForInline:
-            await compute_in_thread(partial(_validate, request), "schemas")
+            await compute_in_thread(partial(_validate, request), queue_name="schemas")
         for plugin in plugins.admitting:
             if is_large:
                 await yield_if_due(for_response=True)
@@ -510,8 +517,7 @@ def _validate(request: WriteRequest) -> None:
     if refusing:
         kind = request.kind.kind
         if write_options.strict:
-            # Convert the violations to Kubernetes' wording. Those from a custom kind's schema have it
-            # already.
+            # Convert the violations to Kubernetes' wording, which those from a custom kind's schema have.
             prefix = "" if request.kind.is_built_in else "metadata"
             worded = (as_in_kubernetes(each) if each.path.startswith(prefix) else each for each in refusing)
             path_of = strategy_of(request.kind).kubernetes_path_translator(request.obj)

@@ -17,7 +17,10 @@ from orchestra_agent.network.ingress.haproxy.plan import Pem
 from orchestra_agent.network.ingress.haproxy.sockets import ProxyError
 
 _CHECK_SECONDS: Final = 120
+# An alert of `haproxy -c`. The groups are the line number and the reason.
 _ALERT: Final = re.compile(r"^\[ALERT\].*?\[check\.cfg:(\d+)\][ :]*(.*)$", re.MULTILINE)
+# The alert for an invalid regular expression. The groups are the user's expression, without the wrapping that
+# the generated configuration adds, and the error.
 _PATTERN: Final = re.compile(
     r"regex '\(\*LIMIT_MATCH=\d+\)\^\(\?:(.*)\\E\)\\z' is invalid \(error=(.*), erroffset"
 )
@@ -35,7 +38,7 @@ class ConfigChecker:
         self._head = global_sections(version) + "frontend any\n  bind unix@any\n"
 
     async def rejected(self, snippets: Collection[str], pems: Collection[Pem]) -> dict[str, str]:
-        """Returns HAProxy's reason for each rejected snippet, by its text, and certificate, by its digest.
+        """Returns HAProxy's reason for each rejection, by the snippet's text or the certificate's digest.
 
         Raises: ProxyError if HAProxy rejects even a configuration without them, OSError.
         """

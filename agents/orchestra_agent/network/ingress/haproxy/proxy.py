@@ -4,6 +4,9 @@ This is the entry point of the package, and `pod.py` in the package above calls 
 into a plan, and has HAProxy validate the snippets (the lines that contain users' texts) and the certificates.
 It then updates the running HAProxy through its runtime API, or reloads it. In both cases it writes the files
 from which HAProxy would start again.
+
+A "backend key" identifies one of HAProxy's backends in a plan. `ProxyState.slots` maps it to the backend that
+serves it in the running configuration.
 """
 
 import asyncio
@@ -48,7 +51,7 @@ class HAProxyController:
         """`program` is HAProxy's command, also for validation. HAProxy must see `folder` at the same path."""
         self._program = program
         self._folder = ConfigFolder(folder.absolute(), version)
-        self._sockets = RuntimeApiClient(folder.absolute(), version)
+        self._runtime_api = RuntimeApiClient(folder.absolute(), version)
         self._checker = ConfigChecker(folder.absolute(), program, version)
         self._planner = ProxyPlanner()
         self._lock = asyncio.Lock()
@@ -57,9 +60,9 @@ class HAProxyController:
         self._stamp = ""
         self._state: ProxyState | None = None
         self._pems: dict[str, Pem] = {}
-        # The snippets and certificate digests that HAProxy has validated. Rejected ones have HAProxy's
-        # reason.
+        # The snippets and certificate digests that HAProxy has accepted.
         self._accepted: set[str] = set()
+        # The ones that it has rejected, each with HAProxy's reason.
         self._rejected: dict[str, str] = {}
         # By backend key: the port of each backend whose Service can scale to zero, including backends that
         # have lost their routes.
@@ -73,8 +76,10 @@ class HAProxyController:
         """Writes the folder, and updates the HAProxy that runs from it, if there is one.
 
         When it returns, new requests are routed by the new configuration. It must also be called before
-        HAProxy's first start. Returns why each Rule.source or Certificate.name was left out. Raises:
-        ProxyError, OSError.
+        HAProxy's first start.
+
+        Returns the reason for each rule or certificate that was left out, by Rule.source or Certificate.name.
+        Raises: ProxyError, OSError.
         """
         # Copy the mappings, because threads read them while the caller may change its own.
         tables = (
@@ -116,24 +121,24 @@ class HAProxyController:
 
     async def is_using(self, endpoints: frozenset[Address]) -> bool:
         """Whether the newest worker has a request at one of these endpoints. Raises: ProxyError, OSError."""
-        return not endpoints.isdisjoint(await self._sockets.busy_endpoints())
+        return not endpoints.isdisjoint(await self._runtime_api.busy_endpoints())
 
     async def counters(self) -> RequestCounters | None:
         """Returns the counters for scale to zero, or None if no HAProxy runs. Raises: ProxyError, OSError."""
-        if await self._sockets.stamp() is None:
+        if await self._runtime_api.stamp() is None:
             return None
         slots = self._state.slots if self._state else {}
         names = {slots[key].name: port for key, port in self._scale_to_zero_ports.items() if key in slots}
-        counted = await self._sockets.requests()
+        counted = await self._runtime_api.requests()
         # A reload between the two queries makes the counts wrong. That is harmless, because a reload counts
         # as use of every Service.
-        reloads, busy = await self._sockets.old_workers()
+        reloads, old_worker_endpoints = await self._runtime_api.old_workers()
         requests: dict[ServicePort, tuple[int, int]] = {}
         for name, port in names.items():
             open_so_far, total_so_far = requests.get(port, (0, 0))
             open_requests, total_requests = counted.get(name, (0, 0))
             requests[port] = open_so_far + open_requests, total_so_far + total_requests
-        return RequestCounters(reloads, requests, frozenset(busy))
+        return RequestCounters(reloads, requests, frozenset(old_worker_endpoints))
 
     async def _load(self) -> None:
         if not self._is_loaded:
@@ -149,6 +154,7 @@ class HAProxyController:
         """
         while True:
             plan = await asyncio.to_thread(self._planner.plan, desired, self._rejected)
+            # The keys of MIN_SPARE_BACKENDS are Orchestra's own, fixed snippets, which need no check.
             snippets = plan.snippets - self._accepted - MIN_SPARE_BACKENDS.keys()
             pems = [
                 pem for pem in plan.pems.values() if check_certificates and pem.digest not in self._accepted
@@ -164,7 +170,7 @@ class HAProxyController:
 
         New certificates need no earlier check here, because the running HAProxy validates them.
         """
-        running = await self._sockets.stamp()
+        running = await self._runtime_api.stamp()
         if self._state is None or running not in (None, self._stamp):
             return False
         if (advanced := await asyncio.to_thread(advance_state, self._state, plan)) is None:
@@ -176,7 +182,7 @@ class HAProxyController:
             return False
         stamp = _new_stamp()
         try:
-            await self._sockets.change(change, stamp)
+            await self._runtime_api.change(change, stamp)
         except (ProxyError, ConnectionError, FileNotFoundError) as error:
             log.info("the proxy needs a reload", why=error)
             return False
@@ -194,7 +200,7 @@ class HAProxyController:
             await self._reload_if_stale()
         except ProxyError:
             # "changing" is the stamp of a worker whose update through the runtime API was interrupted.
-            if state is not None and await self._sockets.stamp() in (stamp, "changing"):
+            if state is not None and await self._runtime_api.stamp() in (stamp, "changing"):
                 await self._write(stamp, state, pems)
             raise
 
@@ -206,9 +212,9 @@ class HAProxyController:
 
     async def _reload_if_stale(self) -> bool:
         """Reloads a HAProxy that differs from the folder. Returns whether one runs. Raises: ProxyError."""
-        running = await self._sockets.stamp()
+        running = await self._runtime_api.stamp()
         if running is not None and self._state is not None and running != self._stamp:
-            await self._sockets.reload()
+            await self._runtime_api.reload()
         return running is not None
 
 

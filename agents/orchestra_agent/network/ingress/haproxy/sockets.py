@@ -73,6 +73,7 @@ class RuntimeApiClient:
 
     async def requests(self) -> dict[str, tuple[int, int]]:
         """Returns the newest worker's open and total requests, by backend. Raises: ProxyError, OSError."""
+        # The arguments select all proxies, only their backends, and all servers.
         listed = await self._ask(ADMIN_SOCKET, "show stat -1 2 -1", _REPLY_SECONDS)
         # The columns are the name, BACKEND, two for the queue, `scur` (open), its maximum and limit, and
         # `stot` (total).
@@ -91,7 +92,10 @@ class RuntimeApiClient:
     async def change(self, change: RuntimeChange, stamp: str) -> None:
         """Runs the commands of a change, and then gives the worker the new stamp.
 
-        Meanwhile the stamp is "changing", which matches no files, so an interrupted change leads to a reload.
+        `change.preparing` adds the servers and certificates of new routes, `switching` changes the routing
+        map, and `clearing` disables the servers of old routes. Meanwhile the stamp is "changing", which
+        matches no files, so an interrupted change leads to a reload.
+
         Raises: ProxyError, OSError.
         """
         async with self._connected(ADMIN_SOCKET) as streams:
@@ -103,12 +107,13 @@ class RuntimeApiClient:
             )
             await _run(streams, change.switching)
             last = list(change.clearing)
-            for front, lines in change.old_lines.items():
-                (listed,) = await _exchange(streams, [f"show ssl crt-list -n {front}.list"])
+            for frontend, lines in change.old_lines.items():
+                # These lines are to be deleted from the crt-list, and only HAProxy knows their numbers.
+                (listed,) = await _exchange(streams, [f"show ssl crt-list -n {frontend}.list"])
                 for file, number, names in re.findall(r"^(\S+):(\d+) (.*)$", listed, re.MULTILINE):
                     if f"{file} {names}" in lines:
                         last.append(
-                            RuntimeCommand(f"del ssl crt-list {front}.list {file}:{number}", "deleted")
+                            RuntimeCommand(f"del ssl crt-list {frontend}.list {file}:{number}", "deleted")
                         )
             last += (RuntimeCommand(f"del ssl cert {file}", "deleted") for file in change.old_pems)
             await _run(streams, last)
@@ -233,6 +238,7 @@ async def _run(streams: _Streams, commands: Sequence[RuntimeCommand]) -> None:
         for command, reply in zip(
             batch, await _exchange(streams, [each.text for each in batch]), strict=True
         ):
+            # `success` is a text that the reply must contain. Without one, the reply must be empty.
             has_succeeded = command.success in reply if command.success else not reply
             if not has_succeeded:
                 # Omit the command's payload from the message, because it may be a private key.

@@ -100,14 +100,12 @@ class ClusterLimits(Plugin):
         )
 
     async def _total(self, kind: Kind, count: Callable[[Any], int]) -> int:
-        """Returns the number of items in all stored objects.
-
-        It decodes only the objects that have changed.
-        """
+        """Returns the number of items in all stored objects. It decodes only those that have changed."""
         revision, known = self._counted.get(kind, (0, {}))
         changed = await self._store.range(_range_of(kind, after=revision))
         counts = dict(known)
         for kv in changed.kvs:
+            # Yield to the event loop if long responses have used up their time in this iteration.
             await yield_if_due(for_response=True)
             try:
                 counts[kv.key] = count(self._decoder.decode(kind, kv))

@@ -1,6 +1,8 @@
 """The configured admission webhooks, in the order in which they are called, with their rules parsed.
 
-`dispatching.py` builds one `WebhookIndex` for each snapshot of the admission configurations.
+`dispatching.py` builds one `WebhookIndex` for each snapshot of the admission configurations. `Attributes`
+describe a request: its `form` is the API resource in the version that the client used, and its `author` is
+the user.
 """
 
 from collections.abc import Sequence
@@ -32,8 +34,7 @@ HookKey = tuple[Kind, str, str]
 class Hook:
     """One webhook of a configuration.
 
-    `index` is its position among the webhooks of all configurations of its kind. Audit annotations include
-    it.
+    `index` is its position among the webhooks of all configurations of its kind, for audit annotations.
     """
 
     def __init__(self, kind: Kind, configuration: str, spec: "WebhookLike", index: int) -> None:
