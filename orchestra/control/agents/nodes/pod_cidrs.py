@@ -100,8 +100,7 @@ class PodCidrAllocator:
 
         Raises: ApiError.
         """
-        # With these two values of the label, pods have addresses of their own. Otherwise they share the
-        # node's.
+        # Only with these two values of the label do pods have addresses of their own.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
         await self._nodes.wait_revision(self._objects.store.revision)

@@ -53,8 +53,7 @@ class Reconfiguration:
         self._election_seconds = 2 * settings.election_ticks * settings.tick_ms / 1000
         self._lock = asyncio.Lock()
         self._loop = asyncio.get_running_loop()
-        # `notify` completes this future and replaces it, unless `_waiters`, the number of waiting calls, is
-        # 0.
+        # If any calls are waiting, which `_waiters` counts, `notify` completes this future and replaces it.
         self._changed: asyncio.Future[None] = self._loop.create_future()
         self._waiters = 0
 
