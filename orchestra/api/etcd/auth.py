@@ -1,7 +1,7 @@
-"""etcd's Auth service: a client logs in with a user's name, and that user's token as the password.
+"""etcd's Auth service. A client logs in with a cluster user's name, and that user's token as the password.
 
-The cluster's users and roles are not etcd's: otherwise it answers like an etcd that has none.
-Adding users and roles is refused with etcd's error for an unsupported feature.
+The cluster's users and RBAC roles replace etcd's own. So apart from the login, the service behaves like an
+etcd without any users or roles. Adding one is refused with etcd's error for an unsupported feature.
 """
 
 from orchestra.api.etcd.errors import (
@@ -16,7 +16,7 @@ from orchestra.api.etcd.errors import (
     USER_NOT_FOUND,
     EtcdError,
 )
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.base.errors import Unauthorized
 from orchestra.pb import etcd_auth_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
@@ -25,9 +25,12 @@ from orchestra.security.access.filters.gate import Gate
 
 
 class AuthService:
-    """Each method answers one request. Raises: EtcdError."""
+    """Implements the Auth service. Its methods raise EtcdError.
 
-    def __init__(self, headers: Headers, gate: Gate | None = None) -> None:
+    `gate` is the master's authenticator, or None if the server has no access control.
+    """
+
+    def __init__(self, headers: HeaderFactory, gate: Gate | None = None) -> None:
         self._gate = gate
         self._headers = headers
 
@@ -41,12 +44,15 @@ class AuthService:
     async def disable(self, request: pb.AuthDisableRequest) -> pb.AuthDisableResponse:
         if self._is_enabled:
             raise EtcdError(NOT_CAPABLE)
-        return pb.AuthDisableResponse(header=self._headers.now())
+        return pb.AuthDisableResponse(header=self._headers.at_current_revision())
 
     async def status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        return pb.AuthStatusResponse(header=self._headers.now(), enabled=self._is_enabled, authRevision=1)
+        return pb.AuthStatusResponse(
+            header=self._headers.at_current_revision(), enabled=self._is_enabled, authRevision=1
+        )
 
     async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
+        # While authentication is being turned on in a cluster, MOVING is the first stage that has tokens.
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)
         try:
@@ -54,26 +60,26 @@ class AuthService:
         except Unauthorized as error:
             self._gate.log_refusal("Authenticate", CALLER_ADDRESS.get(), error)
             raise EtcdError(AUTH_FAILED) from None
-        # etcdctl cuts --user at the first colon, so a ServiceAccount goes by its last name.
+        # etcdctl splits --user at the first colon, so "system:serviceaccount:NAMESPACE:NAME" logs in as NAME.
         if request.name not in (user.name, user.name.rpartition(":")[2]):
             raise EtcdError(AUTH_FAILED)
-        return pb.AuthenticateResponse(header=self._headers.now(), token=request.password)
+        return pb.AuthenticateResponse(header=self._headers.at_current_revision(), token=request.password)
 
     async def user_add(self, request: pb.AuthUserAddRequest) -> pb.AuthUserAddResponse:
         raise EtcdError(NOT_CAPABLE if request.name else USER_EMPTY)
 
     async def user_list(self, request: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
-        return pb.AuthUserListResponse(header=self._headers.now())
+        return pb.AuthUserListResponse(header=self._headers.at_current_revision())
 
     async def unknown_user(self, request: object) -> None:
-        """Requests that name a user: there is none."""
+        """Handles all requests about an existing etcd user. No such user exists."""
         raise EtcdError(USER_NOT_FOUND)
 
     async def role_add(self, request: pb.AuthRoleAddRequest) -> pb.AuthRoleAddResponse:
         raise EtcdError(NOT_CAPABLE if request.name else ROLE_EMPTY)
 
     async def role_list(self, request: pb.AuthRoleListRequest) -> pb.AuthRoleListResponse:
-        return pb.AuthRoleListResponse(header=self._headers.now())
+        return pb.AuthRoleListResponse(header=self._headers.at_current_revision())
 
     async def role_grant(
         self, request: pb.AuthRoleGrantPermissionRequest
@@ -81,5 +87,5 @@ class AuthService:
         raise EtcdError(ROLE_NOT_FOUND if request.HasField("perm") else PERMISSION_NOT_GIVEN)
 
     async def unknown_role(self, request: object) -> None:
-        """Requests that name a role: there is none."""
+        """Handles all requests about an existing etcd role. No such role exists."""
         raise EtcdError(ROLE_NOT_FOUND)

@@ -1,4 +1,7 @@
-"""The interface through which etcd's API uses a member."""
+"""The interface through which the services of etcd's API use the local member of the masters' Raft group.
+
+`orchestra.store.replication.member.Member` implements it.
+"""
 
 from collections.abc import AsyncIterator, Sequence
 from typing import Protocol
@@ -8,22 +11,28 @@ from orchestra.store.replication.membership import MemberInfo
 
 
 class Status(Protocol):
-    """A member's status. leader: 0 if it knows of none."""
+    """The status of a member, for etcd's `Maintenance.Status` and the headers of responses."""
 
     @property
     def id(self) -> int: ...
 
     @property
-    def cluster(self) -> int: ...
+    def cluster(self) -> int:
+        """The cluster's ID."""
+        ...
 
     @property
     def term(self) -> int: ...
 
     @property
-    def leader(self) -> int: ...
+    def leader(self) -> int:
+        """The leader's member ID, or 0 if the member knows no leader."""
+        ...
 
     @property
-    def raft_index(self) -> int: ...
+    def raft_index(self) -> int:
+        """The index of the last log entry that is known to be committed."""
+        ...
 
     @property
     def applied_index(self) -> int: ...
@@ -32,14 +41,18 @@ class Status(Protocol):
     def is_learner(self) -> bool: ...
 
     @property
-    def errors(self) -> Sequence[str]: ...
+    def errors(self) -> Sequence[str]:
+        """The member's current problems, in etcd's wording."""
+        ...
 
     @property
-    def state_bytes(self) -> int: ...
+    def state_bytes(self) -> int:
+        """The approximate size of the data on disk, which is reported as etcd's database size."""
+        ...
 
 
 class Backend(Protocol):
-    """A cluster member."""
+    """The local member of the Raft group."""
 
     @property
     def store(self) -> LocalStore:
@@ -48,7 +61,7 @@ class Backend(Protocol):
 
     @property
     def term(self) -> int:
-        """Raft's term; read for every response."""
+        """The current Raft term. It must be cheap, because every response's header has it."""
         ...
 
     def status(self) -> Status:
@@ -76,14 +89,17 @@ class Backend(Protocol):
         ...
 
     async def move_leader(self, to: int = 0) -> None:
-        """Transfers the leadership to a member, or with 0 to the one that has the newest log.
+        """Transfers the leadership to the member with ID `to`, or with 0 to the best available follower.
 
         Raises: StoreUnavailable; CannotLead if the member cannot take over.
         """
         ...
 
     async def lease_remaining(self, lease: int) -> int:
-        """Seconds left by the leader's clock. Raises: LeaseNotFound, StoreUnavailable."""
+        """Returns a lease's remaining seconds, by the leader's clock.
+
+        Raises: LeaseNotFound, StoreUnavailable.
+        """
         ...
 
     def snapshot_chunks(self) -> AsyncIterator[bytes]:

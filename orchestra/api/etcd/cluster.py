@@ -1,4 +1,4 @@
-"""etcd's Cluster service: lists, adds, removes and promotes members."""
+"""etcd's Cluster service: lists and changes the members of the masters' Raft group."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -6,18 +6,18 @@ from urllib.parse import urlsplit
 
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.errors import MEMBER_BAD_URLS, MEMBER_NOT_FOUND, EtcdError
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.pb import etcd_cluster_pb2 as pb
 from orchestra.store.replication.membership import MemberInfo
 
-# Members have addresses, HOST:PORT; etcd's clients use URLs.
+# Our members have addresses of the form HOST:PORT, but etcd's clients expect URLs.
 _SCHEME: Final = "http"
 
 
-class ClusterService:
-    """Each method answers one request. Raises: EtcdError, MembershipRefused and what the store raises."""
+class EtcdClusterService:
+    """Implements the Cluster service. Its methods raise EtcdError, MembershipRefused and store errors."""
 
-    def __init__(self, backend: Backend, headers: Headers) -> None:
+    def __init__(self, backend: Backend, headers: HeaderFactory) -> None:
         self._backend = backend
         self._headers = headers
 
@@ -27,10 +27,10 @@ class ClusterService:
         return pb.MemberListResponse(header=self._headers.without_revision(), members=self._members())
 
     async def add(self, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
-        """Adds a member without a name: it sets its name when it starts."""
-        added = await self._backend.add_member("", _addresses(request.peerURLs), request.isLearner)
+        """Adds a member without a name. As in etcd, the member sets its name when it starts."""
+        added = await self._backend.add_member("", _peer_addresses(request.peerURLs), request.isLearner)
         return pb.MemberAddResponse(
-            header=self._headers.without_revision(), member=_message(added), members=self._members()
+            header=self._headers.without_revision(), member=_member_message(added), members=self._members()
         )
 
     async def remove(self, request: pb.MemberRemoveRequest) -> pb.MemberRemoveResponse:
@@ -38,20 +38,21 @@ class ClusterService:
         return pb.MemberRemoveResponse(header=self._headers.without_revision(), members=self._members())
 
     async def update(self, request: pb.MemberUpdateRequest) -> pb.MemberUpdateResponse:
-        known = next((each for each in self._backend.membership() if each.id == request.ID), None)
-        if known is None:
+        """Replaces a member's peer addresses."""
+        existing = next((each for each in self._backend.membership() if each.id == request.ID), None)
+        if existing is None:
             raise EtcdError(MEMBER_NOT_FOUND)
-        addresses = _addresses(request.peerURLs)
+        addresses = _peer_addresses(request.peerURLs)
         await self._backend.update_member(
             MemberInfo(
-                known.id,
-                known.name,
+                existing.id,
+                existing.name,
                 addresses,
-                known.api_address,
-                known.etcd_address,
-                known.started,
-                known.is_learner,
-                known.is_voter,
+                existing.api_address,
+                existing.etcd_address,
+                existing.started,
+                existing.is_learner,
+                existing.is_voter,
             )
         )
         return pb.MemberUpdateResponse(header=self._headers.without_revision(), members=self._members())
@@ -61,12 +62,15 @@ class ClusterService:
         return pb.MemberPromoteResponse(header=self._headers.without_revision(), members=self._members())
 
     def _members(self) -> Sequence[pb.Member]:
-        return [_message(each) for each in sorted(self._backend.membership(), key=lambda each: each.id)]
+        return [
+            _member_message(each) for each in sorted(self._backend.membership(), key=lambda each: each.id)
+        ]
 
 
-def _message(member: MemberInfo) -> pb.Member:
+def _member_message(member: MemberInfo) -> pb.Member:
     return pb.Member(
         ID=member.id,
+        # etcd's clients recognize a member that has never started by its empty name.
         name=member.name if member.started else "",
         peerURLs=[f"{_SCHEME}://{address}" for address in member.peer_addresses],
         clientURLs=[f"{_SCHEME}://{member.etcd_address}"] if member.etcd_address else [],
@@ -74,8 +78,8 @@ def _message(member: MemberInfo) -> pb.Member:
     )
 
 
-def _addresses(urls: Sequence[str]) -> Sequence[str]:
-    """The addresses in a member's peer URLs. Raises: EtcdError for an invalid URL."""
+def _peer_addresses(urls: Sequence[str]) -> Sequence[str]:
+    """Converts peer URLs to sorted HOST:PORT addresses. Raises: EtcdError for an invalid or empty list."""
     addresses = []
     for url in urls:
         try:

@@ -1,7 +1,9 @@
-"""The queue behind etcd's Lock and Election services: keys under a prefix, each attached to a lease.
+"""The queue that etcd's Lock and Election services (`lock.py`, `election.py`) are built on.
 
-The owner of the key that was created first has the lock or leads. Each waiter watches the key before its own.
-Source: etcd's client/v3/concurrency (key.go, mutex.go, election.go), which its own services use.
+Each contender creates a key under a common prefix, attached to its lease. The contender whose key was created
+first holds the lock or leads. Each of the others waits for the deletion of the key that precedes its own.
+
+Source: etcd's client/v3/concurrency (key.go, mutex.go, election.go), which etcd's own services use.
 """
 
 import asyncio
@@ -28,15 +30,18 @@ from orchestra.store.mvcc.model import (
     TxnResult,
 )
 
-# The lease for callers that pass none.
-SESSION_SECONDS: Final = 60
-# For deleting the key of a caller that has disconnected.
+# The TTL of the lease that is granted to a caller who passes none.
+DEFAULT_LEASE_SECONDS: Final = 60
+# The timeout for deleting the key of a caller that has disconnected.
 CLEAN_UP_SECONDS: Final = 5.0
 
 
 @contextmanager
 def as_unknown_errors() -> Iterator[None]:
-    """Raises the store's refusals with code UNKNOWN, as etcd does: its services get them through a client."""
+    """Re-raises the store's refusals with the gRPC code UNKNOWN.
+
+    etcd does the same, because its Lock and Election services reach the store through a client.
+    """
     try:
         yield
     except CommandRefused as error:
@@ -45,13 +50,13 @@ def as_unknown_errors() -> Iterator[None]:
         raise EtcdError(RpcStatus(Code.UNKNOWN, status.text)) from error
 
 
-async def session_lease(store: Store, lease: int, rng: RandomBits) -> int:
-    """The lease given, or a new one. Raises: StoreUnavailable, NoSpace."""
-    return lease or await store.lease_grant(SESSION_SECONDS, new_lease_id(rng))
+async def ensure_lease(store: Store, lease: int, rng: RandomBits) -> int:
+    """Returns `lease`, or grants a new lease if that is 0. Raises: StoreUnavailable, NoSpace."""
+    return lease or await store.lease_grant(DEFAULT_LEASE_SECONDS, new_lease_id(rng))
 
 
-def first_created(prefix: bytes) -> Range:
-    """Reads the key that was created first."""
+def oldest_key_range(prefix: bytes) -> Range:
+    """Returns the read operation for the oldest key under a prefix, which is the head of the queue."""
     return Range(
         prefix,
         prefix_end(prefix),
@@ -62,23 +67,23 @@ def first_created(prefix: bytes) -> Range:
 
 
 def created_at(key: bytes, revision: int) -> Compare:
-    """Holds if the key was created at this revision (0: if it does not exist)."""
+    """Returns a comparison that holds if the key was created at `revision`. With 0, it must not exist."""
     return Compare(key, CompareTarget.CREATE, CompareResult.EQUAL, revision)
 
 
-def range_in(result: TxnResult, index: int) -> RangeResult:
-    """The result of a range within a transaction."""
+def range_result_at(result: TxnResult, index: int) -> RangeResult:
+    """Returns the result of a transaction's operation number `index`, which must be a range."""
     answer = result.responses[index]
     assert isinstance(answer, RangeResult)
     return answer
 
 
-async def wait_turn(store: Store, prefix: bytes, create_revision: int) -> int:
-    """Waits until all keys of the prefix created before a revision are deleted; returns the store's revision.
+async def wait_for_predecessors(store: Store, prefix: bytes, create_revision: int) -> int:
+    """Waits until all keys under the prefix that are older than `create_revision` have been deleted.
 
-    Raises: StoreUnavailable, Compacted.
+    Returns the store's revision at that point. Raises: StoreUnavailable, Compacted.
     """
-    before = Range(
+    predecessor_range = Range(
         prefix,
         prefix_end(prefix),
         limit=1,
@@ -87,13 +92,13 @@ async def wait_turn(store: Store, prefix: bytes, create_revision: int) -> int:
         max_create_revision=create_revision - 1,
     )
     while True:
-        found = await store.range(before)
+        found = await store.range(predecessor_range)
         if not found.kvs:
             return found.revision
-        await _deleted(store, found.kvs[0].key, found.revision)
+        await _wait_for_deletion(store, found.kvs[0].key, found.revision)
 
 
-async def _deleted(store: Store, key: bytes, revision: int) -> None:
+async def _wait_for_deletion(store: Store, key: bytes, revision: int) -> None:
     with store.watch(key, start_revision=revision) as watch:
         async for batch in watch:
             if any(event.type is EventType.DELETE for event in batch.events):
@@ -102,10 +107,10 @@ async def _deleted(store: Store, key: bytes, revision: int) -> None:
 
 
 async def clean_up(store: Store, *writes: Op, guards: tuple[Compare, ...] = ()) -> None:
-    """Writes on behalf of a caller that has disconnected; if that fails, its key expires with the lease."""
+    """Writes on behalf of a caller that has given up or disconnected, if the comparisons in `guards` hold."""
     try:
         async with asyncio.timeout(CLEAN_UP_SECONDS):
             await store.txn(Txn(guards, writes))
     except (StoreUnavailable, TimeoutError):
-        # The key expires with its lease.
+        # The caller's key will still be deleted when its lease expires.
         return

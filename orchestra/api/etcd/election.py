@@ -1,4 +1,10 @@
-"""etcd's Election service."""
+"""etcd's Election service, with which etcd's clients elect a leader among themselves (`etcdctl elect`).
+
+It has nothing to do with the Raft leader. Each candidate creates the key NAME/LEASE_ID, and the candidate
+with the oldest key leads. `concurrency.py` has the parts that it shares with the Lock service.
+
+A `Txn` takes the comparisons, the operations for success, and the operations for failure.
+"""
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.etcd.backend import Backend
@@ -6,10 +12,10 @@ from orchestra.api.etcd.concurrency import (
     as_unknown_errors,
     clean_up,
     created_at,
-    first_created,
-    range_in,
-    session_lease,
-    wait_turn,
+    ensure_lease,
+    oldest_key_range,
+    range_result_at,
+    wait_for_predecessors,
 )
 from orchestra.api.etcd.errors import (
     ELECTION_NO_LEADER,
@@ -17,7 +23,7 @@ from orchestra.api.etcd.errors import (
     MISSING_LEADER_KEY,
     EtcdError,
 )
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.api.etcd.lease import RandomBits
 from orchestra.api.etcd.responses import kv_message
 from orchestra.pb import etcd_election_pb2 as pb
@@ -27,9 +33,9 @@ from orchestra.store.mvcc.model import DeleteRange, Event, EventType, KeyValue, 
 
 
 class ElectionService:
-    """Each method answers one request. Raises: EtcdError and what the store raises."""
+    """Implements the Election service. Its methods raise EtcdError and the store's errors."""
 
-    def __init__(self, backend: Backend, headers: Headers, rng: RandomBits) -> None:
+    def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
         self._rng = rng
         self._store = backend.store
         self._headers = headers
@@ -39,40 +45,43 @@ class ElectionService:
 
         A caller that disconnects before that leaves the election.
         """
-        lease = await session_lease(self._store, request.lease, self._rng)
+        lease = await ensure_lease(self._store, request.lease, self._rng)
         prefix = request.name + b"/"
         key = prefix + format(lease, "x").encode()
         with as_unknown_errors():
             result = await self._store.txn(
                 Txn((created_at(key, 0),), (Put(key, request.value, lease),), (Range(key),))
             )
-        mine = result.revision
+        own_revision = result.revision
         try:
             if not result.succeeded:
-                existing = range_in(result, 0).kvs[0]
-                mine = existing.create_revision
+                # The caller is already a candidate with this lease, and keeps its place in the queue.
+                existing = range_result_at(result, 0).kvs[0]
+                own_revision = existing.create_revision
                 if existing.value != request.value:
-                    await self._proclaim(key, mine, lease, request.value)
-            await wait_turn(self._store, prefix, mine)
+                    await self._proclaim(key, own_revision, lease, request.value)
+            await wait_for_predecessors(self._store, prefix, own_revision)
         except BaseException:
-            await clean_up(self._store, DeleteRange(key), guards=(created_at(key, mine),))
+            await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
             raise
-        leader = pb.LeaderKey(name=request.name, key=key, rev=mine, lease=lease)
-        return pb.CampaignResponse(header=self._headers.at(result.revision), leader=leader)
+        leader = pb.LeaderKey(name=request.name, key=key, rev=own_revision, lease=lease)
+        return pb.CampaignResponse(header=self._headers.at_revision(result.revision), leader=leader)
 
     async def proclaim(self, request: pb.ProclaimRequest) -> pb.ProclaimResponse:
         if not request.HasField("leader"):
             raise EtcdError(MISSING_LEADER_KEY)
         leader = request.leader
-        lease = await session_lease(self._store, leader.lease, self._rng)
+        lease = await ensure_lease(self._store, leader.lease, self._rng)
         revision = await self._proclaim(leader.key, leader.rev, lease, request.value)
-        return pb.ProclaimResponse(header=self._headers.at(revision))
+        return pb.ProclaimResponse(header=self._headers.at_revision(revision))
 
     async def leader(self, request: pb.LeaderRequest) -> pb.LeaderResponse:
-        found = await self._store.range(first_created(request.name + b"/"))
+        found = await self._store.range(oldest_key_range(request.name + b"/"))
         if not found.kvs:
             raise EtcdError(ELECTION_NO_LEADER)
-        return pb.LeaderResponse(header=self._headers.at(found.revision), kv=kv_message(found.kvs[0]))
+        return pb.LeaderResponse(
+            header=self._headers.at_revision(found.revision), kv=kv_message(found.kvs[0])
+        )
 
     async def resign(self, request: pb.ResignRequest) -> pb.ResignResponse:
         """Does nothing if the caller is no longer the leader."""
@@ -83,27 +92,27 @@ class ElectionService:
             result = await self._store.txn(
                 Txn((created_at(leader.key, leader.rev),), (DeleteRange(leader.key),))
             )
-        return pb.ResignResponse(header=self._headers.at(result.revision))
+        return pb.ResignResponse(header=self._headers.at_revision(result.revision))
 
     async def observe(self, request: pb.LeaderRequest, context: Context) -> None:
-        """Sends each leader and its proclaimed values until the caller disconnects.
+        """Streams the current leader's key and each value that it proclaims, until the caller disconnects.
 
-        It may skip old values.
+        Leaders and values that are already outdated may be skipped.
         """
         prefix = request.name + b"/"
         while True:
-            found = await self._store.range(first_created(prefix))
+            found = await self._store.range(oldest_key_range(prefix))
             if found.kvs:
                 kv = found.kvs[0]
                 revision = found.revision
             else:
-                kv = await self._first_put(prefix, found.revision)
+                kv = await self._wait_for_candidate(prefix, found.revision)
                 revision = kv.mod_revision
             await self._send(context, kv, revision)
             with self._store.watch(kv.key, start_revision=revision + 1) as watch:
-                await self._follow(watch, context)
+                await self._send_proclamations(watch, context)
 
-    async def _follow(self, watch: Watch, context: Context) -> None:
+    async def _send_proclamations(self, watch: Watch, context: Context) -> None:
         """Sends the leader's values until its key is deleted."""
         async for batch in watch:
             for event in batch.events:
@@ -112,7 +121,8 @@ class ElectionService:
                 await self._send(context, event.kv, batch.revision)
         raise StoreUnavailable("the watch has ended")
 
-    async def _first_put(self, prefix: bytes, revision: int) -> KeyValue:
+    async def _wait_for_candidate(self, prefix: bytes, revision: int) -> KeyValue:
+        """Waits for the first put of a key under the prefix from `revision` on, and returns that key."""
         with self._store.watch(prefix, prefix_end(prefix), start_revision=revision) as watch:
             async for batch in watch:
                 put: Event | None = next((each for each in batch.events if each.type is EventType.PUT), None)
@@ -121,9 +131,10 @@ class ElectionService:
         raise StoreUnavailable("the watch has ended")
 
     async def _send(self, context: Context, kv: KeyValue, revision: int) -> None:
-        await context.write(pb.LeaderResponse(header=self._headers.at(revision), kv=kv_message(kv)))
+        await context.write(pb.LeaderResponse(header=self._headers.at_revision(revision), kv=kv_message(kv)))
 
     async def _proclaim(self, key: bytes, create_revision: int, lease: int, value: bytes) -> int:
+        """Sets the value of a candidate's key if that key still exists. Returns the write's revision."""
         with as_unknown_errors():
             result = await self._store.txn(
                 Txn((created_at(key, create_revision),), (Put(key, value, lease),))

@@ -1,4 +1,6 @@
-"""etcd's errors, verbatim: clients distinguish them by their text.
+"""The errors of etcd's API, and the mapping to them from the errors of Orchestra's store.
+
+The texts are copied verbatim, because etcd's clients distinguish errors by their text.
 
 Source: etcd's rpctypes (api/v3rpc/rpctypes/error.go).
 """
@@ -85,7 +87,7 @@ STOPPED: Final = RpcStatus(Code.UNAVAILABLE, "etcdserver: server stopped")
 TIMEOUT: Final = RpcStatus(Code.UNAVAILABLE, "etcdserver: request timed out")
 TOO_MANY_REQUESTS: Final = RpcStatus(Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
 NO_SUCH_ALARM: Final = RpcStatus(Code.INVALID_ARGUMENT, "etcdserver: unknown alarm or action")
-UNREADABLE: Final = RpcStatus(Code.INTERNAL, "grpc: failed to unmarshal the received message")
+UNMARSHAL_FAILED: Final = RpcStatus(Code.INTERNAL, "grpc: failed to unmarshal the received message")
 UNHEALTHY: Final = RpcStatus(Code.UNAVAILABLE, "etcdserver: unhealthy cluster")
 CORRUPT: Final = RpcStatus(Code.DATA_LOSS, "etcdserver: corrupt cluster")
 WRONG_DOWNGRADE_VERSION: Final = RpcStatus(
@@ -106,7 +108,8 @@ MISSING_LEADER_KEY: Final = RpcStatus(Code.UNKNOWN, '"leader" field must be prov
 WATCH_RANGE_EMPTY: Final = "mvcc: watcher range is empty"
 WATCH_DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
-# By the error that the store or a member raises. handlers.MethodFactory translates StoreUnavailable.
+# The status for each error type of the store or a Raft member. The status for StoreUnavailable depends on the
+# member's state, so `handlers.MethodFactory` chooses it.
 STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
     mvcc.Compacted: COMPACTED,
     mvcc.FutureRevision: FUTURE_REVISION,
@@ -136,10 +139,11 @@ STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
 }
 
 
-def status_of_refusal(error: ApiError) -> RpcStatus:
-    """etcd's clients know a denial and a rate limit by their exact words.
+def status_of_api_error(error: ApiError) -> RpcStatus:
+    """Returns the status for an error of access control or of the Kubernetes API.
 
-    Other errors keep their sentence.
+    A denial and a rate limit get etcd's exact text, which its clients recognize. Other errors keep their own
+    message.
     """
     if isinstance(error, Denied):
         return PERMISSION_DENIED
@@ -149,7 +153,7 @@ def status_of_refusal(error: ApiError) -> RpcStatus:
 
 
 def status_of(error: Exception) -> RpcStatus | None:
-    """The status for an error with which the store or a member refuses a request; None for other errors."""
+    """Returns the status for an EtcdError or for a refusal by the store or a Raft member, or else None."""
     if isinstance(error, EtcdError):
         return error.status
     for cls in type(error).__mro__:

@@ -1,7 +1,8 @@
-"""Makes gRPC methods of the services' functions, with etcd's errors.
+"""Wraps the handlers of etcd's services as gRPC methods that fail with etcd's errors. `server.py` uses it.
 
-Streams end when the server stops or, if the client requires it, when there is no leader. There are no
-deadlines here but the client's own and the store's.
+The wrappers also end streams when the server stops, and implement etcd's "require leader" option: a client
+that sets it gets an error while the Raft group has no leader, instead of waiting. They add no deadline to
+those of the client and the store.
 """
 
 import asyncio
@@ -22,65 +23,67 @@ from orchestra.api.etcd.errors import (
     TOO_MANY_REQUESTS,
     RpcStatus,
     status_of,
-    status_of_refusal,
+    status_of_api_error,
 )
-from orchestra.api.etcd.requests import decoded
+from orchestra.api.etcd.requests import decode_request
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.store.kv.contract import NotProposed, StoreUnavailable
 
 log = get_logger("etcdapi")
 
-Unary = Callable[[Any], Awaitable[Any]]
-Stream = Callable[[Any, Context], Awaitable[None]]
+# Takes the request, and returns the response as a message or encoded. The request is encoded if the handler
+# is decorated with `with_encoded_requests`.
+UnaryHandler = Callable[[Any], Awaitable[Any]]
+# Takes the request or the stream of requests, and writes its responses to the context.
+StreamHandler = Callable[[Any, Context], Awaitable[None]]
 
-# A client that disconnects cancels its call's task, too. These arguments mark a cancellation by the server.
+# The messages with which this module cancels a call's task. They distinguish that from the cancellation that
+# follows when a client disconnects.
 _STOPPED: Final = "etcdapi: server stopped"
 _NO_LEADER: Final = "etcdapi: no leader"
 
-# The metadata with which a client asks for an error, also within a stream, when there is no leader.
+# The metadata entry of the "require leader" option.
 _REQUIRES_LEADER: Final = ("hasleader", "true")
-# Streams that require a leader end after this many checks without one, so they survive an election.
+# Streams that require a leader end after LEADERLESS_CHECKS consecutive checks without a leader, CHECK_SECONDS
+# apart. So they survive a normal election.
 CHECK_SECONDS: Final = 0.5
 LEADERLESS_CHECKS: Final = 3
 
 
 class MethodFactory:
-    """Makes methods, and keeps track of open streams."""
+    """Creates the gRPC methods of one server, and keeps track of their open streams."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
+        # The tasks of all open streams, and of the subset that requires a leader.
         self._streams: set[asyncio.Task[Any]] = set()
         self._leader_streams: set[asyncio.Task[Any]] = set()
         self._has_leader_streams = asyncio.Event()
         self._stopping = False
 
     def methods(
-        self, service: ServiceDescriptor, behaviours: Mapping[str, Unary | Stream]
+        self, service: ServiceDescriptor, handlers: Mapping[str, UnaryHandler | StreamHandler]
     ) -> Iterator[Method]:
-        """A service's methods. behaviours: by the method's name.
-
-        Unary ones get the request, encoded if they are marked so, and return the response, maybe encoded.
-        Those that stream write responses to the context.
-        """
+        """Yields the methods of a service, given the handler for each method's name."""
         for method in service.methods:
-            behave: Any = behaviours[method.name]
+            handler: Any = handlers[method.name]
             if method.client_streaming or method.server_streaming:
-                yield method_of(method, self._tracked(behave))
+                yield method_of(method, self._wrap_stream(handler))
             else:
-                request = None if takes_encoded(behave) else GetMessageClass(method.input_type)
-                yield method_of(method, self._unary(behave, request), takes_encoded=True)
+                request = None if takes_encoded(handler) else GetMessageClass(method.input_type)
+                yield method_of(method, self._wrap_unary(handler, request), takes_encoded=True)
 
-    def _unary(
-        self, behave: Unary, request: type[Message] | None
+    def _wrap_unary(
+        self, handler: UnaryHandler, request: type[Message] | None
     ) -> Callable[[Any, Context], Awaitable[Any]]:
         async def call(data: bytes, context: Context) -> Any:
             if _REQUIRES_LEADER in context.invocation_metadata() and not self._backend.status().leader:
                 await context.abort(*NO_LEADER)
             try:
                 # Decoded here, so that an invalid message gets etcd's error.
-                return await behave(data if request is None else decoded(request, data))
-            except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
+                return await handler(data if request is None else decode_request(request, data))
+            except Exception as error:  # noqa: BLE001 - every error must become a gRPC status
                 await self._fail(context, error)
 
         return call
@@ -91,7 +94,7 @@ class MethodFactory:
         for task in tuple(self._streams):
             task.cancel(_STOPPED)
 
-    def _tracked(self, behave: Stream) -> Stream:
+    def _wrap_stream(self, handler: StreamHandler) -> StreamHandler:
         async def call(message: Any, context: Context) -> None:
             task = asyncio.current_task()
             assert task is not None
@@ -101,12 +104,12 @@ class MethodFactory:
             try:
                 if _REQUIRES_LEADER in context.invocation_metadata():
                     await self._require_leader(context, task)
-                await behave(message, context)
+                await handler(message, context)
             except asyncio.CancelledError as error:
                 if error.args not in ((_STOPPED,), (_NO_LEADER,)):
                     raise
                 await context.abort(*(STOPPED if error.args == (_STOPPED,) else NO_LEADER))
-            except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
+            except Exception as error:  # noqa: BLE001 - every error must become a gRPC status
                 await self._fail(context, error)
             finally:
                 self._streams.discard(task)
@@ -121,15 +124,15 @@ class MethodFactory:
         self._has_leader_streams.set()
 
     async def watch_leader(self) -> None:
-        """Ends the streams that require a leader when there has been none for a while; until cancelled."""
-        missing = 0
+        """Ends the streams that require a leader when none is known for too long. Runs until cancelled."""
+        leaderless_checks = 0
         while True:
             if not self._leader_streams:
                 self._has_leader_streams.clear()
                 await self._has_leader_streams.wait()
             await asyncio.sleep(CHECK_SECONDS)
-            missing = 0 if self._backend.status().leader else missing + 1
-            if missing >= LEADERLESS_CHECKS:
+            leaderless_checks = 0 if self._backend.status().leader else leaderless_checks + 1
+            if leaderless_checks >= LEADERLESS_CHECKS:
                 for task in tuple(self._leader_streams):
                     task.cancel(_NO_LEADER)
 
@@ -143,18 +146,19 @@ class MethodFactory:
         if status is not None:
             return status
         if isinstance(error, ApiError):
-            return status_of_refusal(error)
+            return status_of_api_error(error)
         if isinstance(error, StoreUnavailable):
             log.debug("the store is unavailable", why=error)
             if self._stopping:
                 return STOPPED
             if not self._backend.status().leader:
                 return NO_LEADER
+            # NotProposed means that the write never entered the Raft log, so the client can safely retry it.
             return TOO_MANY_REQUESTS if isinstance(error, NotProposed) else TIMEOUT
         if isinstance(error, TimeoutError):
             return TIMEOUT
         if isinstance(error, CallError):
-            # The client has gone.
+            # The client has disconnected.
             return RpcStatus(error.code, error.details)
         log.error("internal error in a call", error)
         return RpcStatus(Code.INTERNAL, "etcdserver: internal error: see the server's log")

@@ -1,11 +1,11 @@
-"""The header that every etcd response has: cluster, member, revision and term."""
+"""Builds the header of the responses of etcd's API: the cluster's and member's IDs, revision and term."""
 
 from orchestra.api.etcd.backend import Backend
 from orchestra.pb import etcd_rpc_pb2 as pb
 
 
-class Headers:
-    """Makes response headers for a member."""
+class HeaderFactory:
+    """Builds the response headers of one member of the Raft group."""
 
     def __init__(self, backend: Backend) -> None:
         status = backend.status()
@@ -13,20 +13,22 @@ class Headers:
         self._store = backend.store
         self.cluster_id = status.cluster
         self.member_id = status.id
-        # Every response has its header in the same field.
-        self._response = pb.PutResponse(header=self.at(0, 0))
+        # A message that is reused to encode headers. Any response type would do, because all of them have
+        # their header in field 1.
+        self._response = pb.PutResponse(header=self.at_revision(0, 0))
         self._header = self._response.header
+        # The revision, the term and the bytes of the header that was encoded last.
         self._encoded = (-1, -1, b"")
 
     def fill(self, header: pb.ResponseHeader, revision: int) -> None:
-        """Fills in a response's header. revision 0: none."""
+        """Fills in a response's header in place."""
         header.cluster_id = self.cluster_id
         header.member_id = self.member_id
         header.revision = revision
         header.raft_term = self._backend.term
 
-    def at(self, revision: int, term: int | None = None) -> pb.ResponseHeader:
-        """A header at a revision. term None: the current one."""
+    def at_revision(self, revision: int, term: int | None = None) -> pb.ResponseHeader:
+        """Returns a header with the given revision. The term defaults to the current Raft term."""
         return pb.ResponseHeader(
             cluster_id=self.cluster_id,
             member_id=self.member_id,
@@ -34,22 +36,22 @@ class Headers:
             raft_term=self._backend.term if term is None else term,
         )
 
-    def now(self) -> pb.ResponseHeader:
-        """A header at the newest revision applied here."""
-        return self.at(self._store.revision)
+    def at_current_revision(self) -> pb.ResponseHeader:
+        """Returns a header with the newest revision that this member has applied."""
+        return self.at_revision(self._store.revision)
 
     def without_revision(self) -> pb.ResponseHeader:
-        """A header without a revision, for responses about members."""
-        return self.at(0)
+        """Returns a header with revision 0, as etcd sends it about members and compacted watches."""
+        return self.at_revision(0)
 
     def encoded(self, revision: int) -> bytes:
-        """A header at a revision, as the first field of an encoded response. Caches the last one."""
+        """Returns a header as the first field of an encoded response. The last result is cached."""
         term = self._backend.term
-        known = self._encoded
-        if known[0] == revision and known[1] == term:
-            return known[2]
+        cached_revision, cached_term, cached_data = self._encoded
+        if cached_revision == revision and cached_term == term:
+            return cached_data
         self._header.revision = revision
-        if term != known[1]:
+        if term != cached_term:
             self._header.raft_term = term
         data = self._response.SerializeToString()
         self._encoded = (revision, term, data)

@@ -1,4 +1,9 @@
-"""etcd's KV service: ranges, puts, deletions, transactions, compaction."""
+"""etcd's KV service: ranges, puts, deletions, transactions and compaction.
+
+Most requests go straight to the store. Keys under /registry/ (OBJECT_PREFIX) hold the cluster's Kubernetes
+objects, and get two additional checks: writes by anyone but a cluster-admin pass the API's validation and
+admission (`object_writes.py`), and reads of old revisions must not reveal a deleted namespace's objects.
+"""
 
 from collections.abc import Iterable
 from functools import partial
@@ -7,20 +12,20 @@ from orchestra.aio.long_work import compute_in_thread, compute_in_thread_if
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.encoding import KeyValueEncoder, encoded_txn
-from orchestra.api.etcd.header import Headers
-from orchestra.api.etcd.object_writes import RegistryWrites
-from orchestra.api.etcd.read_limits import check_reads, is_long
+from orchestra.api.etcd.header import HeaderFactory
+from orchestra.api.etcd.object_writes import ObjectWrites
+from orchestra.api.etcd.read_limits import check_reads, is_large_result
 from orchestra.api.etcd.requests import (
     NEVER_COMPACTED,
     check_size,
-    decoded,
+    decode_request,
     delete_of,
     put_of,
     range_of,
     txn_of,
 )
 from orchestra.api.etcd.responses import fill_delete, fill_put
-from orchestra.api.etcd.rules import OBJECTS, right_to
+from orchestra.api.etcd.rules import OBJECT_PREFIX, right_to
 from orchestra.api.requests.objects import first_readable_revision
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.commands import put_command
@@ -29,48 +34,58 @@ from orchestra.store.mvcc.model import DeleteResult, Op, PutResult, Range, Txn
 
 
 class KvService:
-    """Each method answers one request. Raises: EtcdError and what the store raises."""
+    """Implements the KV service. Its methods raise EtcdError and the store's errors.
 
-    def __init__(self, backend: Backend, headers: Headers, registry: RegistryWrites | None = None) -> None:
-        self._registry = registry
+    `object_writes` is None if the server has no access control.
+    """
+
+    def __init__(
+        self, backend: Backend, headers: HeaderFactory, object_writes: ObjectWrites | None = None
+    ) -> None:
+        self._object_writes = object_writes
         self._store = backend.store
         self._headers = headers
-        self._key_values = KeyValueEncoder()
+        self._encoder = KeyValueEncoder()
 
     async def range(self, request: pb.RangeRequest) -> bytes:
         """Returns the encoded response."""
-        wanted = range_of(request)
-        if wanted.revision > 0:
-            await self._check_past((wanted,))
-        result = await self._store.range(wanted)
-        if is_long(result):
+        read = range_of(request)
+        if read.revision > 0:
+            await self._check_old_revisions((read,))
+        result = await self._store.range(read)
+        if is_large_result(result):
             body = await compute_in_thread(
-                partial(self._key_values.encoded_range, result, keep=False), "encoding"
+                partial(self._encoder.encoded_range, result, use_cache=False), "encoding"
             )
         else:
             # With keys_only, the KeyValues were made for this response and will not be read again.
-            body = self._key_values.encoded_range(result, keep=not request.keys_only)
+            body = self._encoder.encoded_range(result, use_cache=not request.keys_only)
         return self._headers.encoded(result.revision) + body
 
-    async def _check_past(self, operations: Iterable[Op]) -> None:
-        """Raises Compacted for a tenant's read of objects from before its namespace."""
+    async def _check_old_revisions(self, operations: Iterable[Op]) -> None:
+        """Raises Compacted for a read of a namespace's objects at a revision before the namespace's creation.
+
+        Such a revision may hold the objects of an earlier namespace with the same name. Callers with
+        cluster-wide rights may read it.
+        """
         for each in operations:
             if isinstance(each, Txn):
-                await self._check_past((*each.success, *each.failure))
+                await self._check_old_revisions((*each.success, *each.failure))
             elif isinstance(each, Range) and each.revision > 0:
-                asked = right_to("get", each.key, each.range_end)
-                if created := await first_readable_revision(self._store, asked, each.revision):
+                right = right_to("get", each.key, each.range_end)
+                if created := await first_readable_revision(self._store, right, each.revision):
                     raise Compacted(created)
 
     @with_encoded_requests
     async def put(self, data: bytes) -> bytes:
-        """Takes the encoded request, which becomes the log entry. Returns the encoded response."""
-        put = put_of(decoded(pb.PutRequest, data))
+        """Takes the encoded request, which is reused as the Raft log entry. Returns the encoded response."""
+        put = put_of(decode_request(pb.PutRequest, data))
         check_size(data)
-        if put.key.startswith(OBJECTS) and self._registry:
-            if await self._registry.are_checked():
-                return self._headers.encoded(await self._registry.put(put))
-            put = await self._registry.encrypt_put(put)
+        if put.key.startswith(OBJECT_PREFIX) and self._object_writes:
+            if await self._object_writes.needs_admission():
+                return self._headers.encoded(await self._object_writes.put(put))
+            # A cluster-admin writes directly to the store, but Secrets are still encrypted.
+            put = await self._object_writes.encrypt_put(put)
             request = pb.PutRequest.FromString(data)
             request.value = put.value
             data = request.SerializeToString()
@@ -91,28 +106,36 @@ class KvService:
         return header + response.SerializeToString()
 
     async def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
-        if request.key.startswith(OBJECTS) and self._registry and await self._registry.are_checked():
-            is_gone = await self._registry.delete(request.key)
-            return pb.DeleteRangeResponse(header=self._headers.now(), deleted=int(is_gone))
+        if (
+            request.key.startswith(OBJECT_PREFIX)
+            and self._object_writes
+            and await self._object_writes.needs_admission()
+        ):
+            # This is a single key: `rules.py` lets only a cluster-admin delete a range of objects.
+            is_gone = await self._object_writes.delete(request.key)
+            return pb.DeleteRangeResponse(header=self._headers.at_current_revision(), deleted=int(is_gone))
         result = await self._store.txn(Txn((), (delete_of(request),)))
         response = pb.DeleteRangeResponse()
         deleted = result.responses[0]
         assert isinstance(deleted, DeleteResult)
         self._headers.fill(response.header, deleted.revision)
-        await compute_in_thread_if(is_long(deleted), partial(fill_delete, response, deleted), "encoding")
+        await compute_in_thread_if(
+            is_large_result(deleted), partial(fill_delete, response, deleted), "encoding"
+        )
         return response
 
     @with_encoded_requests
     async def txn(self, data: bytes) -> bytes:
-        """Takes the encoded request, returns the encoded response."""
+        """Takes the encoded request, and returns the encoded response."""
         compacted = self._store.machine.compact_revision or NEVER_COMPACTED
-        txn = txn_of(decoded(pb.TxnRequest, data), compacted)
+        txn = txn_of(decode_request(pb.TxnRequest, data), compacted)
         check_size(data)
-        if OBJECTS in data:
-            await self._check_past((txn,))
+        # A search in the encoded bytes cheaply rules out the transactions that touch no object.
+        if OBJECT_PREFIX in data:
+            await self._check_old_revisions((txn,))
         check_reads(txn, self._store.machine)
         result = await self._store.txn(txn)
-        body = await compute_in_thread_if(is_long(result), partial(encoded_txn, result), "encoding")
+        body = await compute_in_thread_if(is_large_result(result), partial(encoded_txn, result), "encoding")
         return self._headers.encoded(result.revision) + body
 
     async def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
@@ -120,4 +143,4 @@ class KvService:
         # etcd accepts revision 0 until the first compaction, and does nothing.
         if request.revision or self._store.machine.compact_revision:
             await self._store.compact(request.revision)
-        return pb.CompactionResponse(header=self._headers.now())
+        return pb.CompactionResponse(header=self._headers.at_current_revision())

@@ -1,4 +1,4 @@
-"""etcd's Lease service."""
+"""etcd's Lease service. A lease has a TTL, and the keys attached to it are deleted when it expires."""
 
 from collections.abc import Callable
 from functools import partial
@@ -6,7 +6,7 @@ from typing import Final, Protocol
 
 from orchestra.aio.rpc.contract import EOF, Context
 from orchestra.api.etcd.backend import Backend
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.api.etcd.rules import right_to, right_to_overwrite
 from orchestra.base.varint import varint
 from orchestra.pb import etcd_rpc_pb2 as pb
@@ -14,9 +14,9 @@ from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
 from orchestra.store.mvcc.errors import LeaseNotFound
 
-# etcd's minimum with its default election timeout.
+# The same minimum as in an etcd with the default election timeout.
 TTL_SECONDS_MIN: Final = 2
-# The tags of a LeaseKeepAliveResponse.
+# The protobuf tags of the fields ID and TTL in a LeaseKeepAliveResponse, which is encoded by hand for speed.
 _ID_FIELD: Final = b"\x10"
 _TTL_FIELD: Final = b"\x18"
 
@@ -28,14 +28,14 @@ class RandomBits(Protocol):
 
 
 def new_lease_id(rng: RandomBits) -> int:
-    """A random lease id of 63 bits, as in etcd."""
+    """Returns a random positive lease ID of 63 bits, as in etcd."""
     return rng.getrandbits(63) or 1
 
 
 class LeaseService:
-    """Each method answers one request. Raises: what the store raises."""
+    """Implements the Lease service. Its methods raise the store's errors."""
 
-    def __init__(self, backend: Backend, headers: Headers, rng: RandomBits) -> None:
+    def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
         self._rng = rng
         self._backend = backend
         self._store = backend.store
@@ -44,28 +44,30 @@ class LeaseService:
     async def grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
         ttl_seconds = max(request.TTL, TTL_SECONDS_MIN)
         lease = await self._store.lease_grant(ttl_seconds, request.ID or new_lease_id(self._rng))
-        return pb.LeaseGrantResponse(header=self._headers.now(), ID=lease, TTL=ttl_seconds)
+        return pb.LeaseGrantResponse(header=self._headers.at_current_revision(), ID=lease, TTL=ttl_seconds)
 
     async def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
-        await self._require_keys(request.ID, partial(right_to_overwrite, "delete"))
+        await self._authorize_keys(request.ID, partial(right_to_overwrite, "delete"))
         await self._store.lease_revoke(request.ID)
-        return pb.LeaseRevokeResponse(header=self._headers.now())
+        return pb.LeaseRevokeResponse(header=self._headers.at_current_revision())
 
-    async def _require_keys(self, lease: int, right: Callable[[bytes], Attributes]) -> None:
+    async def _authorize_keys(self, lease: int, right_for: Callable[[bytes], Attributes]) -> None:
+        """Raises Denied unless the caller has the permission `right_for(key)` for each key of the lease."""
         caller = CALLER.get()
         if not caller.user.is_superuser:
             await self._store.read_barrier()
             machine = self._store.machine
-            for asked in set(map(right, machine.lease_keys(lease) if lease in machine.leases else ())):
-                await caller.require(asked)
+            keys = machine.lease_keys(lease) if lease in machine.leases else ()
+            for attributes in set(map(right_for, keys)):
+                await caller.require(attributes)
 
     async def keep_alive(self, _: object, context: Context) -> None:
-        """Answers each request of the stream. TTL 0: the lease does not exist."""
+        """Renews the lease of each request in the stream. A TTL of 0 means that the lease does not exist."""
         while True:
             request = await context.read()
             if request is EOF:
                 return
-            # Made before the renewal, so that its revision is not newer than that.
+            # As in etcd, the header is built first, so that its revision is not newer than the renewal.
             header = self._headers.encoded(self._store.revision)
             lease = request.ID
             try:
@@ -75,7 +77,7 @@ class LeaseService:
             await context.write(header + _ID_FIELD + varint(lease) + _TTL_FIELD + varint(ttl))
 
     async def time_to_live(self, request: pb.LeaseTimeToLiveRequest) -> pb.LeaseTimeToLiveResponse:
-        """TTL -1: the lease does not exist."""
+        """Returns a lease's remaining time. A TTL of -1 means that the lease does not exist."""
         try:
             remaining = await self._backend.lease_remaining(request.ID)
             # A lease granted through another member may not be applied here yet.
@@ -83,19 +85,21 @@ class LeaseService:
         except LeaseNotFound:
             remaining = -1
         record = self._store.machine.leases.get(request.ID)
-        response = pb.LeaseTimeToLiveResponse(header=self._headers.now(), ID=request.ID, TTL=-1)
+        response = pb.LeaseTimeToLiveResponse(
+            header=self._headers.at_current_revision(), ID=request.ID, TTL=-1
+        )
         if record is not None and remaining >= 0:
             response.TTL = remaining
             response.grantedTTL = record.ttl_seconds
             if request.keys:
-                await self._require_keys(request.ID, partial(right_to, "get"))
+                await self._authorize_keys(request.ID, partial(right_to, "get"))
                 response.keys.extend(self._store.machine.lease_keys(request.ID))
         return response
 
     async def leases(self, request: pb.LeaseLeasesRequest) -> pb.LeaseLeasesResponse:
-        """The leases, ascending."""
+        """Lists the leases in ascending order of their IDs."""
         await self._store.read_barrier()
-        response = pb.LeaseLeasesResponse(header=self._headers.now())
+        response = pb.LeaseLeasesResponse(header=self._headers.at_current_revision())
         for lease in self._store.machine.lease_ids():
             response.leases.add(ID=lease)
         return response

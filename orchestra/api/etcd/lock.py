@@ -1,26 +1,30 @@
-"""etcd's Lock service."""
+"""etcd's Lock service: distributed mutexes for etcd's clients (`etcdctl lock`).
+
+Each contender creates the key NAME/LEASE_ID, and the contender with the oldest key holds the lock.
+`concurrency.py` has the parts that it shares with the Election service.
+"""
 
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.concurrency import (
     as_unknown_errors,
     clean_up,
     created_at,
-    first_created,
-    range_in,
-    session_lease,
-    wait_turn,
+    ensure_lease,
+    oldest_key_range,
+    range_result_at,
+    wait_for_predecessors,
 )
 from orchestra.api.etcd.errors import SESSION_EXPIRED, EtcdError
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.api.etcd.lease import RandomBits
 from orchestra.pb import etcd_lock_pb2 as pb
 from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 
 
 class LockService:
-    """Each method answers one request. Raises: what the store raises."""
+    """Implements the Lock service. Its methods raise EtcdError and the store's errors."""
 
-    def __init__(self, backend: Backend, headers: Headers, rng: RandomBits) -> None:
+    def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
         self._rng = rng
         self._store = backend.store
         self._headers = headers
@@ -29,32 +33,36 @@ class LockService:
         """Returns once the caller has the lock. Locking again with the same lease succeeds at once.
 
         Raises: EtcdError if the caller's lease expired while it waited.
-        Source: Mutex.Lock of etcd 3.5. Earlier versions granted the lock to two callers in that case.
+        Source: Mutex.Lock of etcd 3.5. In that case, earlier versions granted the lock to two callers.
         """
-        lease = await session_lease(self._store, request.lease, self._rng)
+        lease = await ensure_lease(self._store, request.lease, self._rng)
         prefix = request.name + b"/"
         key = prefix + format(lease, "x").encode()
-        owner = first_created(prefix)
+        read_owner = oldest_key_range(prefix)
         with as_unknown_errors():
+            # Create the caller's key if it does not exist, or else read it. Both branches also read the
+            # owner.
             result = await self._store.txn(
-                Txn((created_at(key, 0),), (Put(key, b"", lease), owner), (Range(key), owner))
+                Txn((created_at(key, 0),), (Put(key, b"", lease), read_owner), (Range(key), read_owner))
             )
-        mine = result.revision if result.succeeded else range_in(result, 0).kvs[0].create_revision
-        owners = range_in(result, 1).kvs
+        own_revision = (
+            result.revision if result.succeeded else range_result_at(result, 0).kvs[0].create_revision
+        )
+        owners = range_result_at(result, 1).kvs
         revision = result.revision
-        if owners and owners[0].create_revision != mine:
+        if owners and owners[0].create_revision != own_revision:
             try:
-                await wait_turn(self._store, prefix, mine)
+                await wait_for_predecessors(self._store, prefix, own_revision)
                 found = await self._store.range(Range(key))
                 revision = found.revision
-                if not found.kvs or found.kvs[0].create_revision != mine:
+                if not found.kvs or found.kvs[0].create_revision != own_revision:
                     raise EtcdError(SESSION_EXPIRED)
             except BaseException:
-                await clean_up(self._store, DeleteRange(key), guards=(created_at(key, mine),))
+                await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
                 raise
-        return pb.LockResponse(header=self._headers.at(revision), key=key)
+        return pb.LockResponse(header=self._headers.at_revision(revision), key=key)
 
     async def unlock(self, request: pb.UnlockRequest) -> pb.UnlockResponse:
         with as_unknown_errors():
             result = await self._store.txn(Txn((), (DeleteRange(request.key),)))
-        return pb.UnlockResponse(header=self._headers.at(result.revision))
+        return pb.UnlockResponse(header=self._headers.at_revision(result.revision))

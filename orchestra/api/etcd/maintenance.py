@@ -14,7 +14,7 @@ from orchestra.api.etcd.errors import (
     WRONG_DOWNGRADE_VERSION,
     EtcdError,
 )
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.pb import etcd_cluster_pb2 as pb
 from orchestra.store.mvcc.commands import AlarmActivate, AlarmDeactivate
 from orchestra.store.mvcc.hashing import KeyspaceHash, prepare_hash
@@ -25,10 +25,11 @@ VERSION: Final = "3.4.23"
 
 _ALARM_ACTIONS: Final = frozenset(pb.AlarmRequest.AlarmAction.values())
 
-# etcd's clients check a snapshot's length: a multiple of the page size, and a SHA-256.
+# etcd's clients expect a snapshot's length to be a multiple of this size, plus the length of a SHA-256.
 _PAGE_BYTES: Final = 512
-# A store with more records is hashed in a thread.
-_HASH_AT_ONCE = 2000
+# A store with more keys and old revisions than this is hashed in a thread.
+_HASH_IN_LOOP_MAX = 2000
+# The size of the data in one SnapshotResponse.
 _BLOB_BYTES: Final = 64 * 1024
 
 
@@ -37,9 +38,9 @@ class _Digest(Protocol):
 
 
 class MaintenanceService:
-    """Each method answers one request. Raises: EtcdError, MembershipRefused and what the store raises."""
+    """Implements the Maintenance service. Its methods raise EtcdError, MembershipRefused and store errors."""
 
-    def __init__(self, backend: Backend, headers: Headers) -> None:
+    def __init__(self, backend: Backend, headers: HeaderFactory) -> None:
         self._backend = backend
         self._store = backend.store
         self._headers = headers
@@ -57,7 +58,7 @@ class MaintenanceService:
             alarms = list((await self._store.alarm(AlarmActivate(alarm))).alarms)
         else:
             alarms = list((await self._store.alarm(AlarmDeactivate(alarm))).alarms)
-        response = pb.AlarmResponse(header=self._headers.now())
+        response = pb.AlarmResponse(header=self._headers.at_current_revision())
         for each in alarms:
             response.alarms.add(memberID=each.member, alarm=each.alarm.name)
         return response
@@ -65,7 +66,7 @@ class MaintenanceService:
     async def status(self, request: pb.StatusRequest) -> pb.StatusResponse:
         status = self._backend.status()
         response = pb.StatusResponse(
-            header=self._headers.now(),
+            header=self._headers.at_current_revision(),
             version=VERSION,
             dbSize=status.state_bytes,
             dbSizeInUse=status.state_bytes,
@@ -77,6 +78,7 @@ class MaintenanceService:
             errors=status.errors,
         )
         for each in self._store.machine.alarms.raised():
+            # This is etcd's format, including the trailing space.
             response.errors.append(f"memberID:{each.member} alarm:{each.alarm.name} ")
         return response
 
@@ -85,28 +87,29 @@ class MaintenanceService:
         return pb.DefragmentResponse()
 
     async def hash(self, request: pb.HashRequest) -> pb.HashResponse:
-        hashed = await self._hashed(0)
-        return pb.HashResponse(header=self._headers.at(hashed.hash_revision), hash=hashed.hash)
+        hashed = await self._compute_hash(0)
+        return pb.HashResponse(header=self._headers.at_revision(hashed.hash_revision), hash=hashed.hash)
 
     async def hash_kv(self, request: pb.HashKVRequest) -> pb.HashKVResponse:
-        hashed = await self._hashed(request.revision)
+        hashed = await self._compute_hash(request.revision)
         return pb.HashKVResponse(
-            header=self._headers.now(),
+            header=self._headers.at_current_revision(),
             hash=hashed.hash,
             compact_revision=hashed.compact_revision,
             hash_revision=hashed.hash_revision,
         )
 
-    async def _hashed(self, revision: int) -> KeyspaceHash:
+    async def _compute_hash(self, revision: int) -> KeyspaceHash:
+        """Hashes the key-value store up to a revision. Revision 0 stands for the newest."""
         machine = self._store.machine
-        is_long = len(machine) + len(machine.history) > _HASH_AT_ONCE
+        is_long = len(machine) + len(machine.history) > _HASH_IN_LOOP_MAX
         return await compute_in_thread_if(is_long, prepare_hash(machine, revision), "hash")
 
     async def snapshot(self, request: pb.SnapshotRequest, context: Context) -> None:
-        """Streams a backup, padded to whole pages, and then its SHA-256. Responses have no header, as in
-        etcd.
+        """Streams a backup file, padded with zeros to a multiple of _PAGE_BYTES, and then its SHA-256.
 
-        remaining_bytes is always 0: the total size is unknown until everything is encoded.
+        The responses have no header, as in etcd. Their `remaining_bytes` is always 0, because the total size
+        is unknown until everything is encoded.
         """
         digest = sha256()
         blob = bytearray()
@@ -126,7 +129,7 @@ class MaintenanceService:
         return len(blob)
 
     async def move_leader(self, request: pb.MoveLeaderRequest) -> pb.MoveLeaderResponse:
-        """The response has no header, as in etcd."""
+        """Transfers the Raft leadership. As in etcd, only the leader accepts it, and there is no header."""
         status = self._backend.status()
         if status.leader != status.id:
             raise EtcdError(NOT_LEADER)
@@ -134,7 +137,7 @@ class MaintenanceService:
         return pb.MoveLeaderResponse()
 
     async def downgrade(self, request: pb.DowngradeRequest) -> pb.DowngradeResponse:
-        """Refuses: there is no older version to downgrade to."""
+        """Always fails, because there is no older etcd version to downgrade to."""
         if request.action == pb.DowngradeRequest.CANCEL:
             raise EtcdError(NO_DOWNGRADE)
         numbers = request.version.split(".")

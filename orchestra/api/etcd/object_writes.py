@@ -1,4 +1,8 @@
-"""Puts and deletes of objects by callers who are no cluster-admin: they pass every check of the API."""
+"""Handles puts and deletes of Kubernetes objects (the keys under /registry/) that arrive through etcd's API.
+
+`kv.py` calls it. A cluster-admin writes directly to the store. For any other caller, the write becomes a
+create, update or delete of the Kubernetes API, so that it cannot bypass validation and admission.
+"""
 
 from google.protobuf.message import DecodeError
 
@@ -13,37 +17,43 @@ from orchestra.store.mvcc.model import Put
 from orchestra.store.objects import ObjectStore
 
 
-class RegistryWrites:
-    """Its methods take keys below /registry/, and raise ApiError. objects: the API's own, with its review."""
+class ObjectWrites:
+    """Its methods take keys under /registry/, and raise ApiError.
+
+    gate: the master's access control, which also has the encryption keys.
+    objects: the ObjectStore that serves API requests, including the admission plugins that check the caller.
+    """
 
     def __init__(self, gate: Gate, objects: ObjectStore) -> None:
         self._gate = gate
         self._objects = objects
 
-    async def are_checked(self) -> bool:
-        """False for a cluster-admin, who may write any bytes, to repair what the API cannot read."""
+    async def needs_admission(self) -> bool:
+        """Whether the caller's writes must go through the Kubernetes API.
+
+        It is False for a cluster-admin, who may write any bytes, to repair objects that the API cannot read.
+        """
         return not await self._gate.allows(CALLER.get().user, EVERYTHING)
 
     async def encrypt_put(self, put: Put) -> Put:
-        """A cluster-admin's put, with a Secret in it encrypted."""
-        return (
-            await EncryptedStore(self._objects.store, self._gate.keys).encrypt_put(put)
-            if is_plaintext_object(put.value)
-            else put
-        )
+        """Returns a cluster-admin's put with its value encrypted, if it is a Secret or a similar resource."""
+        if not is_plaintext_object(put.value):
+            return put
+        return await EncryptedStore(self._objects.store, self._gate.keys).encrypt_put(put)
 
     async def put(self, put: Put) -> int:
         """Creates or replaces the object; returns its revision."""
-        asked = right_to("update", put.key)
-        kind = BY_PLURAL[asked.resource]
+        # The authorization attributes have the resource, the namespace and the name that the key stands for.
+        target = right_to("update", put.key)
+        kind = BY_PLURAL[target.resource]
         if put.lease or put.ignore_value or put.prev_kv:
-            raise BadRequest("an object is put without a lease, ignore_value and prev_kv")
+            raise BadRequest("a put of an object cannot use a lease, ignore_value or prev_kv")
         obj = kind.new()
         try:
             obj.ParseFromString(put.value)
         except DecodeError:
-            raise BadRequest(f"the value is no {kind.kind} in protobuf: use `orchestra apply`") from None
-        if not asked.name or (obj.metadata.namespace, obj.metadata.name) != (asked.namespace, asked.name):
+            raise BadRequest(f"the value is not a {kind.kind} in protobuf: use `orchestra apply`") from None
+        if not target.name or (obj.metadata.namespace, obj.metadata.name) != (target.namespace, target.name):
             raise BadRequest(f"the {kind.kind} has another namespace or name than its key")
         try:
             written = await self._objects.update(obj)
@@ -52,9 +62,12 @@ class RegistryWrites:
         return int(written.metadata.resourceVersion)
 
     async def delete(self, key: bytes) -> bool:
-        """Whether the object is gone: finalizers and grace periods keep it."""
-        asked = right_to("delete", key)
+        """Deletes the object. Returns whether it is gone, which finalizers or a grace period can delay."""
+        target = right_to("delete", key)
         try:
-            return (await self._objects.delete(BY_PLURAL[asked.resource], asked.namespace, asked.name))[1]
+            _, is_removed = await self._objects.delete(
+                BY_PLURAL[target.resource], target.namespace, target.name
+            )
         except NotFound:
             return False
+        return is_removed

@@ -1,7 +1,8 @@
-"""Bounds what one transaction of etcd's API reads, and tells which responses `kv.py` encodes in a thread.
+"""Keeps large reads through etcd's API from blocking the event loop. `kv.py` uses it.
 
-A transaction runs in one step, on every member if it writes. It may read the same large range thousands of
-times, which would pause the event loop for seconds and fill the memory.
+A transaction runs without yielding, and on every Raft member if it writes. It could read the same large range
+thousands of times, which would block the event loop for seconds and exhaust the memory. So `check_reads`
+limits what a transaction reads. A single large range is allowed, and its response is encoded in a thread.
 """
 
 from collections.abc import Iterator
@@ -12,38 +13,39 @@ from orchestra.api.etcd.errors import EtcdError, RpcStatus
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteResult, OpResult, Range, RangeResult, Txn, TxnResult
 
-# What the reads and comparisons of a transaction may cover beside its largest one.
+# The limits for all reads and comparisons of a transaction together, not counting the largest of them.
 KEYS_MAX: Final = 20_000
 BYTES_MAX: Final = 64 << 20
 # A response with more keys is encoded in a thread.
-_LONG_KEYS: Final = 5_000
+_LARGE_RESULT_KEYS: Final = 5_000
 
-_TOO_MUCH: Final = RpcStatus(
+_READS_TOO_MUCH: Final = RpcStatus(
     Code.RESOURCE_EXHAUSTED,
-    f"etcdserver: txn request reads too much: beside its largest range, at most {KEYS_MAX} keys "
+    f"etcdserver: txn request reads too much: apart from its largest range, at most {KEYS_MAX} keys "
     f"and {BYTES_MAX >> 20} MiB",
 )
 
 
 def check_reads(txn: Txn, machine: KvStateMachine) -> None:
-    """Raises EtcdError if a transaction would read too much, judged by the keys that exist now."""
+    """Raises EtcdError if a transaction would read too much. The estimate uses the keys that exist now."""
     reads = [read for read in _reads(txn) if not read.count_only]
     if len(reads) < 2:
         return
-    keys = most_keys = 0
+    keys = 0
+    most_keys = 0
     for read in reads:
         count = machine.range(Range(read.key, read.range_end, count_only=True)).count
         keys += count
         most_keys = max(most_keys, count)
         if keys - most_keys > KEYS_MAX:
-            raise EtcdError(_TOO_MUCH)
+            raise EtcdError(_READS_TOO_MUCH)
     sizes = [
         sum(len(kv.value) for kv in machine.range(Range(read.key, read.range_end, read.limit)).kvs)
         for read in reads
         if not read.keys_only
     ]
     if sum(sizes) - max(sizes, default=0) > BYTES_MAX:
-        raise EtcdError(_TOO_MUCH)
+        raise EtcdError(_READS_TOO_MUCH)
 
 
 def _reads(txn: Txn) -> Iterator[Range]:
@@ -58,14 +60,14 @@ def _reads(txn: Txn) -> Iterator[Range]:
             yield from _reads(operation)
 
 
-def is_long(result: OpResult) -> bool:
-    """Whether encoding a result would be a long step."""
-    return _keys_in(result) > _LONG_KEYS
+def is_large_result(result: OpResult) -> bool:
+    """Whether a result has so many keys that it should be encoded in a thread."""
+    return _count_keys(result) > _LARGE_RESULT_KEYS
 
 
-def _keys_in(result: OpResult) -> int:
+def _count_keys(result: OpResult) -> int:
     if isinstance(result, RangeResult):
         return len(result.kvs)
     if isinstance(result, DeleteResult):
         return len(result.prev_kvs)
-    return sum(map(_keys_in, result.responses)) if isinstance(result, TxnResult) else 0
+    return sum(map(_count_keys, result.responses)) if isinstance(result, TxnResult) else 0

@@ -1,4 +1,6 @@
-"""Converts etcd's requests to the store's, and validates them with etcd's checks, in etcd's order.
+"""Decodes the requests of etcd's KV service, validates them, and converts them to the store's operations.
+
+The checks and their order are etcd's, so an invalid request gets the same error as from etcd.
 
 Source: etcd's server/etcdserver/api/v3rpc/key.go.
 """
@@ -17,7 +19,7 @@ from orchestra.api.etcd.errors import (
     LEASE_PROVIDED,
     REQUEST_TOO_LARGE,
     TOO_MANY_OPS,
-    UNREADABLE,
+    UNMARSHAL_FAILED,
     VALUE_PROVIDED,
     EtcdError,
     RpcStatus,
@@ -37,29 +39,30 @@ from orchestra.store.mvcc.model import (
     Txn,
 )
 
-# The limit of etcd's gRPC server: its request limit (MAX_COMMAND_BYTES) and 512 KiB.
+# The message limit of etcd's gRPC server: etcd's request limit (our MAX_COMMAND_BYTES) plus 512 KiB.
 MESSAGE_BYTES_MAX: Final = 2048 * 1024
 # etcd's compact revision before the first compaction.
 NEVER_COMPACTED: Final = -1
 
 M = TypeVar("M", bound=Message)
 
+# The store's enum members, indexed by the numbers of the corresponding protobuf enums.
 _ORDERS: Final = tuple(SortOrder)
 _SORT_TARGETS: Final = tuple(SortTarget)
 _TARGETS: Final = tuple(CompareTarget)
 _RESULTS: Final = tuple(CompareResult)
 
 
-def decoded(message: type[M], encoded: bytes) -> M:
+def decode_request(message: type[M], encoded: bytes) -> M:
     """Decodes a request. Raises: EtcdError."""
     if len(encoded) > MESSAGE_BYTES_MAX:
-        # The message of gRPC for Go.
+        # This is the wording of grpc-go.
         text = f"grpc: received message larger than max ({len(encoded)} vs. {MESSAGE_BYTES_MAX})"
         raise EtcdError(RpcStatus(Code.RESOURCE_EXHAUSTED, text))
     try:
         return message.FromString(encoded)
     except DecodeError as error:
-        raise EtcdError(UNREADABLE) from error
+        raise EtcdError(UNMARSHAL_FAILED) from error
 
 
 def check_size(encoded: bytes) -> None:
@@ -121,14 +124,15 @@ def txn_of(
 
     `compacted` is the store's compact revision. Raises: EtcdError.
     """
-    most = max(len(request.compare), len(request.success), len(request.failure))
-    if most > operations_max:
+    longest = max(len(request.compare), len(request.success), len(request.failure))
+    if longest > operations_max:
         raise EtcdError(TOO_MANY_OPS)
-    left = operations_max - most
+    # As in etcd, a nested transaction gets the part of the limit that this one has not used.
+    nested_max = operations_max - longest
     return Txn(
         [_compare_of(compare) for compare in request.compare],
-        _ops_of(request.success, compacted, left),
-        _ops_of(request.failure, compacted, left),
+        _ops_of(request.success, compacted, nested_max),
+        _ops_of(request.failure, compacted, nested_max),
     )
 
 
@@ -139,28 +143,30 @@ def _ops_of(requests: Sequence[pb.RequestOp], compacted: int, operations_max: in
         if which == "request_put":
             put = request.request_put
             key = put.key
-            # Inline for plain puts, which large transactions consist of.
+            # A plain put skips the call to `put_of`, because large transactions consist mostly of those.
             if not key or put.ignore_value or put.ignore_lease:
                 ops.append(put_of(put))
             else:
                 ops.append(Put(key, put.value, put.lease, put.prev_kv))
         elif which == "request_range":
-            wanted = range_of(request.request_range)
-            if wanted.revision < min(0, compacted):
-                # A negative revision means the newest, but within a transaction etcd compares it first.
+            read = range_of(request.request_range)
+            if read.revision < min(0, compacted):
+                # A negative revision means the newest one. But within a transaction, etcd first compares it
+                # with the compact revision.
                 raise EtcdError(COMPACTED)
-            ops.append(wanted)
+            ops.append(read)
         elif which == "request_delete_range":
             ops.append(delete_of(request.request_delete_range))
         elif which == "request_txn":
             ops.append(txn_of(request.request_txn, compacted, operations_max))
         else:
+            # etcd returns this error for an empty operation, too.
             raise EtcdError(KEY_NOT_FOUND)
     return ops
 
 
 def _compare_of(request: pb.Compare) -> Compare:
-    """Reads the operand in the field of the target; like etcd, ignores other fields."""
+    """Converts a comparison. Like etcd, it reads only the operand field that matches the `target`."""
     if not request.key:
         raise EtcdError(EMPTY_KEY)
     if not (0 <= request.target < len(_TARGETS) and 0 <= request.result < len(_RESULTS)):

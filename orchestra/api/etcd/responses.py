@@ -1,4 +1,7 @@
-"""Converts the store's results to etcd's responses."""
+"""Converts the results of the key-value store's operations to the response messages of etcd's KV service.
+
+The `fill_` functions write into an existing message, which avoids copying nested messages.
+"""
 
 from collections.abc import Sequence
 
@@ -8,14 +11,14 @@ from orchestra.store.mvcc.model import DeleteResult, KeyValue, OpResult, PutResu
 
 
 def kv_message(kv: KeyValue) -> kv_pb.KeyValue:
-    """A KeyValue as etcd's message."""
+    """Converts the store's KeyValue to etcd's message."""
     message = kv_pb.KeyValue()
     _fill_kv(message, kv)
     return message
 
 
 def _fill_kv(message: kv_pb.KeyValue, kv: KeyValue) -> None:
-    # Field by field, in place: half the cost of a constructor with keywords and a copy.
+    # Setting the fields in place costs half as much as a constructor with keywords followed by a copy.
     message.key = kv.key
     message.create_revision = kv.create_revision
     message.mod_revision = kv.mod_revision
@@ -51,7 +54,8 @@ def fill_delete(response: pb.DeleteRangeResponse, result: DeleteResult) -> None:
 def fill_txn(response: pb.TxnResponse, result: TxnResult) -> None:
     """Fills in all fields but the header.
 
-    Nested responses have headers with a revision only, and those of transactions are empty, as in etcd.
+    As in etcd, the header of a nested response has only a revision, and that of a nested transaction is
+    empty.
     """
     response.succeeded = result.succeeded
     _fill_ops(response, result.responses)

@@ -1,18 +1,25 @@
-"""What each method of etcd's API asks for, in the terms of roles.
+"""The rights that a caller needs for each method of etcd's API, in terms of Kubernetes' RBAC.
 
-A key below /registry/ is its object, and a range there is a list. Any other key is of the resource `keys`,
-and is named by its first part: `app/` for app/config, `/app/` for /app/config. A range that crosses these
-borders, or touches the masters' own keys, needs cluster-admin.
+A right is a permission expressed as `Attributes`: verb, API group, resource, namespace and name. An
+`AccessRule` returns the rights for one request, and access control checks them before the handler runs.
+EVERYTHING is the right that only a cluster-admin has. Keys map to rights as follows:
+
+- A key under /registry/ holds a Kubernetes object, and needs the right to that object. Reading a range there
+  needs the right to list.
+- Any other key belongs to the resource `keys.orchestra.dev`. Its resource name is its first path segment:
+  `app/` for app/config, and `/app/` for /app/config.
+- The masters' own keys need cluster-admin. So does a range that spans several kinds of objects, or that
+  includes both objects and other keys.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn, TypeVar
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.api.etcd.errors import status_of_refusal
+from orchestra.api.etcd.errors import status_of_api_error
 from orchestra.base.errors import ApiError
 from orchestra.objects.kinds import BY_PLURAL, REGISTRY
 from orchestra.pb import etcd_auth_pb2 as auth_pb
@@ -30,37 +37,56 @@ from orchestra.security.access.keyring import store_layout
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
 from orchestra.store.mvcc.keyindex import prefix_end
 
-KEYS: Final = "keys"
-OBJECTS: Final = REGISTRY.encode()
-_RESERVED: Final = (OBJECTS, store_layout.PREFIX)
-_STEPS_MAX: Final = 2048
-_OF_RANGES: Final = {"get": "list", "delete": "deletecollection"}
+_RequestT = TypeVar("_RequestT", bound=Message)
+
+# The RBAC resource of all keys that are not reserved.
+KEYS_RESOURCE: Final = "keys"
+OBJECT_PREFIX: Final = REGISTRY.encode()
+# The prefixes of Kubernetes objects and of the masters' own keys.
+_RESERVED_PREFIXES: Final = (OBJECT_PREFIX, store_layout.PREFIX)
+# The most values that are taken from `_txn_rights`. A transaction within etcd's limit of 128 operations in a
+# branch normally has far fewer.
+_TXN_RIGHTS_MAX: Final = 2048
+# The verb for a range of keys, by the verb for a single key.
+_RANGE_VERBS: Final = {"get": "list", "delete": "deletecollection"}
 
 
 def right_to(verb: str, key: bytes, end: bytes = b"") -> Attributes:
-    """What it takes to get, watch, update or delete a key, or the range up to `end`."""
+    """Returns the right that is needed to get, watch, update or delete a key, or the range up to `end`.
+
+    As in etcd, an `end` of one zero byte means all keys from `key` on.
+    """
     if end:
-        verb = _OF_RANGES.get(verb, verb)
-    if key.startswith(_RESERVED):
-        return _right_to_objects(verb, key, end) or _everything(key)
-    first = key[: key.find(b"/", 1) + 1]
-    if not end or (first and _is_within(first, end)):
-        return Attributes(verb, ORCHESTRA_GROUP, KEYS, "", (first or key).decode(errors="backslashreplace"))
-    if any(key < start and (end == b"\0" or end > start) for start in _RESERVED):
-        return _everything(key)
-    return Attributes(verb, ORCHESTRA_GROUP, KEYS)
+        verb = _RANGE_VERBS.get(verb, verb)
+    if key.startswith(_RESERVED_PREFIXES):
+        return _right_to_objects(verb, key, end) or _admin_right(key)
+    # The key up to and including its first slash, not counting a leading one. It is empty if there is none.
+    first_segment = key[: key.find(b"/", 1) + 1]
+    if not end or (first_segment and _is_within(first_segment, end)):
+        return Attributes(
+            verb, ORCHESTRA_GROUP, KEYS_RESOURCE, "", (first_segment or key).decode(errors="backslashreplace")
+        )
+    if any(key < start and (end == b"\0" or end > start) for start in _RESERVED_PREFIXES):
+        return _admin_right(key)
+    return Attributes(verb, ORCHESTRA_GROUP, KEYS_RESOURCE)
 
 
-def _everything(key: bytes) -> Attributes:
+def _admin_right(key: bytes) -> Attributes:
+    """Returns the cluster-admin right, labelled with the key that needs it."""
     return EVERYTHING._replace(key=key.decode(errors="backslashreplace"))
 
 
 def _is_within(prefix: bytes, end: bytes) -> bool:
+    """Whether a range that starts under `prefix` and ends at `end` stays under that prefix."""
     return end != b"\0" and end <= prefix_end(prefix)
 
 
 def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
-    plural, slash, rest = key.removeprefix(OBJECTS).decode(errors="replace").partition("/")
+    """Returns the right to one object, or to a kind in one or all namespaces; None for any wider range.
+
+    An object's key is /registry/PLURAL/NAMESPACE/NAME, or /registry/PLURAL/NAME if it is cluster-scoped.
+    """
+    plural, slash, rest = key.removeprefix(OBJECT_PREFIX).decode(errors="replace").partition("/")
     kind = BY_PLURAL.get(plural)
     if kind is None or not slash:
         return None
@@ -73,89 +99,99 @@ def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
 
 
 def right_to_overwrite(verb: str, key: bytes, end: bytes = b"") -> Attributes:
-    """For a write that goes straight to the store, past the validation and admission of objects."""
-    return _everything(key) if key.startswith(_RESERVED) else right_to(verb, key, end)
+    """Like `right_to`, for a write that bypasses validation and admission. Objects need cluster-admin."""
+    return _admin_right(key) if key.startswith(_RESERVED_PREFIXES) else right_to(verb, key, end)
 
 
-def _put(request: pb.PutRequest) -> Sequence[Attributes]:
-    asked = right_to("update", request.key)
-    return (asked, right_to("get", request.key)) if request.prev_kv else (asked,)
+def _put_rule(request: pb.PutRequest) -> Sequence[Attributes]:
+    right = right_to("update", request.key)
+    return (right, right_to("get", request.key)) if request.prev_kv else (right,)
 
 
-def _delete(request: pb.DeleteRangeRequest) -> Sequence[Attributes]:
+def _delete_rule(request: pb.DeleteRangeRequest) -> Sequence[Attributes]:
     key = request.key
     end = request.range_end
-    asked = right_to_overwrite("delete", key, end) if end else right_to("delete", key)
-    return (asked, right_to("get", key, end)) if request.prev_kv else (asked,)
+    right = right_to_overwrite("delete", key, end) if end else right_to("delete", key)
+    return (right, right_to("get", key, end)) if request.prev_kv else (right,)
 
 
-def _txn(request: pb.TxnRequest) -> Sequence[Attributes]:
-    """A transaction that is far beyond etcd's limit is not read to its end."""
-    steps = list(islice(_steps(request), _STEPS_MAX))
-    return tuple(dict.fromkeys(filter(None, steps))) if len(steps) < _STEPS_MAX else (EVERYTHING,)
+def _txn_rule(request: pb.TxnRequest) -> Sequence[Attributes]:
+    """Returns a transaction's distinct rights. A huge one is not fully read, and needs cluster-admin."""
+    rights = list(islice(_txn_rights(request), _TXN_RIGHTS_MAX))
+    if len(rights) >= _TXN_RIGHTS_MAX:
+        return (EVERYTHING,)
+    return tuple(dict.fromkeys(filter(None, rights)))
 
 
-def _steps(request: pb.TxnRequest) -> Iterator[Attributes | None]:
+def _txn_rights(request: pb.TxnRequest) -> Iterator[Attributes | None]:
+    """Yields the rights for both branches and for the comparisons of a transaction.
+
+    It also yields None for each operation, so that the caller's limit counts operations that need no right.
+    """
     for op in chain(request.success, request.failure):
         yield None
         which = op.WhichOneof("request")
         if which == "request_range":
             yield right_to("get", op.request_range.key, op.request_range.range_end)
         elif which == "request_txn":
-            yield from _steps(op.request_txn)
-        elif which == "request_put" and not (put := op.request_put).prev_kv:
-            yield right_to_overwrite("update", put.key)
+            yield from _txn_rights(op.request_txn)
+        elif which == "request_put" and not op.request_put.prev_kv:
+            yield right_to_overwrite("update", op.request_put.key)
         elif which is not None:
+            # A delete, or a put that returns the previous value.
             write = getattr(op, which)
-            if write.key.startswith(_RESERVED):
-                yield _everything(write.key)
+            if write.key.startswith(_RESERVED_PREFIXES):
+                yield _admin_right(write.key)
             else:
-                yield from _put(write) if which == "request_put" else _delete(write)
+                yield from _put_rule(write) if which == "request_put" else _delete_rule(write)
     for compare in request.compare:
         yield right_to("get", compare.key, compare.range_end)
 
 
-def _decoding(message: Any, describe: Callable[[Any], Sequence[Attributes]]) -> AccessRule:
-    """Unary methods take encoded requests."""
+def _decoding_rule(
+    message: type[_RequestT], rights_for: Callable[[_RequestT], Sequence[Attributes]]
+) -> AccessRule:
+    """Returns the rule for a unary method, whose request arrives encoded and must be decoded first."""
 
-    def decoded(data: bytes) -> Sequence[Attributes]:
+    def rule(data: bytes) -> Sequence[Attributes]:
         try:
-            return describe(message.FromString(data))
+            return rights_for(message.FromString(data))
         except DecodeError:
-            # The method answers with etcd's own error.
+            # Only a cluster-admin reaches the handler, which returns etcd's error for an invalid message.
             return (EVERYTHING,)
 
-    return decoded
+    return rule
 
 
-def _queue(request: Any) -> Sequence[Attributes]:
-    """Locks and elections write keys below their name."""
+def _contend_rule(request: lock_pb.LockRequest | election_pb.CampaignRequest) -> Sequence[Attributes]:
+    """Returns the right to contend for a lock or in an election, which writes a key under NAME/."""
     return (right_to_overwrite("update", request.name + b"/", prefix_end(request.name + b"/")),)
 
 
-def _leader(request: Any) -> Sequence[Attributes]:
+def _leader_rule(request: election_pb.LeaderRequest) -> Sequence[Attributes]:
+    """Returns the right to see an election's leader, which reads the keys under NAME/."""
     return (right_to("get", request.name + b"/", prefix_end(request.name + b"/")),)
 
 
 async def refuse(context: Context, error: ApiError) -> NoReturn:
     """Ends a refused call with the status that etcd's clients expect for this error."""
-    await context.abort(*status_of_refusal(error))
+    await context.abort(*status_of_api_error(error))
 
 
-_ADMINS: Final = requires_right(EVERYTHING)
+_ADMIN_RULE: Final = requires_right(EVERYTHING)
 _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     "etcdserverpb.KV": {
-        "Range": _decoding(
+        "Range": _decoding_rule(
             pb.RangeRequest, lambda request: (right_to("get", request.key, request.range_end),)
         ),
-        "Put": _decoding(pb.PutRequest, _put),
-        "DeleteRange": _decoding(pb.DeleteRangeRequest, _delete),
-        "Txn": _decoding(pb.TxnRequest, _txn),
-        "Compact": _ADMINS,
+        "Put": _decoding_rule(pb.PutRequest, _put_rule),
+        "DeleteRange": _decoding_rule(pb.DeleteRangeRequest, _delete_rule),
+        "Txn": _decoding_rule(pb.TxnRequest, _txn_rule),
+        "Compact": _ADMIN_RULE,
     },
     # Each watch of the stream is checked when it is created.
     "etcdserverpb.Watch": {"Watch": any_user},
-    # Revoking a lease and listing its keys also take the rights to those keys.
+    # The handlers that revoke a lease or list its keys also check the rights to those keys.
     "etcdserverpb.Lease": {
         "LeaseGrant": requires_orchestra_right("create", "leases"),
         "LeaseRevoke": requires_orchestra_right("delete", "leases"),
@@ -165,35 +201,36 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     "etcdserverpb.Cluster": {
         "MemberList": requires_orchestra_right("list", "members"),
-        **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), _ADMINS),
+        **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), _ADMIN_RULE),
     },
     "etcdserverpb.Maintenance": {
         "Status": requires_orchestra_right("get", "members"),
         "Snapshot": requires_orchestra_right("get", "snapshots"),
-        **dict.fromkeys(("Alarm", "Defragment", "Hash", "HashKV", "MoveLeader", "Downgrade"), _ADMINS),
+        **dict.fromkeys(("Alarm", "Defragment", "Hash", "HashKV", "MoveLeader", "Downgrade"), _ADMIN_RULE),
     },
     "etcdserverpb.Auth": {
-        **dict.fromkeys(auth_pb.DESCRIPTOR.services_by_name["Auth"].methods_by_name, _ADMINS),
+        **dict.fromkeys(auth_pb.DESCRIPTOR.services_by_name["Auth"].methods_by_name, _ADMIN_RULE),
         "Authenticate": no_credentials,
     },
     "v3lockpb.Lock": {
-        "Lock": _decoding(lock_pb.LockRequest, _queue),
-        "Unlock": _decoding(
+        "Lock": _decoding_rule(lock_pb.LockRequest, _contend_rule),
+        "Unlock": _decoding_rule(
             lock_pb.UnlockRequest, lambda request: (right_to_overwrite("delete", request.key),)
         ),
     },
     "v3electionpb.Election": {
-        "Campaign": _decoding(election_pb.CampaignRequest, _queue),
-        "Proclaim": _decoding(
+        "Campaign": _decoding_rule(election_pb.CampaignRequest, _contend_rule),
+        "Proclaim": _decoding_rule(
             election_pb.ProclaimRequest, lambda request: (right_to_overwrite("update", request.leader.key),)
         ),
-        "Resign": _decoding(
+        "Resign": _decoding_rule(
             election_pb.ResignRequest, lambda request: (right_to_overwrite("delete", request.leader.key),)
         ),
-        "Leader": _decoding(election_pb.LeaderRequest, _leader),
-        "Observe": _leader,
+        "Leader": _decoding_rule(election_pb.LeaderRequest, _leader_rule),
+        "Observe": _leader_rule,
     },
 }
+# The rule of each method, by its gRPC path.
 RULES: Final[Mapping[str, AccessRule]] = {
     f"/{service}/{method}": rule for service, rules in _SERVICES.items() for method, rule in rules.items()
 }

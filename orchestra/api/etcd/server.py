@@ -1,25 +1,29 @@
-"""EtcdServer: serves all of etcd's services on one port."""
+"""Assembles the services of etcd's v3 API, and serves them on one port.
+
+A master (a control-plane server) with the built-in store starts this server if `--etcd-listen` is set; see
+`master/embedded_backend.py`. The functions at the end map each service's gRPC methods to their handlers.
+"""
 
 import asyncio
 import random
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
+from types import ModuleType
 
 from orchestra.aio.rpc.limits import USER_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.api.etcd.auth import AuthService
 from orchestra.api.etcd.backend import Backend
-from orchestra.api.etcd.cluster import ClusterService
+from orchestra.api.etcd.cluster import EtcdClusterService
 from orchestra.api.etcd.election import ElectionService
 from orchestra.api.etcd.errors import TOO_MANY_OPS
-from orchestra.api.etcd.handlers import MethodFactory, Stream, Unary
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.handlers import MethodFactory, StreamHandler, UnaryHandler
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.api.etcd.kv import KvService
 from orchestra.api.etcd.lease import LeaseService
 from orchestra.api.etcd.lock import LockService
 from orchestra.api.etcd.maintenance import MaintenanceService
-from orchestra.api.etcd.object_writes import RegistryWrites
+from orchestra.api.etcd.object_writes import ObjectWrites
 from orchestra.api.etcd.rules import RULES, refuse
 from orchestra.api.etcd.watch import PROGRESS_SECONDS, WatchService
 from orchestra.api.requests.message_limits import ETCD_VALUES_MAX, with_value_limit
@@ -32,8 +36,8 @@ from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.guard import PortGuard
 from orchestra.store.objects import ObjectStore
 
-# By the method's name: see MethodFactory.
-Behaviours = Mapping[str, Unary | Stream]
+# The handlers of a service, by the name of the gRPC method.
+Handlers = Mapping[str, UnaryHandler | StreamHandler]
 
 
 class EtcdServer:
@@ -50,33 +54,36 @@ class EtcdServer:
     ) -> None:
         """Sets up the services.
 
-        `access` is the master's gate and the API's objects. If it is None, every caller is let in.
+        `backend` is the local member of the Raft group. `progress_seconds` is the interval of watches'
+        progress notifications. `access` has the master's access control and the ObjectStore that serves API
+        requests. If it is None, every caller is let in.
         """
         gate = access[0] if access else None
         rng = rng or random.Random()
-        headers = Headers(backend)
+        headers = HeaderFactory(backend)
         self._methods = MethodFactory(backend)
-        self._watching_leader: asyncio.Task[None] | None = None
-        # The methods and requests enforce etcd's limits of requests; responses have none.
+        self._leader_watch_task: asyncio.Task[None] | None = None
+        # `requests.py` enforces etcd's size limits for requests. Responses have no limit, which -1 stands
+        # for.
         self._server = RpcServer(
             keepalive=keepalive,
             response_bytes_max=-1,
             guard=PortGuard(gate, RULES, refuse) if gate else None,
             limit=partial(with_value_limit, values_max=ETCD_VALUES_MAX, refusal=TOO_MANY_OPS),
         )
-        self._add(pb, "KV", _kv(KvService(backend, headers, RegistryWrites(*access) if access else None)))
+        self._add(pb, "KV", _kv(KvService(backend, headers, ObjectWrites(*access) if access else None)))
         watch = WatchService(backend, headers, progress_seconds=progress_seconds, rng=rng)
         self._add(pb, "Watch", {"Watch": watch.watch})
         self._add(pb, "Lease", _lease(LeaseService(backend, headers, rng)))
-        self._add(cluster_pb, "Cluster", _cluster(ClusterService(backend, headers)))
+        self._add(cluster_pb, "Cluster", _cluster(EtcdClusterService(backend, headers)))
         self._add(cluster_pb, "Maintenance", _maintenance(MaintenanceService(backend, headers)))
         self._add(auth_pb, "Auth", _auth(AuthService(headers, gate)))
         self._add(lock_pb, "Lock", _lock(LockService(backend, headers, rng)))
         self._add(election_pb, "Election", _election(ElectionService(backend, headers, rng)))
 
-    def _add(self, module: Any, name: str, behaviours: Behaviours) -> None:
+    def _add(self, module: ModuleType, name: str, handlers: Handlers) -> None:
         service = module.DESCRIPTOR.services_by_name[name]
-        self._server.add_methods(service, self._methods.methods(service, behaviours))
+        self._server.add_methods(service, self._methods.methods(service, handlers))
 
     async def start(self, listen: str) -> int:
         """Starts to serve on HOST:PORT (port 0: a free one); returns the port.
@@ -84,19 +91,19 @@ class EtcdServer:
         Raises: ListenError, UsageError.
         """
         port = await self._server.start(listen)
-        self._watching_leader = asyncio.create_task(self._methods.watch_leader())
+        self._leader_watch_task = asyncio.create_task(self._methods.watch_leader())
         return port
 
     async def stop(self, grace_seconds: float = 1.0) -> None:
-        """Ends streams at once and other calls after the grace. Safe to call twice."""
+        """Ends streams at once, and other calls after the grace period. Safe to call twice."""
         self._methods.end_streams()
         await self._server.stop(grace_seconds)
-        if self._watching_leader is not None:
-            self._watching_leader.cancel()
-            await asyncio.wait((self._watching_leader,))
+        if self._leader_watch_task is not None:
+            self._leader_watch_task.cancel()
+            await asyncio.wait((self._leader_watch_task,))
 
 
-def _kv(kv: KvService) -> Behaviours:
+def _kv(kv: KvService) -> Handlers:
     return {
         "Put": kv.put,
         "Range": kv.range,
@@ -106,7 +113,7 @@ def _kv(kv: KvService) -> Behaviours:
     }
 
 
-def _lease(lease: LeaseService) -> Behaviours:
+def _lease(lease: LeaseService) -> Handlers:
     return {
         "LeaseGrant": lease.grant,
         "LeaseRevoke": lease.revoke,
@@ -116,7 +123,7 @@ def _lease(lease: LeaseService) -> Behaviours:
     }
 
 
-def _cluster(cluster: ClusterService) -> Behaviours:
+def _cluster(cluster: EtcdClusterService) -> Handlers:
     return {
         "MemberAdd": cluster.add,
         "MemberRemove": cluster.remove,
@@ -126,7 +133,7 @@ def _cluster(cluster: ClusterService) -> Behaviours:
     }
 
 
-def _maintenance(maintenance: MaintenanceService) -> Behaviours:
+def _maintenance(maintenance: MaintenanceService) -> Handlers:
     return {
         "Alarm": maintenance.alarm,
         "Status": maintenance.status,
@@ -139,7 +146,7 @@ def _maintenance(maintenance: MaintenanceService) -> Behaviours:
     }
 
 
-def _auth(auth: AuthService) -> Behaviours:
+def _auth(auth: AuthService) -> Handlers:
     return {
         "AuthEnable": auth.enable,
         "AuthDisable": auth.disable,
@@ -161,11 +168,11 @@ def _auth(auth: AuthService) -> Behaviours:
     }
 
 
-def _lock(lock: LockService) -> Behaviours:
+def _lock(lock: LockService) -> Handlers:
     return {"Lock": lock.lock, "Unlock": lock.unlock}
 
 
-def _election(election: ElectionService) -> Behaviours:
+def _election(election: ElectionService) -> Handlers:
     return {
         "Campaign": election.campaign,
         "Proclaim": election.proclaim,

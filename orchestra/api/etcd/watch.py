@@ -1,7 +1,12 @@
-"""etcd's Watch service: many watches on one stream.
+"""etcd's Watch service, which multiplexes many watches on one bidirectional gRPC stream.
 
-A stream has one task that writes, and a queue of its watches that have events to send. A watch is a position
-in the history, so for a client that reads slowly no events are buffered.
+Each stream has two tasks. One reads the client's requests, and creates and cancels watches. The other writes
+all responses, and serves the watches that have events in turn. A watch is only a position in the store's
+history, so no events are buffered for a client that reads slowly.
+
+A progress notification is a response without events. It promises that the client has received all events up
+to the revision in its header.
+
 Source: etcd's server/etcdserver/api/v3rpc/watch.go, mvcc/watcher.go.
 """
 
@@ -13,8 +18,8 @@ from typing import Final, Protocol
 from orchestra.aio.rpc.contract import EOF, Context
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.encoding import EventEncoder
-from orchestra.api.etcd.errors import WATCH_DUPLICATE_ID, WATCH_RANGE_EMPTY, status_of_refusal
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.errors import WATCH_DUPLICATE_ID, WATCH_RANGE_EMPTY, status_of_api_error
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.api.etcd.requests import NEVER_COMPACTED
 from orchestra.api.etcd.rules import right_to
 from orchestra.api.requests.objects import first_readable_revision
@@ -29,13 +34,16 @@ from orchestra.store.mvcc.model import Event, EventType
 
 # How often a watch with progress_notify gets a progress notification while it has no events.
 PROGRESS_SECONDS: Final = 600.0
-# Responses that wait to be written; beyond that no request is read.
+# While a stream has this many responses waiting to be written, it reads no further request.
 RESPONSES_MAX: Final = 256
-# A stream lets other tasks run after this many responses. Events of writes meanwhile share a response.
-_RESPONSES_PER_TURN: Final = 8
+# A stream yields to the event loop after this many responses. Events that happen meanwhile share a response.
+_RESPONSES_PER_YIELD: Final = 8
 
+# The watch ID in a response that concerns no single watch.
 NO_WATCH_ID: Final = -1
+# The smallest key. As the end of a range, it means all keys from the range's start on.
 _FROM_KEY: Final = b"\0"
+# The encoded field WatchResponse.fragment, set to true.
 _FRAGMENT: Final = b"\x38\x01"
 _Filter = pb.WatchCreateRequest.FilterType
 
@@ -47,12 +55,12 @@ class Rng(Protocol):
 
 
 class WatchService:
-    """Serves streams of watches."""
+    """Implements the Watch service. All its streams share one cache of encoded events."""
 
     def __init__(
         self,
         backend: Backend,
-        headers: Headers,
+        headers: HeaderFactory,
         *,
         progress_seconds: float = PROGRESS_SECONDS,
         rng: Rng,
@@ -67,65 +75,70 @@ class WatchService:
         """Serves one stream until the client or the store ends it."""
         # With jitter, so that clients that connected together do not get their notifications together.
         progress_seconds = self._progress_seconds * (1 + self._rng.random() / 10)
-        stream = _Stream(self._backend, self._headers, self._encoder, context, progress_seconds)
+        stream = _WatchStream(self._backend, self._headers, self._encoder, context, progress_seconds)
         await stream.run()
 
 
 class _Watch:
-    """One watch of a stream.
-
-    quiet: it has sent no event since the last progress timer. notify: it owes a progress notification.
-    """
+    """One watch of a stream."""
 
     __slots__ = (
-        "fragment",
+        "allows_fragments",
+        "encoded_id",
+        "excluded_types",
         "history",
         "id",
-        "notify",
+        "is_progress_due",
+        "is_quiet",
         "prev_kv",
-        "progress",
-        "quiet",
         "release",
-        "tag",
-        "unwanted",
+        "wants_progress",
     )
 
+    # The watch's position in the store's history. `_WatchStream._create` sets it.
     history: HistoryWatch
 
     def __init__(self, id: int, request: pb.WatchCreateRequest, release: Callable[[], None]) -> None:
+        # Returns the watch's slot in the caller's limit of streams.
         self.release = release
         self.id = id
-        self.tag = b"\x10" + varint(id) if id else b""
+        # The encoded field WatchResponse.watch_id. Protobuf omits a field whose value is 0.
+        self.encoded_id = b"\x10" + varint(id) if id else b""
         self.prev_kv = request.prev_kv
-        self.fragment = request.fragment
-        self.progress = request.progress_notify
-        self.quiet = True
-        self.notify = False
-        self.unwanted = {
+        # Whether the events of one revision may be split over several responses.
+        self.allows_fragments = request.fragment
+        self.wants_progress = request.progress_notify
+        # No event has been sent since the progress timer last fired.
+        self.is_quiet = True
+        # The progress timer has queued this watch for a progress notification.
+        self.is_progress_due = False
+        self.excluded_types = {
             EventType.PUT if each == _Filter.NOPUT else EventType.DELETE for each in request.filters
         }
 
     def close(self) -> None:
-        """Ends the watch, which then does not count against its caller's limit."""
+        """Ends the watch, which then no longer counts against its caller's limit."""
         self.history.close()
         self.release()
 
-    def wanted(self, batch: WatchBatch) -> "list[Event] | tuple[()]":
-        """A batch's events that pass the watch's filters."""
-        if self.unwanted:
-            return [event for event in batch.events if event.type not in self.unwanted]
+    def filter_events(self, batch: WatchBatch) -> "list[Event] | tuple[()]":
+        """Returns the events of a batch that pass the watch's filters."""
+        if self.excluded_types:
+            return [event for event in batch.events if event.type not in self.excluded_types]
         return list(batch.events) if batch.events else ()
 
 
 class _ProgressRequest:
-    """A client's progress request, in the queue behind the watches that had events when it arrived."""
+    """A client's request for a progress notification. It is queued behind the watches that have events."""
 
 
-class _Stream:
+class _WatchStream:
+    """One call of `Watch`, with all its watches."""
+
     def __init__(
         self,
         backend: Backend,
-        headers: Headers,
+        headers: HeaderFactory,
         encoder: EventEncoder,
         context: Context,
         progress_seconds: float,
@@ -137,35 +150,41 @@ class _Stream:
         self._progress_seconds = progress_seconds
         self._watches: dict[int, _Watch] = {}
         self._next_id = 0
+        # Encoded responses to create and cancel requests. They are written before any further events.
         self._responses: deque[bytes] = deque()
-        self._room = asyncio.Event()
-        # Watches with events to send, and progress requests. Bound: each watch once, RESPONSES_MAX requests.
+        # Wakes the reading task, which pauses at RESPONSES_MAX, after a response has been written.
+        self._can_read = asyncio.Event()
+        # The watches that have something to send, and at most RESPONSES_MAX progress requests.
         self._ready: deque[_Watch | _ProgressRequest] = deque()
+        # The number of progress requests in `_ready`.
         self._progress_requests = 0
-        self._work = asyncio.Event()
+        # Wakes the writing task.
+        self._has_work = asyncio.Event()
+        # The progress timer. It starts with the first watch that wants progress notifications.
         self._timer: asyncio.TimerHandle | None = None
 
     async def run(self) -> None:
+        """Writes responses until the client disconnects or the store fails."""
         reading = asyncio.create_task(self._read())
-        reading.add_done_callback(lambda _: self._work.set())
+        reading.add_done_callback(lambda _: self._has_work.set())
         sent = 0
         try:
             while True:
-                self._work.clear()
+                self._has_work.clear()
                 while self._responses:
                     await self._context.write(self._responses.popleft())
-                    self._room.set()
+                    self._can_read.set()
                 if self._ready:
                     await self._send_next()
                     sent += 1
-                    if sent % _RESPONSES_PER_TURN == 0:
+                    if sent % _RESPONSES_PER_YIELD == 0:
                         await asyncio.sleep(0)
                 elif not self._responses:
                     if reading.done():
-                        # A client that has closed its side still receives events; result() raises if it has
-                        # disconnected.
+                        # A client that has only closed its sending side still receives events. `result`
+                        # raises if the client has disconnected.
                         reading.result()
-                    await self._work.wait()
+                    await self._has_work.wait()
         finally:
             reading.cancel()
             if self._timer is not None:
@@ -187,27 +206,30 @@ class _Stream:
                 self._progress_requests += 1
                 self._enqueue(_ProgressRequest())
             while len(self._responses) + self._progress_requests >= RESPONSES_MAX:
-                self._room.clear()
-                await self._room.wait()
+                self._can_read.clear()
+                await self._can_read.wait()
 
     async def _create(self, request: pb.WatchCreateRequest) -> None:
         key = request.key or _FROM_KEY
         reason = ""
-        # The revision that created the watched namespace, if the caller must not see what came before.
-        too_old = 0
+        # If the watch starts before its namespace was created, and the caller must not see the objects of an
+        # earlier namespace with that name: the revision of the creation. It is reported as a compaction.
+        first_readable = 0
         if request.range_end not in (b"", _FROM_KEY) and key >= request.range_end:
             reason = WATCH_RANGE_EMPTY
         elif request.watch_id and request.watch_id in self._watches:
             reason = WATCH_DUPLICATE_ID
         else:
             try:
-                asked = right_to("watch", key, request.range_end)
-                await CALLER.get().require(asked)
-                too_old = await first_readable_revision(self._store, asked, request.start_revision)
+                right = right_to("watch", key, request.range_end)
+                await CALLER.get().require(right)
+                first_readable = await first_readable_revision(self._store, right, request.start_revision)
                 release = CALLER.get().count_stream()
             except (Denied, TooManyRequests) as error:
-                reason = status_of_refusal(error)[1]
-        response = pb.WatchResponse(header=self._headers.at(self._store.notified_revision), created=True)
+                reason = status_of_api_error(error).text
+        response = pb.WatchResponse(
+            header=self._headers.at_revision(self._store.notified_revision), created=True
+        )
         if reason:
             response.watch_id = NO_WATCH_ID
             response.canceled = True
@@ -217,18 +239,22 @@ class _Stream:
         watch = _Watch(request.watch_id or self._choose_id(), request, release)
         response.watch_id = watch.id
         self._respond(response)
-        if too_old:
+        if first_readable:
             release()
             header = self._headers.without_revision()
             self._respond(
-                pb.WatchResponse(header=header, watch_id=watch.id, canceled=True, compact_revision=too_old)
+                pb.WatchResponse(
+                    header=header, watch_id=watch.id, canceled=True, compact_revision=first_readable
+                )
             )
             return
         start = request.start_revision
-        # As in etcd, such a watch starts at the next revision.
+        # In etcd, the start revision -1 equals the compact revision of a store that was never compacted, and
+        # such a watch starts at the next revision.
         if start == NEVER_COMPACTED and not self._store.machine.compact_revision:
             start = 0
-        # Always with prev_kv, so that all watches share batches; the encoder leaves it out where unwanted.
+        # Always ask for prev_kv, so that all watches share the store's batches. The encoder omits it for the
+        # watches that do not want it.
         watch.history = self._store.watch(
             key,
             request.range_end,
@@ -239,7 +265,7 @@ class _Stream:
         self._watches[watch.id] = watch
         if watch.history.pending:
             self._enqueue(watch)
-        if watch.progress and self._timer is None:
+        if watch.wants_progress and self._timer is None:
             self._start_timer()
 
     def _choose_id(self) -> int:
@@ -252,53 +278,57 @@ class _Stream:
         watch = self._watches.pop(id, None)
         if watch is not None:
             watch.close()
-            header = self._headers.at(self._store.notified_revision)
+            header = self._headers.at_revision(self._store.notified_revision)
             self._respond(pb.WatchResponse(header=header, watch_id=id, canceled=True))
 
     def _respond(self, response: pb.WatchResponse) -> None:
         self._responses.append(response.SerializeToString())
-        self._work.set()
+        self._has_work.set()
 
     def _enqueue(self, item: _Watch | _ProgressRequest) -> None:
         self._ready.append(item)
-        self._work.set()
+        self._has_work.set()
 
     # Responses.
 
     async def _send_next(self) -> None:
+        """Serves the next item in the queue: a progress request, or one batch of a watch."""
         item = self._ready.popleft()
         if isinstance(item, _ProgressRequest):
             await self._send_progress(item)
         elif self._watches.get(item.id) is item:
             try:
                 batch = item.history.take()
-            except Compacted as gone:
-                await self._send_compacted(item, gone.compact_revision)
+            except Compacted as error:
+                await self._send_compacted(item, error.compact_revision)
                 return
             if item.history.pending:
                 self._ready.append(item)
-            if batch is not None and (events := item.wanted(batch)):
+            events = () if batch is None else item.filter_events(batch)
+            if batch is not None and events:
                 await self._send_events(item, batch.revision, events)
-            elif item.notify:
-                item.notify = False
+            elif item.is_progress_due:
+                item.is_progress_due = False
                 await self._write(item, self._store.notified_revision, b"")
             elif item.history.pending:
                 # Skipping a long history without matches must not starve other tasks.
                 await asyncio.sleep(0)
 
     async def _send_events(self, watch: _Watch, revision: int, events: "list[Event]") -> None:
-        watch.quiet = False
-        watch.notify = False
-        for piece in self._encoder.pieces(events, watch.prev_kv, within_revision=watch.fragment):
-            if piece.last:
-                await self._write(watch, revision, piece.events)
-            elif watch.fragment:
-                await self._write(watch, revision, _FRAGMENT + piece.events)
+        watch.is_quiet = False
+        watch.is_progress_due = False
+        for chunk in self._encoder.encode_batch(
+            events, watch.prev_kv, within_revision=watch.allows_fragments
+        ):
+            if chunk.is_last:
+                await self._write(watch, revision, chunk.events)
+            elif watch.allows_fragments:
+                await self._write(watch, revision, _FRAGMENT + chunk.events)
             else:
-                await self._write(watch, piece.revision, piece.events)
+                await self._write(watch, chunk.revision, chunk.events)
 
-    async def _write(self, watch: _Watch, revision: int, rest: bytes) -> None:
-        await self._context.write(self._headers.encoded(revision) + watch.tag + rest)
+    async def _write(self, watch: _Watch, revision: int, encoded_fields: bytes) -> None:
+        await self._context.write(self._headers.encoded(revision) + watch.encoded_id + encoded_fields)
 
     async def _send_compacted(self, watch: _Watch, compact_revision: int) -> None:
         del self._watches[watch.id]
@@ -312,25 +342,27 @@ class _Stream:
         await self._context.write(response.SerializeToString())
 
     async def _send_progress(self, request: _ProgressRequest) -> None:
-        """Sends the store's revision for all watches, once none has events to send."""
+        """Sends one progress notification for all watches, or requeues the request if a watch has events."""
         if any(isinstance(item, _Watch) for item in self._ready):
             self._ready.append(request)
             return
         self._progress_requests -= 1
-        self._room.set()
-        header = self._headers.at(self._store.notified_revision)
+        self._can_read.set()
+        header = self._headers.at_revision(self._store.notified_revision)
         response = pb.WatchResponse(header=header, watch_id=NO_WATCH_ID)
         await self._context.write(response.SerializeToString())
 
     # Progress notifications.
 
     def _start_timer(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(self._progress_seconds, self._notify_quiet)
+        self._timer = asyncio.get_running_loop().call_later(
+            self._progress_seconds, self._queue_progress_notifications
+        )
 
-    def _notify_quiet(self) -> None:
+    def _queue_progress_notifications(self) -> None:
         for watch in self._watches.values():
-            if watch.progress and watch.quiet and not watch.history.pending:
-                watch.notify = True
+            if watch.wants_progress and watch.is_quiet and not watch.history.pending:
+                watch.is_progress_due = True
                 self._enqueue(watch)
-            watch.quiet = True
+            watch.is_quiet = True
         self._start_timer()

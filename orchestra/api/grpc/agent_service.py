@@ -262,7 +262,8 @@ class AgentsService:
                         await yield_if_due()
                         if self._hub is not None:
                             return self._hub
-                        if is_held and (leader := self._leader()) is not None and leader.name == self._name:
+                        leader = self._leader()
+                        if is_held and leader is not None and leader.name == self._name:
                             timeout.reschedule(None)
                         elif timeout.when() is None:
                             timeout.reschedule(asyncio.get_running_loop().time() + HELD_LEADER_WAIT_SECONDS)

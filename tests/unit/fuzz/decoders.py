@@ -13,8 +13,8 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from orchestra.api.etcd.errors import EtcdError
-from orchestra.api.etcd.requests import NEVER_COMPACTED, decoded, txn_of
-from orchestra.api.etcd.rules import KEYS, RULES
+from orchestra.api.etcd.requests import NEVER_COMPACTED, decode_request, txn_of
+from orchestra.api.etcd.rules import KEYS_RESOURCE, RULES
 from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
 from orchestra.cli.daemons import network_flags
 from orchestra.cli.flags import parse
@@ -161,8 +161,8 @@ def etcd_requests(data):
     rights = {path: rule(data) for path, rule in RULES.items() if not path.endswith("Observe")}
     machine = _machine()
     with suppress(EtcdError, CommandRefused):
-        result = _apply(machine, txn_of(decoded(etcd.TxnRequest, data), NEVER_COMPACTED))
-        if all(asked.resource == KEYS for asked in rights["/etcdserverpb.KV/Txn"]):
+        result = _apply(machine, txn_of(decode_request(etcd.TxnRequest, data), NEVER_COMPACTED))
+        if all(asked.resource == KEYS_RESOURCE for asked in rights["/etcdserverpb.KV/Txn"]):
             assert not any(f"key={key!r}" in repr(result) for key in RESERVED)
             assert [kv.version for key in RESERVED for kv in machine.range(Range(key)).kvs] == [1, 1]
 

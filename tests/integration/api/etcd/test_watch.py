@@ -8,7 +8,7 @@ import grpc.aio
 import pytest
 
 from orchestra.api.etcd.encoding import RESPONSE_BYTES, EventEncoder
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.api.etcd.server import EtcdServer
 from orchestra.api.etcd.watch import WatchService
 from orchestra.pb import etcd_rpc_pb2 as pb
@@ -219,7 +219,7 @@ async def test_the_encoders_cache_is_bounded(member: SingleMember) -> None:
     encoder = EventEncoder()
     for event in events:
         encoder.encoded(event, False)
-    assert len(encoder._plain) <= 4
+    assert len(encoder._without_prev) <= 4
 
 
 class OneClient:
@@ -257,7 +257,7 @@ async def test_skipping_a_long_history_does_not_block_other_tasks(member: Single
         key=b"k", range_end=b"l", start_revision=1, filters=[pb.WatchCreateRequest.NOPUT]
     )
     client = OneClient(pb.WatchRequest(create_request=wanted))
-    service = WatchService(member, Headers(member), rng=random.Random(1))
+    service = WatchService(member, HeaderFactory(member), rng=random.Random(1))
     tasks = [
         asyncio.ensure_future(client.count()),
         asyncio.ensure_future(service.watch(None, client)),  # type: ignore[arg-type]

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from orchestra.api.etcd.encoding import KeyValueEncoder, encoded_txn
-from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.header import HeaderFactory
 from orchestra.api.etcd.responses import fill_range, fill_txn
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.model import DeleteResult, KeyValue, PutResult, RangeResult, TxnResult
@@ -32,7 +32,7 @@ def test_a_range_response_equals_protobufs_encoding(result: RangeResult, keep: b
     fill_range(response, result)
     encoder = KeyValueEncoder()
     for _ in range(2):
-        assert encoder.encoded_range(result, keep=keep) == response.SerializeToString()
+        assert encoder.encoded_range(result, use_cache=keep) == response.SerializeToString()
 
 
 def test_a_cached_key_is_not_returned_after_a_write() -> None:
@@ -40,7 +40,7 @@ def test_a_cached_key_is_not_returned_after_a_write() -> None:
     # Short-lived objects, so that their ids are reused.
     for version in range(1, 5000):
         kv = KeyValue(b"key", b"%d" % version * 600, 2, version + 1, version)
-        message = pb.RangeResponse.FromString(encoder.encoded_range(RangeResult(9, (kv,), 1), keep=True))
+        message = pb.RangeResponse.FromString(encoder.encoded_range(RangeResult(9, (kv,), 1), use_cache=True))
         assert (message.kvs[0].version, message.kvs[0].value) == (version, kv.value)
 
 
@@ -68,7 +68,7 @@ def test_a_header_equals_protobufs_encoding(term: int, revision: int) -> None:
     backend: Any = SimpleNamespace(
         status=lambda: SimpleNamespace(cluster=(1 << 64) - 1, id=5), term=term, store=None
     )
-    headers = Headers(backend)
+    headers = HeaderFactory(backend)
     for _ in range(2):
-        message = pb.PutResponse(header=headers.at(revision))
+        message = pb.PutResponse(header=headers.at_revision(revision))
         assert headers.encoded(revision) == message.SerializeToString()
