@@ -307,7 +307,7 @@ class _WatchStream:
             events = () if batch is None else item.filter_events(batch)
             if batch is not None and events:
                 await self._send_events(item, batch.revision, events)
-            elif item.is_progress_due:
+            elif item.is_progress_due and not item.history.pending:
                 item.is_progress_due = False
                 await self._write(item, self._store.notified_revision, b"")
             elif item.history.pending:

@@ -270,3 +270,34 @@ async def test_skipping_a_long_history_does_not_block_other_tasks(member: Single
     for task in tasks:
         task.cancel()
     await asyncio.wait(tasks)
+
+
+class PausedClient(OneClient):
+    """A client that reads no response until `resume` is set."""
+
+    def __init__(self, request: pb.WatchRequest) -> None:
+        super().__init__(request)
+        self.resume = asyncio.Event()
+
+    async def write(self, encoded: bytes) -> None:
+        await self.resume.wait()
+        await super().write(encoded)
+
+
+async def test_a_progress_notification_does_not_overtake_events(member: SingleMember) -> None:
+    wanted = pb.WatchCreateRequest(key=b"k", progress_notify=True, filters=[pb.WatchCreateRequest.NOPUT])
+    client = PausedClient(pb.WatchRequest(create_request=wanted))
+    service = WatchService(member, HeaderFactory(member), progress_seconds=0.001, rng=random.Random(1))
+    serving = asyncio.ensure_future(service.watch(None, client))  # type: ignore[arg-type]
+    # A notification becomes due. Then more than a batch of filtered events precedes a wanted one.
+    await asyncio.sleep(PROGRESS_SECONDS)
+    for _ in range(2 * BATCH_EVENTS):
+        await put(member, b"k")
+    deleted = await member.store.txn(Txn((), (DeleteRange(b"k"),)))
+    client.resume.set()
+    async with asyncio.timeout(DEADLINE_SECONDS):
+        await client.enough.wait()
+    serving.cancel()
+    await asyncio.wait((serving,))
+    first = next(response for _, response in client.came if response.header.revision >= deleted.revision)
+    assert first.events
