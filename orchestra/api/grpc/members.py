@@ -207,7 +207,8 @@ class Members:
         """Returns the member with this name or hexadecimal ID. Raises: NotFound."""
         members = self._member.membership()
         for info in members:
-            if name_or_id in (info.name, hex_id(info.id)):
+            # A member that was added through etcd's API has an empty name until it starts.
+            if name_or_id and name_or_id in (info.name, hex_id(info.id)):
                 return info
         known = ", ".join(sorted(info.name or hex_id(info.id) for info in members))
         raise NotFound(
