@@ -43,7 +43,7 @@ _SOURCE_DEFAULTS: Mapping[str, Mapping[str, str]] = {
 def set_pod_defaults(pod: core.Pod) -> None:
     """Sets the defaults of a pod: those of its spec, and some that pod templates do not get."""
     set_pod_spec_defaults(pod.spec)
-    default_number(pod.spec, "enableServiceLinks", True)
+    default_number(pod.spec, "enableServiceLinks", value=True)
     if pod.spec.terminationGracePeriodSeconds < 0:
         pod.spec.terminationGracePeriodSeconds = 1
     for container in (*pod.spec.containers, *pod.spec.initContainers):
@@ -193,7 +193,7 @@ def set_source_defaults(source: "core.VolumeSource | storage.PersistentVolumeSou
             if field.name != "azureDisk" or not settings.HasField(name):
                 default_text(settings, name, value)
         if field.name == "azureDisk":
-            default_number(settings, "readOnly", False)
+            default_number(settings, "readOnly", value=False)
 
 
 def set_device_claim_defaults(claim: "resource.DeviceClaim") -> None:

@@ -53,6 +53,7 @@ def publish(link: Path, node_logs: Path, pod: core.Pod) -> None:
     if os.path.lexists(link):
         return
     metadata = pod.metadata
+    # The folder's name, with its two underscores, has to fit the limit on the length of a file name.
     name = metadata.name[: _NAME_MAX - len(metadata.namespace) - len(metadata.uid) - 2]
     folder = node_logs / _PODS / f"{metadata.namespace}_{name}_{metadata.uid}"
     # The link is created first, so that a crash cannot leave a folder to which no link points.
@@ -107,8 +108,8 @@ def remove_container_links(folder: Path, *, all_of_them: bool = False) -> None:
 def unpublish(link: Path) -> None:
     """Removes a pod's logs and their symlinks from the node's folder."""
     folder = published_folder(link)
-    # Remove only a folder that was created for this pod. A pod without Linux namespaces can redirect the
-    # link.
+    # Remove only a folder that was created for this pod, because a pod without Linux namespaces can redirect
+    # the link. The names of that folder and of the pod's own directory both end with the pod's uid.
     if (
         folder
         and folder.parent.name == _PODS

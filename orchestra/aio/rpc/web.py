@@ -74,6 +74,7 @@ class HttpRequest:
         self.target = target
         # HTTP/2's `:authority` appears here as `host`.
         self.headers = headers
+        # The connection on which the request has arrived: its socket, and whether it uses TLS.
         self.origin = origin
         # Whether the status has been sent, so that the handler can no longer return an HttpResponse.
         self.has_begun = False

@@ -3,8 +3,7 @@
 It creates or reuses a Service, and adds the routes to an Ingress of the same name. A "route" is one host and
 path prefix that leads to a Service. An annotation on the Ingress makes the cluster obtain a certificate from
 the "issuer": an ACME authority such as Let's Encrypt, or the cluster's own CA. With the issuer `auto`, the CA
-signs for private ("at home") names such as `web.localhost`, and ACME for all others. `expose.py` calls this
-module.
+signs for private names such as `web.localhost`, and ACME for all others. `expose.py` calls this module.
 """
 
 import contextlib

@@ -52,6 +52,7 @@ async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: 
         for line in _service_url_lines(service, nodes, has_cluster_ips=has_cluster_ips):
             print(line)
     first_server = cluster.server.partition(",")[0]
+    # A new dashboard session has a code, with which the link signs the browser in.
     link = sign_in_link(f"http://{first_server}/dashboard/", (await client.create_session()).code)
     instructions = how_to_reach(cluster.server, cluster.data_dir, os.environ)
     print("\n".join([*host_name_lines, f"to see it in a browser: {link}", *instructions]))
@@ -84,6 +85,7 @@ def _service_url_lines(
 
 
 def _belongs_to_ingress_proxy(obj: ApiObject) -> bool:
+    """Whether an object is of the proxy, or of the relay that passes connections to it on a rootless node."""
     return bool(obj.metadata.namespace == "kube-system" and obj.metadata.name.startswith((PROXY, RELAY)))
 
 

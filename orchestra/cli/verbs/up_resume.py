@@ -29,6 +29,7 @@ from orchestra.hosts.local.resumable import ResumableCluster
 async def _resume(state: SavedState, stop: asyncio.Event) -> int:
     # The signals were blocked across the exec, so that none was lost before its handler existed.
     unblock_stop_signals()
+    # `began` is the time at which `up` was started. `progress.say` prints a line for the user.
     progress = ProgressPrinter(state["began"])
     cluster = ResumableCluster.resumed(state["cluster"], progress.say)
     return await run_and_report(cluster, progress, partial(_maintain, state, cluster, stop))
@@ -63,9 +64,10 @@ def main() -> int:
     except BrokenPipeError:
         return PIPE_CLOSED
     except Exception as error:  # noqa: BLE001 - even a bug should print a message, and no traceback
-        return report_error(error, "up", sys.stderr, bool(state["verbosity"]))
+        return report_error(error, "up", sys.stderr, verbose=bool(state["verbosity"]))
 
 
 if __name__ == "__main__":
+    # Saves time at the exit, when Python would otherwise search for cyclic garbage.
     skip_last_collections()
     sys.exit(main())

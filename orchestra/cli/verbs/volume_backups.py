@@ -54,6 +54,7 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
                 report_failure(saved, error)
         nodes = (await session.client.list(NODE, "")).items
         pods = (await session.client.list(POD, "")).items
+        # Volumes whose node no longer exists get another node, or "" if none fits.
         new_node_by_old = new_nodes(list(wanted.values()), nodes, pods)
         for saved, volume in wanted.items():
             try:
@@ -128,6 +129,7 @@ async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, no
     volume, _ = await claim.update_record(add_snapshot)
     try:
         await session.client.put_volume(volume, name, chunks())
+        # Request the restore in the volume's record, and wait until that task has ended.
         volume, task = await claim.request_task(record.RESTORE, node, name)
         ended = await claim.follow(volume, task, quietly=True)
         if ended.failed:

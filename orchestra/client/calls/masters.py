@@ -11,7 +11,7 @@ from orchestra.base.errors import ApiError, Unavailable
 from orchestra.client.connection import Connection
 from orchestra.pb import api_v1_pb2 as api
 
-# A membership change takes two Raft commits.
+# Default timeouts. That of a membership change is long, because it takes two Raft commits.
 CHANGE_SECONDS = 15.0
 SNAPSHOT_SECONDS = 600.0
 

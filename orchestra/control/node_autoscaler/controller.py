@@ -5,8 +5,9 @@ Nodes, and runs the *provider*, the administrator's program that starts and stop
 
 A *shape* is a kind of node that the provider offers, like a node group of Kubernetes' cluster-autoscaler. An
 *order* is a request to the provider for more nodes. Each shape has a *record* of its open orders and recent
-failures, which is stored in a ConfigMap. A node that is being removed passes through the *stages* DRAINING,
-REMOVING and REMOVED, which are stored in an annotation (see `state.py`).
+failures, which is stored in a ConfigMap. A record's `coming` counts the ordered nodes that are not usable
+yet, and its `retry` is the time at which the back-off after a failure ends. A node that is being removed
+passes through the *stages* DRAINING, REMOVING and REMOVED, which are stored in an annotation (`state.py`).
 """
 
 import asyncio
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
 
 log = get_logger("demand")
 
+# Like an eviction through the Eviction API, but with the autoscaler's own message.
 _EVICTION_CAUSE: Final = replace(BY_API, message="the node is not needed")
 _OWNER_KINDS: "Final[tuple[kinds.Kind[ScalableObject], ...]]" = (
     kinds.REPLICA_SET,
@@ -62,8 +64,7 @@ _OWNER_KINDS: "Final[tuple[kinds.Kind[ScalableObject], ...]]" = (
 _WATCHED_KINDS: Final = (NODE, POD, kinds.DAEMON_SET, kinds.POD_DISRUPTION_BUDGET, kinds.PERSISTENT_VOLUME)
 # The pause before each round, so that pods which are created together result in one order.
 _GATHER_SECONDS: Final = 1.0
-# The wait for a change between rounds while something is timed: an order, a back-off, an idle or leaving
-# node.
+# The longest wait between rounds while there is an open order, a back-off, or an idle or leaving node.
 _POLL_SECONDS: Final = 2.0
 # Planning yields to the event loop whenever it has run for this long.
 _SLICE_NS: Final = 2_000_000
@@ -401,6 +402,7 @@ class NodeAutoscaler:
         remove = [name for name in remove if await self._begin_removal(name)]
         if not add and not remove:
             return
+        # The ordered nodes that have no Node object yet.
         unregistered = max(0, record.coming - len(record.newcomers(nodes)))
         leaving = {name_of(node) for node in nodes if stage_of(node).name in (REMOVING, REMOVED)}.union(
             remove

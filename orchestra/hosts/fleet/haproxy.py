@@ -1,6 +1,7 @@
 """Installs HAProxy over SSH on nodes that have no suitable one, for `orchestra fleet up` and `fleet upgrade`.
 
 A node needs HAProxy to serve Ingresses and Gateways. The user's computer downloads it from Debian's archive.
+The "fleet" is the set of hosts that `orchestra fleet` manages.
 """
 
 from orchestra.base.errors import OrchestraError
@@ -29,10 +30,13 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
         if dry_run:
             remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")
             return
+        # `part` is an archive with HAProxy for the architecture of the host's user space. If the download
+        # fails, a host that has none yet gets an older one from the cache.
         part = await bundles.haproxy(remote.facts.user_arch, may_be_old=not installed)
         if part.name != installed:
             remote.show_step("copying HAProxy")
             await releases.add_haproxy(remote.shell, part)
+            # The host's progress line: it is idle until the command gets to its next step.
             remote.show_step("waits for its turn")
             if installed:
                 remote.show_note("has a newer HAProxy, which a running proxy takes at its next reload")

@@ -99,10 +99,13 @@ def map_of(key: CelType, value: CelType) -> CelType:
 
 
 def optional_of(value: CelType) -> CelType:
-    """Returns the type of an optional value. Pass `Optional(json)` or `NONE` for a variable of this type."""
+    """Returns the type of an optional value.
+
+    For a variable of this type, pass `Optional(json)` or `NONE` from `values.py`.
+    """
     return CelType("opaque", OPTIONAL_NAME, (value,))
 
 
 def object_type(name: str, fields: Mapping[str, CelType]) -> CelType:
-    """Returns a type with fields. Its values are dicts or `Lazy`, keyed by the field names as given here."""
+    """Returns a type with fields. Its values are dicts or `Lazy` objects, keyed by these field names."""
     return CelType("object", name, fields=fields)

@@ -13,10 +13,10 @@ from orchestra.objects import names
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
-# Also the limit on constraints, configurations and selectors.
+# The most requests in a claim. It is also the limit on constraints, configurations and selectors.
 _REQUESTS_MAX = 32
 _SUBREQUESTS_MAX = 8
-# Also the limit on a driver's opaque parameters.
+# The longest CEL expression. It is also the limit on a driver's opaque parameters.
 _EXPRESSION_BYTES_MAX = 10 * 1024
 _ATTRIBUTES_MAX = 32
 _VALUE_LENGTH_MAX = 64

@@ -6,7 +6,8 @@ A watch is a position in the history, not a queue, so slow readers use no extra 
 dictionary lookup for its key and one for each distinct length of the watched prefixes, however many watches
 there are. Only watches of other ranges are checked one by one.
 
-A "bookmark" is a batch without events. It tells the reader up to which revision nothing matched.
+A "bookmark" is a batch without events. It tells the reader up to which revision nothing matched. `machine` is
+the source of the history, a `WatchSource`.
 """
 
 import asyncio
@@ -111,7 +112,8 @@ class HistoryWatch:
 
     async def __anext__(self) -> WatchBatch:
         if self._behind:
-            # Catching up on a long history must not starve other tasks.
+            # Catching up on a long history must not starve other tasks. It counts towards the event loop's
+            # time budget for long API responses.
             await asyncio.sleep(0)
             await yield_if_due(for_response=True)
         while True:

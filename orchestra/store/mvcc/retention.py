@@ -48,9 +48,11 @@ def plan_compaction(machine: KvStateMachine, retention: Retention) -> Compact | 
     is_falling_behind = kept_revisions > 1.5 * revisions or history.value_bytes > 1.25 * value_bytes
     step = _STEP_EVENTS * _CATCH_UP_FACTOR if is_falling_behind else _STEP_EVENTS
     if kept_revisions > revisions + min(max(revisions // 10, 1), _STEP_EVENTS):
+        # The revision up to which a compaction frees `step` events.
         step_end = max(history.revision_of(step), machine.compact_revision + 1)
         return Compact(min(machine.revision - revisions, step_end))
     if history.value_bytes > value_bytes:
+        # The oldest revision that leaves half of the byte limit, but at most `step` events further.
         revision = min(history.revision_within(value_bytes // 2, step), machine.revision)
         return Compact(revision) if revision > machine.compact_revision else None
     return None

@@ -154,6 +154,7 @@ class Wal:
         self._identity.check(path, header, MAGIC)
         if header.first_index != int(name.removesuffix(".wal"), 16):
             raise Damaged(path, 0, "the file has been renamed", "Rename it back.")
+        # The file's header is followed by the first record. A record's fixed-size "head" has its length.
         record_head = self._disk.read(path, HEADER_BYTES, HEAD_BYTES)
         rest = self._disk.read(path, HEADER_BYTES + HEAD_BYTES, bytes_after_head(record_head) or 0)
         record = next(RecordReader(record_head + rest, 0, header.first_index), None)

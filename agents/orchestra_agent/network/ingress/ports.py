@@ -5,10 +5,10 @@ A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.prot
 own port, and moves to a substitute, such as 8080 for 80, if waiting for its own would not help.
 `listening.py` calls this module.
 
-The nodes of `orchestra up` share a machine, each on its own loopback address, but browsers look for
-NAME.localhost at 127.0.0.1 and ::1. So such a cluster uses only ports on which one of its nodes can listen at
-localhost too. The agents decide which node that is with locks: abstract Unix sockets, which the kernel
-releases when their process exits.
+The nodes of a local cluster (`orchestra up`) share a machine, each on its own loopback address, but browsers
+look for NAME.localhost at 127.0.0.1 and ::1. So such a cluster uses only ports on which one of its nodes can
+listen at localhost too. The agents decide which node that is with locks: abstract Unix sockets, which the
+kernel releases when their process exits.
 """
 
 import contextlib
@@ -33,7 +33,8 @@ _LOCALHOST: Final = ("127.0.0.1", "::1")
 _PRIVILEGED = 1024
 _SUBSTITUTE_OFFSET = 8000
 _SUBSTITUTES_MAX: Final = 50
-# A port has to stay free this long, because its program may only be restarting.
+# A port that another program has used must stay free this long before the proxy takes it, because that
+# program may only be restarting.
 _FREE_FOR_S: Final = 1.5
 _LOCK_TRIES = 500
 _LOCK_PAUSE_S = 0.002
@@ -102,6 +103,7 @@ class PortChooser:
 
         address: the node's IP address.
         host_ports: the name of the pod that uses each hostPort.
+        before: the previous assignment.
         is_bound: whether a proxy currently listens as `before` says.
         """
         self._address = address
@@ -267,6 +269,7 @@ def _try_lock(name: str) -> socket.socket | None:
 def _machine_wide_lock() -> Iterator[None]:
     """Lets the agents of a machine choose their ports one at a time. It waits at most a second."""
     for _ in range(_LOCK_TRIES):
+        # Agents of all versions must use this same name for the lock.
         if lock := _try_lock("turn"):
             break
         time.sleep(_LOCK_PAUSE_S)

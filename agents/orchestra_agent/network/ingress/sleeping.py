@@ -121,6 +121,8 @@ class SleepingRoutes:
                 log.debug("cannot read the proxy's counters", why=error)
                 return False
             if counters is not None:
+                # After a reload, old HAProxy workers finish their open requests. These are known only by
+                # their endpoints, so the Services' endpoints are needed to attribute them.
                 keys = set(self._watched.values()) if counters.old_worker_endpoints else set()
                 endpoints = {"/".join(key): self._endpoints(key) for key in keys}
                 self._last_use.record(counters, _with_service_names(self._watched), endpoints, self._now())

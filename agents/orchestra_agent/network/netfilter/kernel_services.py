@@ -34,7 +34,8 @@ _OWNERS_PER_BATCH: Final = 100
 # The first and the longest delay before a failed sync is retried.
 _RETRY_MIN_MS: Final = 200
 _RETRY_MAX_MS: Final = 30_000
-# This is shorter than one second, the shortest time after which a resolver repeats a query.
+# The delay before stale DNS flows are deleted. It is shorter than one second, the shortest time after which a
+# resolver repeats a query.
 _DNS_FLOWS_DELAY_SECONDS: Final = 0.5
 # The name under which `set_extra_frontends` gets the frontends of the node's DNS server.
 DNS_SERVER: Final = "dns"
@@ -194,6 +195,7 @@ class KernelServices:
             log.warning("cannot change the node's nftables rules: writing all of them again", why=error)
         # The second attempt is for kernels without CONFIG_NF_CONNTRACK_TIMEOUT.
         for with_timeouts in (True, False):
+            # Each rewrite creates a chain with a new random name, the "epoch", to detect a later flush.
             self._rules = Ruleset(layout, f"epoch_{os.urandom(6).hex()}", with_timeouts=with_timeouts)
             self._was_modified_externally = False
             self._dirty = {*self._catalog.service_keys(), *self._extra_frontends}
@@ -311,6 +313,7 @@ class KernelServices:
         if service is None:
             return {}
         slices = self._catalog.slices(owner)
+        # True while the Services come from this node's disk, and no master has confirmed them.
         offline = self._catalog.offline
         return frontends_of(
             service, slices, layout, offline=offline, unreachable_nodes=self.unreachable_nodes
@@ -354,7 +357,7 @@ class KernelServices:
         if rules is None:
             # The tables from before the agent's restart stay in use until the first sync.
             return not has_tables(layout)
-        # The epoch chain shows a flush even if its notifications were lost.
+        # The epoch chain shows a flush even if its notifications were lost. There is a table per IP version.
         return self._was_modified_externally or not all(
             nftables.has_rules(version, layout.names.table, rules.epoch) for version in rules.versions
         )

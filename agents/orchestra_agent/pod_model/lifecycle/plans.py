@@ -118,7 +118,10 @@ class BackoffPlan:
 # Settings for the static pod of the node's ingress proxy (HAProxy), which has to recover within moments. The
 # node agent itself probes it once a second, and kills it without a grace period if it hangs.
 _PROXY_BACKOFF = BackoffPlan(NS_PER_SECOND // 10, 5 * NS_PER_SECOND, 10 * NS_PER_SECOND)
-_PROXY_PROBES = {ProbeType.READINESS: ProbePlan(1, 2), ProbeType.LIVENESS: ProbePlan(1, 5, grace_ns=0)}
+_PROXY_PROBES = {
+    ProbeType.READINESS: ProbePlan(success_threshold=1, failure_threshold=2),
+    ProbeType.LIVENESS: ProbePlan(success_threshold=1, failure_threshold=5, grace_ns=0),
+}
 
 
 def _probe_plan(probe: core.Probe) -> ProbePlan:

@@ -7,7 +7,7 @@ container), and the pod's worker calls `update` after each change.
 Orchestra can run a container without an image, on the node's own files. A node without Linux namespaces has
 to do so, and `why_no_images` then gives the reason. The only images that such a node can use are pushed
 folders: `orchestra push` stores them in the registry of the masters (the control plane). They contain only
-/app, and "stand on the node", which provides all other files.
+/app, and the node provides all other files.
 """
 
 import asyncio

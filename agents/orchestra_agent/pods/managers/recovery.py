@@ -98,7 +98,8 @@ def _missed_events(
                 Phase.WAITING if machine.state.stage in (Stage.OPENING, Stage.RUNNING) else Phase.DONE
             )
         else:
-            # The runtime has no record of the container, so its real exit status is unknown.
+            # The runtime has no record of the container, so its real exit status is unknown. It is reported
+            # as killed together with the runtime's process (the spawner).
             code, signal, reason, message = SPAWNER_LOST
             yield events.Exited(
                 container.plan.name, container.run, code, signal, now_ns, message, reason=reason
@@ -107,4 +108,4 @@ def _missed_events(
         # Going back one stage makes the machine close the sandbox again, which is harmless if it is closed.
         machine.state.stage = Stage.STOPPING
     elif machine.state.stage is Stage.CLOSED and machine.state.deleted:
-        yield events.PodDeleted(0, skip_drain=True)
+        yield events.PodDeleted(grace_ns=0, skip_drain=True)

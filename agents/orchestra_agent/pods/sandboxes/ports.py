@@ -3,6 +3,9 @@
 A port with a hostPort gets exactly that port. For any other port of a pod that shares the node's network, the
 node agent chooses a free port, and tells the program through its PORT variable. `network_attachment.py` calls
 this module.
+
+`fixed_port` returns the containerPort if the program listens on exactly that port, and 0 if the node may
+choose. In contrast, `HostPort.fixed` means that the port is a hostPort from the manifest.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -87,7 +90,12 @@ def _reserve(
                 number = port.hostPort or reservations.reserve(address, protocol, wanted)
                 container_ports.append(
                     HostPort(
-                        port.name, port.containerPort, number, protocol, port.hostIP, bool(port.hostPort)
+                        port.name,
+                        port.containerPort,
+                        number,
+                        protocol,
+                        port.hostIP,
+                        fixed=bool(port.hostPort),
                     )
                 )
     except (HostPortTaken, NoFreePort, OSError):

@@ -2,6 +2,10 @@
 
 The leading master composes moves, replicas, snapshots and backups of these commands. copies_v1.proto defines
 each verb, and `home.py` describes the folders that the commands name.
+
+A transfer is received into a folder called the "draft", which then becomes the command's `target`. A result's
+`kept` means that the `target` folder exists, or for LOOK that the data folder exists. `home.hashes` is the
+file with a folder's cached block hashes, by which a transfer skips unchanged blocks.
 """
 
 import contextlib
@@ -40,6 +44,7 @@ def run_command(
             case CopyCommand.SEND:
                 return _send(command, home, frames, pause)
             case CopyCommand.EXPORT:
+                # A backup has no peer on the other side: EXPORT records the frames, and IMPORT replays them.
                 return _send(command, home, frames.recording(), pause)
             case CopyCommand.IMPORT:
                 home.drop_draft()
@@ -57,6 +62,7 @@ def run_command(
                 kept = bool(command.target) and home.folder(command.target).exists()
                 return CopyResult(kept=kept, removed=removed)
             case CopyCommand.CHECK:
+                # Raises an error if the folder is missing.
                 home.existing(DATA_FOLDER)
             case _:
                 raise OrchestraError("this agent does not know the command: upgrade it")

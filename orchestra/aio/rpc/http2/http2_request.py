@@ -79,7 +79,7 @@ class Http2Request(HttpRequest):
     def start(self, web: HttpHandler, ended: bool) -> None:
         """Starts the handler, or refuses the request if the server has too many.
 
-        `ended` means it has no body.
+        `ended` means that the request has no body.
         """
         self._has_request_ended = ended
         self._server.calls.add(self)
@@ -92,6 +92,7 @@ class Http2Request(HttpRequest):
         """Handles a DATA frame of the request."""
         self._unread_body += data
         self._has_request_ended = ended
+        # This returns False if buffering that much would exceed the memory budget for unread data.
         if not self._connection.sender.set_reader_bytes(self._stream, len(self._unread_body)):
             self._connection.sender.reset(self._stream, ErrorCode.ENHANCE_YOUR_CALM)
             self.on_cancelled()
@@ -150,12 +151,14 @@ class Http2Request(HttpRequest):
         unread = len(self._unread_body)
         self._close()
         if not stream.remote_ended:
-            # The client is still sending a body that the handler has not read.
+            # The client is still sending a body that the handler has not read. An UnreadBody takes over the
+            # stream's events, and discards the rest.
             sender.set_reader_bytes(stream, 0)
             stream.owner = rest = UnreadBody(sender, stream)
             rest.drop(unread)
 
     def _block(self, status: int, headers: Headers) -> bytes:
+        """Returns the HPACK-encoded header block. The header CLOSE starts a graceful shutdown with GOAWAY."""
         if CLOSE in headers:
             self._connection.http2.control.drain()
         if len(headers) == 1 and len(headers[0][1]) <= _CACHED_CHARS_MAX:

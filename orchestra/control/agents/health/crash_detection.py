@@ -4,9 +4,9 @@ The *spawner* is the process on a node that starts containers and outlives the a
 spawner calls the master within moments to *vouch* for the pods: it confirms that they still run. It uses
 either the unary call Vouch, or the call Attend, which stays open until the next agent has connected.
 
-So when an agent's stream breaks, the hub reports that here, and the node stays Ready for a short time, so
-that healthy pods keep their traffic. Only if no spawner calls and no agent returns is the node reported as
-lost.
+So when an agent's stream breaks, the hub (the leader's server for the agents' sessions) reports that here,
+and the node stays Ready for a short time, so that healthy pods keep their traffic. Only if no spawner calls
+and no agent returns is the node reported as lost to `Liveness`, which tracks the connections of all nodes.
 
 An *instance* is the id of one agent process. The *slack* (`Liveness.slack_ns`) is how much longer than in a
 small cluster it takes to notice a dead connection. Times in nanoseconds are monotonic.
@@ -223,4 +223,5 @@ class CrashDetector:
         elif wait.is_for_attend_call:
             self._liveness.restart_given_up(node, wait.instance, wait.since_ns)
         else:
+            # None means that no restart of the agent is expected.
             self._liveness.disconnected(node, None, wait.since_ns, wait.instance)

@@ -34,6 +34,7 @@ async def use_service(
     with use.using(service):
         unsubscribe = slices.subscribe(slice_changed, replays=False)
         try:
+            # Connections are held while the workload is scaled to zero, or has no ready pod yet after that.
             while are_connections_held(slices.by_index(BY_SERVICE, service)) and not use.closed.is_set():
                 await first_of(changed.wait(), use.closed.wait())
                 changed.clear()

@@ -97,6 +97,7 @@ class Controller(Generic[K]):
         if not self._is_prepared:
             await self.prepare()
         self._is_prepared = False
+        # The user identity under which this controller's writes are made.
         author = author_of(self.name)
         try:
             if self._workers > 1:

@@ -62,6 +62,7 @@ async def python_for(platform: HostPlatform, version: str, workspace: BuildWorks
         folder = workspace.new_path()
         scratch_path = workspace.new_path()
         await _fetch(channel, platform, folder, workspace)
+        # Each host unpacks the archive into its own folder below PARTS, in the installation directory.
         await asyncio.to_thread(_pack, folder / "packages", f"{PARTS}/{name}", scratch_path)
         workspace.add_to_cache(scratch_path, archive, CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive)
@@ -97,7 +98,7 @@ async def _ensure_rattler(workspace: BuildWorkspace) -> list[str]:
         arguments = "--only-binary=:all:", f"--target={scratch_path}", _RATTLER
         if failure := await run_pip("install", *arguments, needed_by="a Python for hosts"):
             raise OrchestraError(f"pip cannot install py-rattler, which downloads a Python:\n{failure}")
-        workspace.add_to_cache(scratch_path, folder, 2)
+        workspace.add_to_cache(scratch_path, folder, count_max=2)
     return [str(folder)]
 
 

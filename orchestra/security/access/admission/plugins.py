@@ -3,6 +3,8 @@
 `master/security.py` installs them in the `ObjectStore` that serves the APIs. They find the caller in the
 context variable `CALLER`. The `Gate` is the master's access control, and provides its authorizer, limits and
 audit log. A right is one verb on one resource, expressed as `Attributes`.
+
+`request.run_pure_step` runs a function without side effects, in a thread if the request's object is large.
 """
 
 import asyncio
@@ -128,6 +130,7 @@ class NodeRestriction(_CallerPlugin):
 
     kinds = (NODE, POD, PERSISTENT_VOLUME_CLAIM, LEASE, CSI_NODE, RESOURCE_SLICE, CERTIFICATE_SIGNING_REQUEST)
     operations = (CREATE, UPDATE, DELETE)
+    # None means all subresources.
     subresources = None
 
     async def mutate(self, request: Request) -> None:
@@ -200,6 +203,7 @@ class CallerObjectLimit(_CallerPlugin):
             if found.count >= limit:
                 scope = " in this namespace" if kind.namespaced else ""
                 problem = f"there are already {limit} {kind.plural}{scope}"
+        # Only a cluster-admin is allowed EVERYTHING, which is every verb on every resource.
         if problem and not await self._gate.allows(user, EVERYTHING):
             raise _forbidden(
                 kind, new, f"exceeded quota: {problem}, the limit of the master's --caller-objects"

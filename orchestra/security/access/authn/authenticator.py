@@ -98,6 +98,7 @@ class Authenticator:
         origin = context.origin()
         certificate = context.peer_certificate()
         if not self._keys.is_secure and not (origin.has_tls and (token or certificate)):
+            # In an open cluster, a caller without credentials is the superuser UNSECURED.
             return Identity(UNSECURED)
         try:
             is_from_this_machine = origin.socket is not None and is_local(origin.socket)
@@ -147,6 +148,7 @@ class Authenticator:
         credential = self.caches[0].by_id.get(id_)
         if credential is None or not hmac.compare_digest(credential.token_hash, token_hash(token)):
             raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW_TO_GET_CREDENTIALS}")
+        # Until a browser has begun the session, its token is only the code in a sign-in link.
         if credential.HasField("session") and not credential.session.has_begun:
             raise UnknownCredential("this is the code of a link to the dashboard, and no token")
         if credential.name == UNSECURED.name and self._keys.is_secure:
@@ -211,9 +213,10 @@ class Authenticator:
             obj = cache.get(claims.namespace, name)
             if obj is None or obj.metadata.uid != uid:
                 raise UnknownCredential(f'the token has ended with its {cache.kind.singular} "{name}"')
+        # `holder` is the id of the credential of the node that has requested the token.
         if claims.holder and claims.holder not in credential_cache.by_id:
             raise UnknownCredential("the token was revoked together with its pod's node")
-        return Identity(_account_user(claims), "", claims.expires_seconds, audiences)
+        return Identity(_account_user(claims), expires_seconds=claims.expires_seconds, audiences=audiences)
 
 
 def _matching_audiences(own: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:

@@ -6,7 +6,8 @@ keyring, which holds the cluster's secret keys. Both are defined in `trust_v1.pr
 
 Credentials are written by optimistic concurrency. A caller supplies a plan: a function that reads the cache
 and returns the credentials to write and to remove. The transaction succeeds only if no master has written
-since the cache was read, and otherwise the plan runs again.
+since the cache was read, and otherwise the plan runs again. To detect that, every write also updates the key
+`store_layout.CHANGES`.
 """
 
 import asyncio
@@ -44,6 +45,7 @@ from orchestra.store.objects.guarded_store import GuardedStore
 log = get_logger("access")
 
 _RANGE_END: Final = prefix_end(store_layout.PREFIX)
+# The first and the longest delay before a retry.
 _RETRY_MS: Final = (50, 2000)
 # The attempts for one write. Each conflict means that another master has written, so there is progress.
 _ATTEMPTS_MAX: Final = 64
@@ -312,6 +314,7 @@ class CredentialCache:
         keys = self.keys
         backoff = Backoff(*_RETRY_MS)
         logged = ""
+        # The stage OPEN means that the cluster enforces no access control yet.
         await keys.wait_until(lambda: keys.trust.stage != pb.OPEN)
         while True:
             version = keys.trust.version
@@ -331,6 +334,8 @@ class CredentialCache:
         keys = self.keys
         stage = keys.trust.stage
         keyring_version = keys.keyring.version
+        # `trust.encrypted` lists the resources that are encrypted at rest. It only grows, so a master
+        # confirms it by its length.
         encrypted = len(keys.trust.encrypted)
         # A master confirms only what is on its disk, and what all its processes use.
         await keys.save()
@@ -347,6 +352,7 @@ class CredentialCache:
                 trust_record.register_master(trust, keys.name, keys.public_key)
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
+                # `stage_max` is lowered if one of this master's servers cannot switch to TLS.
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted

@@ -1,8 +1,8 @@
 """A cache of the other objects that admission plugins read, such as namespaces, ServiceAccounts and classes.
 
 The cache needs no watch. Each lookup adds a precondition to the write request: a comparison that holds while
-the cached result is current. The write's transaction checks it. If it fails, the write chain drops the entry
-and retries. So admission nearly never reads the store, and yet no master acts on an outdated object.
+the cached result is current. The write's transaction checks it. If it fails, the writer calls `forget` and
+retries. So admission nearly never reads the store, and yet no master acts on an outdated object.
 """
 
 from collections.abc import Callable, Sequence
@@ -71,6 +71,7 @@ class LookupCache:
             found: ObjectT = entry.objects[0]
             return found
         if request.dry_run:
+            # An earlier manifest of the same dry run may create the object, which is then not stored.
             return request.write_options.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 

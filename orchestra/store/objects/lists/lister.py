@@ -1,6 +1,10 @@
 """Lists stored objects, with selectors and pagination. All pages of one list are read at the same revision.
 
 `ObjectStore.list` uses it, and so do quota admission, eviction and the deletion of collections.
+
+A `Filter` describes the objects to list. Its `everything` is true if its key range alone selects them, and
+its `scope` is the only namespace that can match, or "". Its `refine` is a further filter for the
+selectableFields of custom objects, or None. `store.unguarded` is the plain key-value store.
 """
 
 import asyncio

@@ -7,7 +7,8 @@ A watch reads from up to three sources in turn:
 3. a cursor in the watch cache (`watch_cache.py`), which all watchers of the kind share.
 
 If the client is too slow, the cache drops the cursor, and the watch goes back to the second source. The
-"weight" of an event is about its size in bytes. A bookmark is a batch without events.
+"weight" of an event is about its size in bytes. A bookmark is a batch without events. `store.unguarded` is
+the plain key-value store, without the deadlines and the translation of errors that `GuardedStore` adds.
 """
 
 import asyncio
@@ -38,8 +39,7 @@ __all__ = ["BOOKMARK_EVENTS", "ObjectBatch", "ObjectEvent", "ObjectWatch"]
 class ObjectWatch(Generic[ObjectT_co]):
     """An open watch of one kind: `async for batch in watch`. Close it when done.
 
-    cache: the watch cache, used whenever the watch is not behind. With None, it always reads the store
-    itself.
+    cache: the watch cache, used whenever the watch is not behind. With None, it always reads the store.
     Iterating raises: Expired when the next revision is compacted; Unavailable.
 
     Cancelling a read loses no events. The watch holds one batch, and references to the rest of the initial
@@ -114,6 +114,7 @@ class ObjectWatch(Generic[ObjectT_co]):
                 self._must_yield = True
             else:
                 batch = cursor.take()
+                # The cursor moves along a linked list of events. A next link with a weight has more of them.
                 self._must_yield = cursor.next_link_weight > 0
                 if batch is None and not self._must_yield:
                     await cursor.changed()
@@ -130,6 +131,7 @@ class ObjectWatch(Generic[ObjectT_co]):
             await self._throttle()
             result = await self._store.range(Range(*object_filter.keys()))
             bulk_filter = BulkFilter(object_filter, self._events.decoder)
+            # `everything` means that the key range alone selects the objects.
             selected = result.kvs if object_filter.everything else await bulk_filter.all_selected(result.kvs)
             self._revision = result.revision
             self._existing = deque(selected)

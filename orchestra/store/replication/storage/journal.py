@@ -40,8 +40,8 @@ from orchestra.store.raft.encoding import (
 )
 from orchestra.store.raft.model import Configuration, Entry, HardState, SnapshotMark
 
-# The types of the journal's records, as they are stored. INSTALLED has the mark of a snapshot from the
-# leader.
+# The types of the journal's records, as they are stored. An INSTALLED record holds the mark of a snapshot
+# that the leader has sent.
 ENTRY = 2
 HARD_STATE = 3
 INSTALLED = 4
@@ -130,7 +130,7 @@ class Journal:
         """Creates an empty log that begins after `mark`. Raises: StorageError, OSError."""
         self._mark = mark
         self._last_index = mark.index
-        self._hard_state = HardState(mark.term, 0, mark.index)
+        self._hard_state = HardState(term=mark.term, vote=0, commit=mark.index)
         self._wal.create()
         self._segment_ends = [0]
 

@@ -132,6 +132,8 @@ class ProxyPlanner:
     ) -> dict[str, BackendSpec]:
         earlier, self._hosts = self._hosts, {}
         backends: dict[str, BackendSpec] = {}
+        # The key is (front name, host name, whether a wildcard matches one label). `isolate_hosts` keeps a
+        # host's unmatched requests from falling through to another namespace's wildcard host.
         for key, host in tenancy.isolate_hosts(desired.hosts).items():
             if (listener := desired.listeners.get(key[0])) is None:
                 continue
@@ -197,6 +199,7 @@ class ProxyPlanner:
             frontend_name = front_id(name)
             default = ""
             if front.tls:
+                # Maps server names to certificates. The name "" stands for the default certificate.
                 chosen = certificates.choose_certificates(front, hosts[name], usable)
                 plan.crt_lists[frontend_name] = certificates.list_lines(chosen)
                 plan.pems |= {
@@ -207,13 +210,19 @@ class ProxyPlanner:
             plan.frontends[frontend_name] = Frontend(
                 front.port, front.tls, addresses, default, front.moved_ports.get(front.port, 0)
             )
+            # A step without lines requests the map look-up for one level: exact names, wildcards for one
+            # label, or the host that matches all names.
             plan.steps.update((frontend_name, level, "") for level in (EXACT, ONE_LABEL, ALL_NAMES))
 
 
 def _pool(
     backend: BackendSpec, endpoints: frozenset[Address] | None, sources: tuple[str, ...], holder: str
 ) -> Pool:
-    """Adds servers to a backend. `holder` names the agent's socket for held requests, or is ""."""
+    """Adds servers to a backend.
+
+    `sources` are the node's addresses from which HAProxy connects to endpoints, at most one per IP family.
+    `holder` names the agent's socket for held requests, or is "".
+    """
     if endpoints is None:
         return Pool(backend.rules, None)
     rules = backend.rules

@@ -1,7 +1,8 @@
 """Mounts /dev, /sys and the pod's files in /etc for a container that runs an image, as containerd does.
 
 `rootfs` calls this between fork and exec. To "stage" a mount is to make it in a scratch directory, possibly
-before the container is known, and to move it into the container's root later.
+before the container is known, and to move it into the container's root later. To "mask" a path is to hide it
+under an empty mount. `NodeRootfs` and `PodRootfs` have the mounts that are prepared for the node and the pod.
 
 Source: containerd's default mounts and those of its CRI plugin; the OCI runtime specification, "Default
 Devices".
@@ -89,7 +90,7 @@ def mount_all(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[M
     shm = _mount_dev(node, pod, security)
     deferred = _mount_etc_files(node, pod, volumes, security["read_only"])
     if "/dev" in volumes and "/dev/shm" not in volumes:
-        deferred.append(MountSpec(shm, "/dev/shm", False, shm))
+        deferred.append(MountSpec(shm, "/dev/shm", read_only=False, volume=shm))
     return deferred
 
 
@@ -112,14 +113,15 @@ def _mount_dev(node: NodeRootfs, pod: PodRootfs, security: SecuritySettings) -> 
 def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
     root = node.mount_point
     try:
-        # Without MS_RDONLY: the first mount in a network namespace would fix that for privileged containers
-        # too.
+        # This mount omits MS_RDONLY, because the first sysfs mount in a network namespace would make it
+        # read-only for privileged containers too.
         mount("sysfs", f"{root}/sys", "sysfs", MS_NOSUID_NODEV_NOEXEC)
     except PermissionError:
         # A container under Pod Security must not get the node's /sys.
         if security["confined"]:
             raise
         # A user namespace may mount sysfs only for its own network namespaces.
+        # `node.sysfs` is a read-only copy of /sys, with the sensitive paths masked.
         mount("/sys" if security["privileged"] else node.sysfs, f"{root}/sys", "", MS_BIND | MS_REC)
         return
     if not security["privileged"]:
@@ -150,7 +152,7 @@ def _mount_etc_files(
             if read_only:
                 mount("", root + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
         else:
-            deferred.append(MountSpec(source, path, read_only, pod.path))
+            deferred.append(MountSpec(source, path, read_only, volume=pod.path))
     return deferred
 
 

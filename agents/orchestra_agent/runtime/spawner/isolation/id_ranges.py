@@ -55,7 +55,8 @@ def taken_ranges(accounts: bytes, delegated: bytes) -> set[int]:
 
     `accounts` has the lines of passwd(5) and group(5), and `delegated` those of subuid(5) and subgid(5).
     """
-    # Each span is (first id, number of ids).
+    # Each span is (first id, number of ids). Fields 2 and 3 of an account are its uid and gid; a group has
+    # only its gid there. Fields 1 and 2 of a delegation are the first id and the count.
     spans = [(each, 1) for line in accounts.splitlines() for each in _numbers(line.split(b":")[2:4])]
     for line in delegated.splitlines():
         numbers = list(_numbers(line.split(b":")[1:3]))
@@ -76,6 +77,7 @@ def _numbers(fields: Iterable[bytes]) -> Iterator[int]:
 
 def _try_lock(fd: int, index: int) -> bool:
     try:
+        # A struct flock that locks the byte at `index`: type, whence, start, length and pid.
         fcntl.fcntl(fd, _F_OFD_SETLK, struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, index, 1, 0))
     except BlockingIOError:
         return False

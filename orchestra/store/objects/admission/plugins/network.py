@@ -2,6 +2,9 @@
 
 Orchestra records the cluster's address ranges in the ServiceCIDR named `kubernetes`. It has a built-in
 Ingress controller, whose IngressClass is OWN_CLASS.
+
+In a `Request`, `obj` is the object being written and `old` the stored one, or None for a create. `existing`
+is the same as `old`, for code that knows that there is a stored object.
 """
 
 from dataclasses import replace
@@ -42,6 +45,7 @@ class ServiceRanges(LookupPlugin["networking.ServiceCIDR"]):
         cidrs = {each.metadata.name: each for each in (*others, request.obj)}
         services = tuple(service_networks(cidrs.values()))
         if KUBERNETES in cidrs:
+            # Check the ranges as they would be after this write. The result is "" if there is no conflict.
             why = range_conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
             if why:
                 raise request.forbidden(why)
@@ -94,6 +98,7 @@ class ServiceAllocation(Plugin["core.Service"]):
 
     kinds = (SERVICE,)
     operations = (CREATE, UPDATE, DELETE)
+    # None means all subresources.
     subresources = None
 
     def __init__(self, ports: NodePortAllocator, addresses: ClusterIpAllocator) -> None:
@@ -109,6 +114,8 @@ class ServiceAllocation(Plugin["core.Service"]):
                 released=release_node_ports(old) + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
+            # The reservations are committed in the same transaction as the Service. A `strict` write, such as
+            # a REST request, may not ask for an address outside of the service ranges.
             ports = await self._ports.plan(new, old)
             addresses = await self._addresses.plan(new, old, strict=request.write_options.strict)
             request.reservations += ports + addresses

@@ -2,6 +2,8 @@
 
 They correspond to Kubernetes' DefaultStorageClass, StorageObjectInUseProtection and
 PersistentVolumeClaimResize.
+
+In a `Request`, `obj` is the object being written, and `existing` is the stored object that it replaces.
 """
 
 from typing import TYPE_CHECKING
@@ -27,6 +29,7 @@ from orchestra.store.objects.admission.lookups import LookupPlugin
 if TYPE_CHECKING:
     from orchestra.pb import storage
 
+# The finalizer for each kind.
 _PROTECTIONS: dict[Kind, str] = {
     PERSISTENT_VOLUME_CLAIM: CLAIM_PROTECTION,
     PERSISTENT_VOLUME: VOLUME_PROTECTION,
@@ -51,6 +54,7 @@ class StorageProtection(Plugin):
     """Adds the finalizer that prevents the deletion of an object while it is in use."""
 
     kinds = tuple(_PROTECTIONS)
+    # The plugin applies only to API requests, and not to Orchestra's own writes.
     needs_caller = True
 
     async def mutate(self, request: Request) -> None:
@@ -72,6 +76,7 @@ class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
         if storage_bytes(claim.spec.resources.requests) <= current_bytes:
             return
         if old.status.phase != "Bound":
+            # This refuses a strict write, such as a REST request. Other writes only get a warning.
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
         name = class_of(claim)
         storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None

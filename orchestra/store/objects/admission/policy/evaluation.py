@@ -1,7 +1,7 @@
 """Evaluates the ValidatingAdmissionPolicies that match a request, and applies their bindings' actions.
 
 `reviewer.py` creates a `PolicyReview` for each request. A "form" (a `Resource`) is one API group and version
-in which a kind is served.
+in which a kind is served, and `form.stored` is the kind in which its objects are stored.
 
 Source: k8s.io/apiserver/pkg/admission/plugin/policy.
 """
@@ -29,6 +29,7 @@ from orchestra.store.objects.admission.policy.bindings import BoundPolicy, Param
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
 
+# The error for each `reason` of a failed validation. Any other reason gives Invalid.
 _ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "RequestEntityTooLarge": TooLarge}
 _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
 # A write reports no more failures than this as warnings, and as many to the audit log.
@@ -63,7 +64,8 @@ class PolicyReview:
         attributes = self._attributes
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
-            # A master that has just started may not know the kind yet.
+            # A master that has just started may not know the kind yet, so wait until it has seen all
+            # CustomResourceDefinitions.
             await self._objects.defined.catch_up()
         params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
@@ -86,6 +88,7 @@ class PolicyReview:
             except _Misconfigured as error:
                 self._fail(policy, binding, f"failed to configure binding: {error}")
                 continue
+            # The policy's CEL expressions are compiled at their first use, and then kept.
             policy.programs = policy.programs or await compile_programs(policy_source(policy.spec))
             for each in parameters:
                 params = None if params_form is None or each is None else document_of(params_form, each)
@@ -179,6 +182,7 @@ class PolicyReview:
             attributes.annotate(_FAILURES_KEY, json.dumps(self._audited, separators=(",", ":")))
         if denial is not None:
             refusal = attributes.forbidden(denial.message)
+            # The cause has a message, but no field path and no reason.
             causes = [Violation("", denial.message, "")]
             error = _ERRORS.get(denial.reason, Invalid)
             raise error(refusal.message, kind=refusal.kind, name=refusal.name, violations=causes)
