@@ -60,7 +60,7 @@ async def test_the_owner_gets_one_user_and_the_file_loses_nothing(tmp_path, kube
             (file.read_bytes(), "--name work", 'another cluster named "work"'),
             ("a: é".encode("latin-1"), "", "unchanged"),
             (b"clusters: [", "", "unchanged"),
-            (b"kind: Pod", "", "no kubeconfig"),
+            (b"kind: Pod", "", "not a kubeconfig"),
         ):
             file.write_bytes(content)
             code, _, err = await master.run(f"config kubeconfig {flags}")
