@@ -193,11 +193,12 @@ class _Parser:
         if flag is None:
             from orchestra.cli.kubectl import FLAGS
 
+            # These are the flags of kubectl that Orchestra lacks, each with what to use instead.
             if name in FLAGS:
                 raise UsageError(f"there is no --{name}: {FLAGS[name]}")
             import difflib
 
-            suggestions = difflib.get_close_matches(name, self.long, 1, 0.7)
+            suggestions = difflib.get_close_matches(name, self.long, n=1, cutoff=0.7)
             raise UsageError(
                 f"unknown flag: --{name}" + (f", did you mean --{suggestions[0]}?" if suggestions else "")
             )
@@ -354,7 +355,7 @@ NETWORK = Flag(
 METRICS_LISTEN = Flag(
     "metrics-listen", "Where Prometheus reads /metrics (HOST:PORT; without it, it is not served)."
 )
-# For `master` and `up`.
+# For `orchestra master`, and for `orchestra up`, which runs a whole cluster on this machine.
 NODE_LEASE = Flag(
     "node-lease",
     "How long a node may have no contact with a master before it stops the pods that must not run twice. "

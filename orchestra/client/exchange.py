@@ -20,14 +20,12 @@ PIECE_BYTES: Final = 120 << 10
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """A chunk of received bytes.
+    """A chunk of received bytes."""
 
-    data: from stdout, a terminal or a port. ended: the pod has closed its sending side of a port's
-    connection.
-    """
-
+    # From stdout, a terminal or a port.
     data: bytes = b""
     stderr: bytes = b""
+    # Whether the pod has closed its sending side of a port's connection.
     ended: bool = False
 
 
@@ -81,6 +79,7 @@ class Exchange(Stream):
                 # The first response only confirms that the stream is open.
                 await self._read()
             except _Failed as failure:
+                # `not_done` is the server's promise that the request had no effect.
                 if not (failure.unsent or failure.api_error.not_done):
                     raise failure.api_error from None
                 self._connection.fail_over(endpoint)

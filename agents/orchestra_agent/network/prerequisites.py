@@ -27,6 +27,7 @@ def check_agent(network_flag: str, isolation: str) -> str:
     """Checks that the agent's flags, privileges and tools allow a pod network.
 
     `network_flag` is the value of --network, and `isolation` is how the container runtime isolates pods.
+    `netns.pod_network` describes the network namespace that holds the pod network.
     """
     if network_flag == HOST:
         return "the agent runs with --network=host"
@@ -63,6 +64,7 @@ def check_overlap(layout: NetworkLayout) -> str:
 def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[int, str]) -> str:
     """Does the work of `check_overlap` for the given routes. `links` maps each ifindex to a device name."""
     for route in routes:
+        # The cluster's address ranges in the route's IP family. `route.to` is the route's destination.
         family = layout.family(route.to.version)
         device = links.get(route.link, "")
         if family is None or route.protocol == ORCHESTRA_PROTOCOL or route.to.prefixlen < _PREFIX_LENGTH_MIN:

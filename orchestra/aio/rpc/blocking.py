@@ -163,6 +163,7 @@ class BlockingChannel:
         sender.send_headers(
             stream, block + per_call_request_block(self._seconds if is_unary else None, metadata)
         )
+        # A gRPC message's prefix has the flag "compressed", here 0, and the length.
         sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=is_unary)
         return _Response(
             stream, MessageBuffer(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)

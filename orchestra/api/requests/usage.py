@@ -84,12 +84,14 @@ class MetricsService:
         for batch in batches(sessions.values(), _CONCURRENT_QUERIES_MAX):
             reports += await asyncio.gather(*map(hub.usage_queries.ask, batch))
         report_of = dict(zip(sessions, reports, strict=True))
+        # The "silent" nodes are those whose agent is not connected, or has not answered in time.
         response = metrics.PodsResponse(silent_nodes=[node for node in nodes if report_of.get(node) is None])
         response.continue_token = token
         for report in reports:
             if report is None:
                 continue
             for usage in report.pods:
+                # Yields to the event loop once long responses have used up their time in this iteration.
                 await yield_if_due(for_response=True)
                 if usage.uid in running:
                     response.pods.append(usage)
@@ -99,11 +101,13 @@ class MetricsService:
     async def Stats(self, request: metrics.StatsRequest, context: Context | None = None) -> metrics.NodeStats:
         """Returns the counters of one node. Raises: ApiError."""
         hub = self._hub()
+        # The name may have the form of a proxy target, `[SCHEME:]NAME[:PORT]`.
         node = parse_target(request.name).name
         if hub is None:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         session = session_of_node(hub, node)
-        # HEALTH only checks that the agent is connected, and READINGS is reserved for the leader's history.
+        # The detail HEALTH only checks that the agent is connected. READINGS is reserved for the leader's own
+        # queries, with which it records the history of usage.
         if (
             request.detail in (metrics.HEALTH, metrics.READINGS)
             or request.detail not in metrics.Detail.values()

@@ -175,6 +175,7 @@ async def _find_in_manifests(session: Session, names: Sequence[str], custom: boo
     from orchestra.cli.resources.files import set_namespaces
     from orchestra.objects.selectors import parse_label_selector
 
+    # `by_name` reads only what identifies each object.
     loaded = await load_with_custom_kinds(session, names, by_name=True)
     if not custom:
         loaded.objects[:] = [obj for obj in loaded.objects if kind_of(obj).is_built_in]

@@ -107,6 +107,7 @@ def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None
     """
     from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
 
+    # `waking_replicas` is the number of replicas that a sleeping workload gets when it wakes.
     names = [
         f"{kind_of(obj).kind.lower()}/{obj.metadata.name}"
         for obj in objects

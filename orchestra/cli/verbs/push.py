@@ -3,8 +3,7 @@
 The masters (control plane servers) run that registry, and nodes pull from it any image whose name has no
 host. The source is a folder, a Python wheel, a single program, or a finished image as an archive or an OCI
 layout. `open_registry_access` opens the connections to the registries, and a temporary folder for the build.
-A "recipe"
-is the input of a build: the source, the command, the platforms and the base image.
+A "recipe" is the input of a build: the source, the command, the platforms and the base image.
 """
 
 import re
@@ -57,6 +56,7 @@ async def _push(session: Session) -> int:
             print_line(f"{name} runs {quoted_command}on {nodes}, with {base}")
         else:
             image = await _read_image_from_archive(registries, source, name)
+            # Warns about each kind of node that cannot run the image.
             warnings = await warnings_of(image, (await registries.cluster()).nodes)
         print_line(f"{name} pushed: {await registries.send(image, name)}")
     pinned_name = name._replace(digest=image.descriptor.digest)

@@ -78,6 +78,7 @@ async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
     for delay_seconds in (0, 0.2, 2):
         await asyncio.sleep(delay_seconds)
         workload = await reader.read()
+        # A workload can spare a pod if it has several replicas, all are ready, and no other pod is left.
         if workload is None or not workload.can_spare_one:
             return "its pods have changed"
         try:

@@ -261,6 +261,7 @@ async def restore(session: Session) -> int:
             f"Start it with:\n  orchestra master --name {bootstrap.name} --data-dir {options.data_dir}"
             + (f" --initial-cluster {','.join(options.initial_cluster)}" if others else "")
         )
+        # `held` is the number of volumes whose data the backup contains.
         if contents.volumes.held:
             session.print_line("Once the nodes have joined, bring back the volumes that they have lost with:")
             session.print_line(f"  orchestra snapshot restore-volumes {session.arguments[0]}")

@@ -184,6 +184,7 @@ class SecurityCalls:
 
         close: whether to go as far as the stage SECURE. With False it stops at MOVING, in which TLS works,
         but callers without credentials are still accepted.
+        force: does not wait for nodes. Those without a certificate then need a join string.
         """
         return await self._status(
             "Secure", pb.SecureRequest(stage=trust.SECURE if close else trust.MOVING, force=force)

@@ -99,7 +99,8 @@ def type_check(
 
 
 def _type_of(form: Resource) -> CelType:
-    # The form of a custom kind is a `CustomVersion` of `objects.custom`, which has the schema.
+    # `stored` is the kind in the version in which it is stored. The form of a custom kind is a
+    # `CustomVersion` of `objects.custom`, whose `props()` returns the schema.
     is_built_in = form.stored.is_built_in
     schema = (
         _expand_message({_MESSAGE: form.message})

@@ -37,6 +37,9 @@ class CustomSchema:
     An object is a dict of plain JSON values, at most 64 levels deep. Its top-level apiVersion, kind and
     metadata are never changed, so callers may omit them. Only `validate` needs them, because a schema and its
     rules may restrict apiVersion, kind, metadata.name and metadata.generateName.
+
+    The helpers take the path of a value as (the parent's path, the last key), and None for the root. ABSENT
+    stands for a missing old value.
     """
 
     __slots__ = ("_state",)

@@ -29,6 +29,7 @@ class ApiServiceStrategy(Strategy[APIService]):
     docs = API_SERVICE_DOCS
 
     def set_defaults(self, obj: APIService) -> None:
+        # An APIService refers to its Service as a webhook's clientConfig does, with the same default port.
         set_client_defaults(obj.spec)
 
     def prepare_create(self, obj: APIService, now_ns: int) -> None:

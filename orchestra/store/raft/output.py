@@ -3,6 +3,10 @@
 A Ready lists what the "driver", which does Raft's I/O, has to persist, send and apply. An "interim" Ready has
 only work that needs no disk. The driver processes those while it waits for a slow write of the current Ready.
 Section numbers refer to Ongaro's Raft thesis.
+
+`state.py` documents the fields of `RaftState`. Its `chunks` are received parts of a snapshot that have to be
+written, `snapshots_wanted` lists the followers that need a snapshot, and `is_alone` means that the cluster
+has only this member.
 """
 
 from dataclasses import replace

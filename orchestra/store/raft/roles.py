@@ -39,6 +39,7 @@ def _reset(state: RaftState, term: int, leader: int) -> None:
         state.term = term
         # A new vote for each term (paper §5.2).
         state.vote = NO_NODE
+        # The index up to which this log is known to match the leader's. A new term has another leader.
         state.received = 0
     if state.is_leader or state.leader != leader:
         abandon_reads(state)

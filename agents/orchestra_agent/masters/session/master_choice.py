@@ -45,6 +45,7 @@ _KNOWN_MAX: Final = 32
 # In a large cluster: how many streams in a row may fail on one open connection before the agent tries another
 # master. With the back-off, these failures take a few seconds.
 _STREAM_FAILURES_MAX: Final = 7
+# The upper limit of `_startup_extra_seconds`.
 _STARTUP_EXTRA_SECONDS_MAX: Final = 3
 # How long to wait for the answer to a Register message in a large cluster, where the agent may queue behind
 # thousands of others. The keep-alive still detects a master that is gone.
@@ -58,8 +59,9 @@ class MasterChooser:
     """
 
     def __init__(self, configured: Sequence[str], rng: random.Random) -> None:
-        # The master that the agent lost last, or "" once a master has accepted the agent. The agent sends it
-        # along, so that other masters do not simply redirect it back there.
+        # The master that the agent lost last, or "" once a master has accepted the agent (answered its
+        # Register message with a Welcome). The agent sends it along, so that other masters do not simply
+        # redirect it back there.
         self.lost_master = ""
         self._rng = rng
         # Both come from the last `Pace` that a leader sent.
@@ -206,6 +208,7 @@ class MasterChooser:
         """
         if not self.may_choose_master:
             return 0
+        # A random wait of up to twice the extra time spreads the retries out.
         wait_ms = (
             int(self._rng.uniform(0, 2000 * self._startup_extra_seconds))
             if self._startup_extra_seconds

@@ -103,6 +103,7 @@ def security_of(
         user=user,
         group=group,
         groups=tuple(sorted(set(groups))),
+        # Whether the process also gets the groups that /etc/group lists for its user.
         named_groups=pod_context.supplementalGroupsPolicy != "Strict",
         capabilities=ALL_CAPABILITIES
         if privileged

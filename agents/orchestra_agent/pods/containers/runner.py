@@ -166,6 +166,7 @@ class ContainerRunner:
         ports = network.ports.get(instruction.container, ())
         reads_port_variables = images.image is None or expects_port_variables(container, images.image.config)
         remapped = [port for port in ports if port.host_port != port.container_port]
+        # The container whose PID namespace an ephemeral container joins.
         target = f"{self.pod.metadata.uid}/{instruction.target}" if instruction.target else ""
         ports_for_variables = ports if reads_port_variables or remapped else None
         build_spec = partial(
@@ -206,6 +207,8 @@ class ContainerRunner:
         services = variables(context.services(namespace))
         # The Service `kubernetes`, which is None until the agent has received it.
         api_service = variables(filter(None, [context.network.masters_service]))
+        # Reads the files of `fileKeyRef`. Volumes in memory are mounted only in the mount namespace of the
+        # spawner (the containers' parent process), which the agent reaches below `spawner_root`.
         files = env_file_reader(self.pod, self._directory, context.runtime.spawner_root)
         return VariableSources(
             services, context.configs.lookup(namespace), files, api_service, context.network.domain

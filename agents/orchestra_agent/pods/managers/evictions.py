@@ -161,6 +161,7 @@ class EvictionManager:
         return [
             worker
             for worker in self._registry.active_workers()
+            # OPENING: the pod's volumes and sandbox are being prepared.
             if worker.state.stage in (Stage.OPENING, Stage.RUNNING)
             and not pressure.is_never_evicted(worker.pod)
         ]
@@ -255,6 +256,7 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
     for container in pod.spec.containers:
         # The directory with the logs of all the container's starts.
         logs = directory.log(container.name, 1).parent
+        # The working directory that a container without a workingDir gets.
         work = directory.work(container.name)
         state = worker.state.container(container.name)
         # The writable layer of the container's current start. It does not exist on every node.

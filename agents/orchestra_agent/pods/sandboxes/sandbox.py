@@ -102,14 +102,15 @@ class PodSandbox:
         self._directory.make(self.pod, logs_in=settings.node_log_dir)
         if not await self._volumes.prepare(self._volume_failed):
             return False
+        # A pod in the node's network serves its ports at the node's address.
         if not network.has_own_namespace and any(network.ports.values()):
             await self._wait_for_address()
         if needs_lease(self.pod):
             await self._context.wait_for_lease()
             self.leased = True
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
-        links = self._context.network
-        dns = ClusterDns(links.nameserver if network.has_cluster_ips else "", links.domain)
+        node_network = self._context.network
+        dns = ClusterDns(node_network.nameserver if network.has_cluster_ips else "", node_network.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.tmpfs_volumes(), limits, leased=self.leased)
         if has_user_namespace(self.pod.spec):
             spec = _with_user_namespace(spec, self._directory.user_ids)
@@ -169,6 +170,7 @@ def sandbox_spec(
         files=pod_files(
             pod, network.addresses, _read_node_file("/etc/hosts"), _read_node_file("/etc/resolv.conf"), dns
         ),
+        # Whether the pod uses the node's UTS namespace, and so its host name.
         host_names=pod.spec.hostNetwork,
         host_pids=pod.spec.hostPID,
         host_ipc=pod.spec.hostIPC,
@@ -187,7 +189,8 @@ def _own_network_sysctls() -> dict[str, str]:
 
 def _with_user_namespace(spec: SandboxSpec, record_file: Path) -> SandboxSpec:
     """Adds a user namespace, for `hostUsers: false`. The runtime records its id range in `record_file`."""
-    # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped.
+    # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped. The slice
+    # protects int() from an overlong number.
     sysctls = dict(spec.sysctls)
     match sysctls.get(_PING_GROUP_RANGE, "").split():
         case [low, high] if high.isdecimal() and int(high[:16]) >= id_ranges.SIZE:

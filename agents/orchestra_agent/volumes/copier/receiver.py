@@ -46,6 +46,7 @@ def receive_tree(frames: FrameStream, root: Path, hashes: Path, disk_budget: Dis
     local_tree, hash_cache = _scan_tree(root, tree.load_hashes(hashes), set())
     for entry in local_tree.values():
         frames.send(entry=entry)
+    # `room` is the bytes and the inodes that this disk can spare.
     frames.send(end="", room=disk_budget.remaining())
     hashes.unlink(missing_ok=True)
     tree.sync_directory(hashes.parent)
@@ -80,6 +81,7 @@ def _scan_tree(
         entry = entries[item.entry.path] = item.entry
         if not entry.size:
             continue
+        # An item's version is a string that changes whenever the file does.
         if item.version in hash_cache and entry.path not in touched:
             entry.hashes = hash_cache[item.version]
         else:
@@ -122,6 +124,7 @@ class _Writer:
         entry = self._current = frame.create if frame.HasField("create") else frame.entry
         with tree.errors_with_path(entry.path):
             if entry.same_as:
+                # The entry is a hard link to that earlier path.
                 self._link(entry)
                 return
             if frame.HasField("create"):
@@ -142,6 +145,7 @@ class _Writer:
             for name in names[:-1]:
                 fd, parent = os.open(name, _O_PATH_NOFOLLOW | os.O_DIRECTORY, dir_fd=fd), fd
                 os.close(parent)
+            # `handle_of` returns the descriptor's path in /proc/self/fd.
             yield handle_of(fd).encode() + b"/" + names[-1]
         finally:
             os.close(fd)

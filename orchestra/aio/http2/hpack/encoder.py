@@ -23,6 +23,7 @@ def encode(fields: Iterable[tuple[bytes, bytes]]) -> bytes:
     for field in fields:
         field_index = _INDEX_BY_FIELD.get(field)
         if field_index is not None:
+            # An indexed field (§6.1): the bit 0x80, and an integer with a prefix of 7 bits.
             parts.append(encode_integer(field_index, 7, 0x80))
             continue
         name, value = field

@@ -44,6 +44,7 @@ class DrainNotifier:
     def start_leading(self) -> None:
         """Makes drains wait for the agents of a large cluster, which need time to find a new leader."""
         if delay_ms := self._delay_ms():
+            # Drains wait for every open session, so this placeholder delays them until the timer closes it.
             self.drains.session_opened(_UNCONNECTED_AGENTS)
             self._arrival_timer = asyncio.get_running_loop().call_later(
                 delay_ms / 1000, lambda: self.notify(self.drains.session_closed(_UNCONNECTED_AGENTS))

@@ -85,6 +85,7 @@ class LoadResampler:
             for pod in report.pods:
                 if pod.uid not in triggers:
                     continue
+                # The followers of a pod are the autoscalers that measure it.
                 for key in self._loads.followers(node, pod.uid):
                     risen_on_node = self._request_resample(key, pod.window_ms).risen.setdefault(node, [])
                     if pod.uid in risen:
@@ -115,6 +116,7 @@ class LoadResampler:
         asked: dict[str, AgentSession] = {}
         for node in pods:
             session = self._sessions.get(node)
+            # `follows_loads` means that the agent supports the messages about loads.
             if session is not None and session.follows_loads:
                 asked[node] = session
         for node, session in asked.items():

@@ -1,7 +1,8 @@
 """Limits how many agents register at the same time, so that thousands of them cannot stall a new leader.
 
-The hub acquires a *slot* for each connecting agent, and releases it when the agent has applied its initial
-snapshot of objects, or has disconnected.
+The leading master's `AgentHub`, which serves the sessions of the nodes' agents, acquires a *slot* for each
+connecting agent. It releases the slot when the agent has applied its initial snapshot of objects, or has
+disconnected.
 """
 
 import asyncio

@@ -2,12 +2,14 @@
 
 Each node keeps on its disk the last state that it has seen of its PersistentVolumes: its *record*. Volumes
 have a version annotation that, unlike store revisions, can be compared across a restore. If the master sends
-an older version or lacks the volume, the agent reports its record in `VolumeReport.record`. `volumes.py` then
+an older version or lacks the volume, the agent reports its record in `VolumeReport.held`. `volumes.py` then
 applies these functions, which do no I/O.
 
 No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot. Only
 after a restore can a node take a volume over from another node, or recreate a volume. A *chore* is a task for
-a node, queued in the volume's annotation COPIES, which also lists the volume's snapshots and its replica.
+a node, queued in the volume's annotation COPIES, which also lists the volume's snapshots and its replica. A
+chore's `keep` is the copy as which the node is to keep its data. The annotation FOUND is a notice for the
+user about what was recovered.
 """
 
 from typing import Final
@@ -40,10 +42,10 @@ _RECORD_ANNOTATIONS: Final = (
     COPIES,
     REPLICA_STATE,
     VERSION,
-    volumes.COPY_NODES,
-    volumes.HOLD,
-    volumes.PROVIDED,
-    volumes.QUOTA,
+    volumes.COPY_NODES,  # The other nodes that have a copy.
+    volumes.HOLD,  # Why no pod may start with the volume now.
+    volumes.PROVIDED,  # The size with which the node has set the volume up.
+    volumes.QUOTA,  # Whether the file system enforces that size.
 )
 _NOTICE_PREFIX: Final = "The store was older than the disks, as after restoring a backup"
 
@@ -55,6 +57,7 @@ def _copy_record(volume: storage.PersistentVolume, record: storage.PersistentVol
         if name in record.metadata.annotations:
             volume.metadata.annotations[name] = record.metadata.annotations[name]
     volumes.set_node(volume, volumes.node_of(record))
+    # `size` is the capacity in bytes. A volume never shrinks, so the larger size is the newer.
     if version_of(record).size > version_of(volume).size:
         volume.spec.capacity["storage"].CopyFrom(record.spec.capacity["storage"])
 
@@ -161,6 +164,7 @@ def adopt_node_record(
             each.node == stored_node and each.keep and each.keep.name != REPLICA for each in copies.chores
         ):
             _set_aside(volume, copies, stored_node, now_ns)
+        # This annotation has the reason why the former node could not provide the volume.
         volume.metadata.annotations.pop(FAILURE, None)
         details = f"the volume's data is on node {recorded_node}, not on {stored_node}. Its pods go there"
     if recorded_node != stored_node or FOUND not in volume.metadata.annotations:

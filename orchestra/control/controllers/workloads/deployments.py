@@ -47,7 +47,9 @@ class DeploymentReconciler:
         self._objects = context.objects
         self._recorder = context.recorder("deployment-controller")
         self._clock = context.clock
+        # Makes the writes, and remembers them until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        # Finds, adopts and releases the Deployments' ReplicaSets. It has the informers of both kinds.
         self._dependents = Dependents(context, DEPLOYMENT, REPLICA_SET, self.queue, self._writes)
         self._deployments = self._dependents.owners
         self._sets = self._dependents.cache
@@ -133,6 +135,7 @@ class DeploymentReconciler:
             and controller.uid == deployment.metadata.uid
             and same_template(live.spec.template, deployment.spec.template)
         ):
+            # The next reconcile waits until the cache has this ReplicaSet.
             self._writes.expect(key, live)
             return
 

@@ -64,7 +64,9 @@ class ReplicasReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._kind = kind
         self._clock = context.clock
+        # Makes the writes, and remembers them until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        # Finds, adopts and releases the owners' pods. It has the informers of both kinds.
         self._dependents = Dependents(context, kind, POD, self.queue, self._writes, is_relevant_pod_change)
         self._owners = self._dependents.owners
         self._pods = self._dependents.cache
@@ -100,13 +102,15 @@ class ReplicasReconciler:
             reason = "FailedCreate" if plan.actions.create else "FailedDelete"
             failure = ReplicaFailure(reason, str(changes.error))
         elif state.round and not plan.complete:
-            # The owner has had to wait at least once, and still lacks ready pods.
+            # The owner has had to wait at least once (`round` counts the waits), and still lacks ready pods.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
             raise changes.error
         if plan.is_at_limit:
-            return ReconcileResult(0)
+            # One reconcile may create or delete only so many pods, so more may be needed.
+            return ReconcileResult(requeue_after_ns=0)
+        # An owner of many pods is not reconciled again within this time, so that changes are batched.
         cooldown_ns = cooldown_ns_for(max(plan.counts.replicas, len(observed.pods)))
         availability_requeue = requeue_at(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns)
         return earliest_requeue(
@@ -116,6 +120,7 @@ class ReplicasReconciler:
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
         """Collects the input of the plan. If possible, active pods are only counted and not read."""
         if (counted := self._pod_counter.count(owner.metadata.uid, replica_sets.PODS_PER_STEP)) is not None:
+            # The active pods could be counted because all of them have the same labels.
             uniform_counts, inactive = counted
             if replica_sets.needs_only_counts(owner, uniform_counts) and not self._dependents.orphans_for(
                 owner

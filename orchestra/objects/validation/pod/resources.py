@@ -88,7 +88,8 @@ def _is_whole_pages(name: str, amount: Quantity) -> bool:
 def validate_claims(
     errors: FieldErrors, resources: core.ResourceRequirements, pod_claim_names: set[str], path: str
 ) -> None:
-    """Checks a container's references to ResourceClaims. `known` has the names in spec.resourceClaims."""
+    """Checks a container's references to ResourceClaims. `pod_claim_names` are from spec.resourceClaims."""
+    # By claim name: the claim's device requests that earlier references have named.
     seen: dict[str, set[str]] = {}
     for index, claim in enumerate(resources.claims):
         item_path = f"{path}.claims[{index}]"

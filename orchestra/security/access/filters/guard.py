@@ -93,7 +93,8 @@ class PortGuard:
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
         """Calls `renew` whenever the master's TLS settings change.
 
-        If the server cannot apply them, this master blocks `orchestra cluster secure`.
+        If the server cannot apply them, this master keeps confirming only the stage OPEN, which blocks
+        `orchestra cluster secure`.
         """
         keys = self._gate.keys
         current = self.tls
@@ -154,6 +155,8 @@ async def run_guarded(
         call = _GuardedCall(gate, caller, context, path, is_stream)
         CALLER.set(call)
         if caller.is_exempt:
+            # A superuser that does not impersonate, and whose credential never expires, skips authorization
+            # and all limits. Flow control only notes the call, so that no other flow counts as the only one.
             for attributes in access_rule(request):
                 call.audit_allowed(attributes)
             gate.flows.pacing.note_exempt(time.monotonic())
@@ -255,6 +258,7 @@ class _GuardedCall(Caller):
         self.is_served = True
         self._verb = rights[0].verb if rights else ""
         if not rights and AUTHENTICATED not in self.user.groups:
+            # A user that is in neither group has presented a join token.
             if UNAUTHENTICATED in self.user.groups:
                 raise Denied(f'forbidden: User "{self.user.name}" is not authenticated')
             raise Denied("a join token lets a machine join, and nothing else")
@@ -310,6 +314,7 @@ class _GuardedCall(Caller):
         gate = self._gate
         task = cast("asyncio.Task[Any]", asyncio.current_task())
         release = self.count_stream()
+        # The epoch shows the Gate whether rights may have been removed since the caller was authenticated.
         gate.track_stream(task, self, self._caller.epoch)
         try:
             return await handler(request, self._context)
@@ -402,9 +407,9 @@ class WebContext:
     def has_credentials(self) -> bool:
         """Whether the request presents a token or a certificate, valid or not."""
         origin = self._request.origin
-        return any(key == AUTHORIZATION and value for key, value in self._metadata) or bool(
-            origin.authority and self._request.peer_certificate()
-        )
+        has_token = any(key == AUTHORIZATION and value for key, value in self._metadata)
+        # `authority` is the trusted CA at the end of the client certificate's chain, if there is one.
+        return has_token or bool(origin.authority and self._request.peer_certificate())
 
     @property
     def token(self) -> str:

@@ -78,6 +78,7 @@ class Evictor:
         Raises: TooManyRequests if a budget forbids the eviction; BadRequest.
         """
         request = DeleteWrite(POD, copy_of(pod), pod, "eviction", is_dry_run(options), write_options, options)
+        # Webhooks and policies have already reviewed the Eviction, so they need not see the deletion.
         request.is_reviewed = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
@@ -89,13 +90,15 @@ class Evictor:
                 # should get that error, and not wait for this pod's budget.
                 request.prepare(self._clock.wall_ns())
                 if write_options.strict:
-                    # Kubernetes' clients compare the exact message, and would retry by themselves if the
-                    # response had a Retry-After.
+                    # A strict request is one through the REST API. Kubernetes' clients compare the exact
+                    # message, and would retry by themselves if the response had a Retry-After.
                     raise TooManyRequests(f"{_REFUSED}.", violations=error.violations) from None
                 raise
         return request
 
     async def _charge_budgets(self, pod: core.Pod) -> ReservationSet:
+        """Charges the eviction to each budget that selects the pod. Raises: TooManyRequests."""
+        # `no_other_budgets` is a precondition: no budget was created or changed since this read.
         found, no_other_budgets = await self._lister.current(
             Filter(POD_DISRUPTION_BUDGET, pod.metadata.namespace)
         )

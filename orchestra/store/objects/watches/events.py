@@ -56,10 +56,11 @@ class ObjectEvent(Generic[ObjectT_co]):
     ) -> None:
         self.type: ChangeType = type_
         self.revision = revision
-        # A cache for the APIs: the event as they have encoded it for a client, under a key of their choice.
+        # A cache for the gRPC and REST APIs: the event as they have encoded it for a client, under a key of
+        # their choice.
         self.forms: dict[Hashable, bytes] = {}
-        # A cache of the event converted to other versions of a custom kind, by each version's `serial`
-        # number.
+        # A cache of the event converted to other API versions of a custom kind. The key is the `serial`
+        # number that identifies such a version.
         self.versions: dict[int, ObjectEvent] | None = None
         self._kind = kind
         self._decoder = decoder
@@ -157,6 +158,7 @@ class EventFactory:
             return self._event("MODIFIED" if matched_before else "ADDED", kind, kv, kv.value, before)
         if not matched_before:
             return None
+        # If the previous state is compacted, the event has an object with nothing but its name.
         last = name_only(kind, kv.key).SerializeToString() if before is None else before.value
         return self._event("DELETED", kind, kv, last, before)
 

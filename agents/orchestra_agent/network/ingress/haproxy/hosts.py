@@ -14,7 +14,7 @@ target, is one of:
 
 A chain is a list of conditional rules in the frontend. It is needed for matches that a map cannot express:
 patterns, methods, headers and query parameters. Only paths whose first rule has such conditions lead to a
-chain. Hosts with the same conditions share one chain.
+chain. Hosts with the same conditions share one chain. The variable txn.to holds a request's current target.
 """
 
 import re
@@ -117,6 +117,7 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
         ]
         rules = [rules[index] for index in serving_order(outlines)]
     if host.ends_search:
+        # A Gateway has a listener for this name, so requests must not go on to less specific hosts.
         rules.append(_Rule("/", False, {}, backends.NOT_FOUND.key))
 
     frontend = front_id(front.name)

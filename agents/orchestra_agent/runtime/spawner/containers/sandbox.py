@@ -1,4 +1,8 @@
-"""The spawner's record of a pod's sandbox, which is what the pod's containers share. `forker` fills it in."""
+"""The spawner's record of a pod's sandbox, which is what the pod's containers share.
+
+The spawner is the process that starts a node's containers and is their parent. `forker.py` fills the record
+in.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ class Sandbox(Serializable):
     def __init__(self, pod: str) -> None:
         # The pod's uid.
         self.pod = pod
-        # None if the node runs containers without namespaces.
+        # The pod's root file system. None if the node runs containers without namespaces.
         self.rootfs: PodRootfs | None = None
         # hostPID.
         self.host_pids = False
@@ -35,13 +39,15 @@ class Sandbox(Serializable):
         self.tmpfs: list[str] = []
         # The directories of the volumes in which mounts propagate between its containers.
         self.shared_volumes: list[str] = []
-        # Whether the pod is killed when the node's lease expires (see `lease`).
+        # Whether the pod must never run twice, and so is killed when the node's lease from the control plane
+        # expires (see `lease.py`).
         self.leased = False
         # Whether that has happened. No container may then start in this sandbox.
         self.lease_over = False
 
     @classmethod
     def empty(cls) -> Self:
+        """Returns a blank instance, into which the handed-over state is loaded."""
         return cls("")
 
     @property

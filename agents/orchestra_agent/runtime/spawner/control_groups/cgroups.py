@@ -62,7 +62,8 @@ def weight_of(shares: int) -> int:
 class Cgroups(Serializable):
     """The cgroups of one node. A `group` is a path below the node's cgroup: `POD` or `POD/CONTAINER.RUN`."""
 
-    # The names in the state that is handed over at an upgrade of the spawner (see `state`).
+    # The names in the state that the spawner (the containers' parent process) hands over at its upgrade.
+    # PARTS lists the attributes that have state of their own. See `state.py`.
     STATE_NAME = "Groups"
     STATE_FIELDS: ClassVar = {"missing": "why_not", "can_fork_into": "bears", "_node_groups": "_places"}
     PARTS = ("hierarchies",)
@@ -82,6 +83,7 @@ class Cgroups(Serializable):
         self._devices = ""
         # The groups of the containers that share the cgroup _DEFAULT_DEVICES in that controller.
         self._share_devices: set[str] = set()
+        # All hierarchies of the machine, including those that enforce no limits.
         self.hierarchies = Hierarchies()
 
     @classmethod
@@ -161,7 +163,11 @@ class Cgroups(Serializable):
             return
 
     def find_other_hierarchies(self, node_tag: int) -> None:
-        """Finds the hierarchies that enforce no limits: for `deny_devices` in v1, and for images to see."""
+        """Finds the hierarchies that enforce no limits.
+
+        `deny_devices` needs the devices controller of v1, and containers that run an image see the
+        hierarchies.
+        """
         own = cgroupfs.own_groups("/proc/self", every=True)
         self.hierarchies.find(own, self._node_groups, node_group(node_tag))
         if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:

@@ -1,7 +1,8 @@
 """Makes the spawner prepare the next container while starts are frequent, and free memory once they stop.
 
-To prepare is to fork a process and to create namespaces in advance (see `Forker.prepare_next`). The spawner's
-event loop in `daemon` reports what happens, and asks what is due.
+The spawner is the process that starts a node's containers. To prepare is to fork a process and to create
+namespaces in advance (see `Forker.prepare_next`). The spawner's event loop in `daemon.py` reports what
+happens, and asks what is due.
 """
 
 from __future__ import annotations
@@ -64,6 +65,7 @@ class Standby:
         """After 10 s without a start: undoes what was prepared, then releases code pages."""
         if not self._idle_at or self._idle_at > time.monotonic():
             return
+        # Stop expecting a start from the pods that have a sandbox but no container yet.
         forker.unstarted.clear()
         forker.spare_namespaces.close()
         if forker.preforked.has_any:

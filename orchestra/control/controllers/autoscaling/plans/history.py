@@ -1,8 +1,9 @@
 """What a HorizontalPodAutoscaler remembers between its decisions, only in the leader's memory.
 
-`behavior` needs the earlier recommendations (numbers of replicas) for stabilization windows, and the earlier
-changes for scaling policies. `replica_calculator` needs to know when each pod was *serving*, that is, running
-and ready. A *brief* measurement averages CPU usage over less than 10 s, and may show only a spike or a pause.
+`behavior.py` needs the earlier recommendations (numbers of replicas) for stabilization windows, and the
+earlier changes for scaling policies. `replica_calculator.py` needs to know when each pod was *serving*, that
+is, running and ready. A *brief* measurement averages CPU usage over less than 10 s, and may show only a spike
+or a pause.
 
 All times are readings of the monotonic clock, in nanoseconds.
 """
@@ -81,6 +82,7 @@ class AutoscalerHistory:
         """Returns the history with a recommendation added.
 
         `wanted` is the recommendation, and `allowed` the part of it that the scale-up limit permits.
+        `sustained` is the replicas that the load needs if pods with brief measurements count as idle.
         `may_be_low` means that the measurements may show less than the lasting load.
         """
         lasting = self.lasting_lows
@@ -90,8 +92,8 @@ class AutoscalerHistory:
         return replace(
             self,
             highs=_with_extreme(self.highs, now_ns, allowed),
-            lows=_with_extreme(self.lows, now_ns, wanted, -1),
-            lasting_lows=lasting if is_pause else _with_extreme(lasting, now_ns, wanted, -1),
+            lows=_with_extreme(self.lows, now_ns, wanted, sign=-1),
+            lasting_lows=lasting if is_pause else _with_extreme(lasting, now_ns, wanted, sign=-1),
             sustained=_with_extreme(self.sustained, now_ns, sustained),
         )
 

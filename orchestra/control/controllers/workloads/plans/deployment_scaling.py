@@ -92,14 +92,15 @@ def _surge_and_unavailable(deployment: apps.Deployment) -> tuple[int, int]:
     """
     rolling = deployment.spec.strategy.rollingUpdate
     replicas = wanted_replicas(deployment)
-    surge = _resolve(rolling.maxSurge if rolling.HasField("maxSurge") else None, replicas, True)
+    surge = _resolve(rolling.maxSurge if rolling.HasField("maxSurge") else None, replicas, round_up=True)
     unavailable = _resolve(
-        rolling.maxUnavailable if rolling.HasField("maxUnavailable") else None, replicas, False
+        rolling.maxUnavailable if rolling.HasField("maxUnavailable") else None, replicas, round_up=False
     )
     return (0, 1) if surge == 0 and unavailable == 0 else (surge, unavailable)
 
 
-def _resolve(value: meta.IntOrString | None, total: int, round_up: bool) -> int:
+def _resolve(value: meta.IntOrString | None, total: int, *, round_up: bool) -> int:
+    """Converts a number, or a percentage of `total`, to a number of pods. None stands for the default."""
     return max(0, intstr.resolve(intstr.of(_DEFAULT_LIMIT) if value is None else value, total, round_up))
 
 
