@@ -142,6 +142,7 @@ def _run_command_line(arguments: Sequence[str]) -> int:
         invocation = parse_command_line(arguments)
         if isinstance(invocation, int):
             return _flush(invocation)
+        # A standalone command, such as `up` or `master`, creates its own event loop.
         return _flush(invocation.run_standalone() if invocation.is_standalone else _run_request(invocation))
     except KeyboardInterrupt:
         return INTERRUPTED
@@ -368,6 +369,7 @@ if __name__ == "__main__":
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import skip_last_collections
 
+    # All three save time. The "collections" are the runs of Python's cycle collector, now and at the exit.
     pause_collections()
     use_fast_imports()
     skip_last_collections()

@@ -76,8 +76,9 @@ class Credentials(NamedTuple):
     ) -> "Credentials":
         """Returns a copy with the values of flags or environment variables. Empty arguments change nothing.
 
-        A certificate or a token replaces the whole identity, and keeps only the CA certificates. Raises:
-        OrchestraError.
+        A certificate or a token replaces the whole identity, and keeps only the CA certificates.
+
+        Raises: OrchestraError.
         """
         if bool(certificate_file) != bool(key_file):
             raise UsageError("a client certificate and its key go together: name both")

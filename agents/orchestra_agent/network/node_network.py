@@ -123,6 +123,7 @@ class NodeNetwork:
             listener.record_event,
             self._routes.probe_now,
         )
+        # Warns when a Service's node port hides a program that listens on the same port of the machine.
         self._shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
         )
@@ -130,6 +131,7 @@ class NodeNetwork:
         # The wall time at which the condition PodNetwork last changed, or else at which the agent started.
         self._condition_changed_at = time.time()
         # Why the node has no pod network now. Meaningful only while `pods.layout` is None.
+        # NO_RANGE is the message that no master has given the node a pod CIDR yet.
         self._why_no_pod_network = self._why_unsupported or NO_RANGE
         # The address ranges with which the setup has failed on this machine. They are not tried again.
         self._failed_ranges: tuple[FamilyRanges, ...] = ()
@@ -196,6 +198,7 @@ class NodeNetwork:
         """
         self._has_inherited_pods = has_pods
         await self.policies.open(saved_policies, [] if self._why_unsupported else self._inherited_tables())
+        # `Orders` is the protobuf message for a batch of a master's updates.
         self.topology.handle(wire.Orders.FromString(saved_topology))
         await self.configure()
 
@@ -381,7 +384,10 @@ class NodeNetwork:
         return f"{problem}, and restart the agent" if problem else ""
 
     async def _configure_services(self, layout: NetworkLayout, *, sync: bool) -> None:
-        """Passes the layout to the DNS server, the announcer and the rules. `sync` writes the rules now."""
+        """Passes the layout to the DNS server, the announcer and the rules. `sync` writes the rules now.
+
+        The announcer answers ARP and NDP for the addresses of LoadBalancer Services.
+        """
         node_addresses = [ip for ip in map(address_of, self.topology.nodes.values()) if ip is not None]
         await self._servers.configure(layout, self.topology.cluster)
         await self._rules.set_layout(layout, node_addresses)
@@ -419,9 +425,11 @@ class NodeNetwork:
         else:
             log.info(current.message)
         if is_faulty:
-            self._listener.record_event(None, RecordEvent("Warning", current.reason, current.message, ""))
+            event = RecordEvent("Warning", current.reason, current.message, container="")
+            self._listener.record_event(None, event)
         elif has_network and before.status != "True" and before.reason != "HostNetwork":
-            self._listener.record_event(None, RecordEvent("Normal", "PodNetworkWorks", current.message, ""))
+            event = RecordEvent("Normal", "PodNetworkWorks", current.message, container="")
+            self._listener.record_event(None, event)
         self._servers.set_can_serve(not self.firewall.problem)
         self._listener.conditions_changed()
 

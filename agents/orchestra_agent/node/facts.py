@@ -85,18 +85,21 @@ def quantities(amounts: Mapping[str, str]) -> dict[str, meta.Quantity]:
 
 def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[str, str]) -> dict[str, str]:
     """Returns the node's labels. `cgroup_version` is 0 without cgroups. `user_labels` override the others."""
-    own = own_target()
+    build_target = own_target()
     found = {
         "kubernetes.io/hostname": name,
         "kubernetes.io/os": "linux",
-        "kubernetes.io/arch": own.platform.architecture,
+        "kubernetes.io/arch": build_target.platform.architecture,
         # The node's versions of Python and of the C library, which `orchestra push` builds packages for.
-        **own.to_labels(),
+        **build_target.to_labels(),
         RUNTIME_LABEL: isolation,
         "orchestra.dev/cgroups": f"v{cgroup_version}" if cgroup_version else "none",
     }
-    if own.platform.variant:
-        found[VARIANT] = own.platform.variant
+    if build_target.platform.variant:
+        # The version of 32-bit Arm, such as v7.
+        found[VARIANT] = build_target.platform.variant
+    # An agent that is not root publishes its uid, and how many user ids its user namespace has for
+    # containers.
     if user := user_ids.host_uid():
         found[USER_LABEL] = str(user)
     if user_ids.agent_namespace.count:

@@ -23,7 +23,12 @@ _ERROR_CODES: Final = {code.to_bytes(4, "big"): code for code in ErrorCode}
 
 
 class ControlFrames:
-    """Validates and answers one connection's control frames, and applies them to its `Sender`."""
+    """Validates and answers one connection's control frames, and applies them to its `Sender`.
+
+    `client` is whether this side is the client. With `may_stall`, it announces through Orchestra's own
+    setting MAY_STALL that it may be too busy to answer pings. Each entry of `sender.events` is (kind, stream,
+    value, whether the stream has ended); see `stream.py`.
+    """
 
     def __init__(
         self, client: bool, limits: Http2Limits, sender: Sender, overhead: OverheadLimiter, may_stall: bool

@@ -51,7 +51,11 @@ class Certificate:
 
 
 def parse_certificate(encoded: bytes) -> Certificate:
-    """Parses a certificate. Raises: Malformed."""
+    """Parses a certificate. Raises: Malformed.
+
+    `DerReader.enter` returns a reader for the contents of the next element, and a reader is true while it has
+    unread bytes. The context-specific tag [n] is CONSTRUCTED + n or PRIMITIVE + n.
+    """
     whole = DerReader(encoded, "certificate")
     outer = whole.enter()
     signed = outer.read_encoded()

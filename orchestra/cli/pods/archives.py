@@ -140,9 +140,9 @@ class _FixedSizeReader:
     It returns exactly as many bytes as the tar header announces, even if the file grows meanwhile.
     """
 
-    def __init__(self, file: BinaryIO, start: bytes, pieces: list[tuple[int, int]], path: Path) -> None:
+    def __init__(self, file: BinaryIO, prefix: bytes, pieces: list[tuple[int, int]], path: Path) -> None:
         self._file = file
-        self._prefix = start
+        self._prefix = prefix
         self._pieces = pieces[::-1]
         self._path = path
 
@@ -170,7 +170,8 @@ def unpack(stream: ReadableStream, base: str, target: Path, warn: Callable[[str]
 
     Nothing is written outside of `target`: links that lead out of it are skipped. Holes stay holes.
     Raises: OrchestraError for a name that would leave `target`. After all other entries are unpacked, it
-    raises Reported, with a line for each existing file that must not be replaced.
+    raises Reported (the error for a partial failure), with a line for each existing file that must not be
+    replaced.
     """
     unpacker = _Unpacker(base, target, warn)
     count = 0

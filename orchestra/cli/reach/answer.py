@@ -4,6 +4,10 @@ A `Path` is one possible connection from the source to the destination, and a `T
 two network peers, such as a pod or a node. `PolicyEvaluator` evaluates the policies. It returns a
 `SideVerdict` for each direction (egress at the source, ingress at the destination), whose `best_rule`
 describes the rule that allows the connection, or else the rule that comes nearest to allowing it.
+
+Nodes translate addresses, so a path has its connection twice: `leaving` as the egress policies see it, and
+`arriving` as the ingress policies see it. The `end` of a path's target is its TrafficEndpoint, and the
+`entry` is the node and port that the client dials, for a node port or a hostPort.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -79,11 +83,15 @@ class ConnectionGroup:
 
 def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[ConnectionGroup]:
     """Evaluates the paths and groups them by their verdicts. Dropped connections come first."""
-    world = PolicyEvaluator(cluster.policies, (), cluster.namespaces, api_servers=cluster.api_servers)
+    evaluator = PolicyEvaluator(
+        cluster.policies, pods=(), namespaces=cluster.namespaces, api_servers=cluster.api_servers
+    )
     found: dict[tuple[Any, ...], ConnectionGroup] = {}
     for path in paths:
-        egress = _explain_direction(cluster, "egress", world.verdict(path.leaving).egress, path.leaving)
-        ingress = _explain_direction(cluster, "ingress", world.verdict(path.arriving).ingress, path.arriving)
+        egress = _explain_direction(cluster, "egress", evaluator.verdict(path.leaving).egress, path.leaving)
+        ingress = _explain_direction(
+            cluster, "ingress", evaluator.verdict(path.arriving).ingress, path.arriving
+        )
         key = egress, ingress, path.arriving.protocol, path.arriving.port, _describe_route(path)
         outcome = found.setdefault(key, ConnectionGroup(*key))
         outcome.sources.update(dict.fromkeys(map(_name, path.sources)))
@@ -151,12 +159,12 @@ def _direction_data(direction_verdict: DirectionVerdict) -> dict[str, Any]:
         "message": "; ".join(direction_verdict.lines),
     }
     data["policies"] = [name_of(each) for each in direction_verdict.side.policies]
-    if (trial := direction_verdict.side.best_rule) is not None:
-        rule = {"policy": name_of(trial.policy), "index": trial.index}
-        data["rule" if trial.allows else "nearestRule"] = {
+    if (rule_match := direction_verdict.side.best_rule) is not None:
+        rule = {"policy": name_of(rule_match.policy), "index": rule_match.index}
+        data["rule" if rule_match.allows else "nearestRule"] = {
             **rule,
-            "peer": str(trial.fit),
-            "portMatches": trial.has_port,
+            "peer": str(rule_match.fit),
+            "portMatches": rule_match.has_port,
         }
     return data
 
@@ -225,6 +233,8 @@ def _explain_direction(
     }
     if side.reason in plain:
         return DirectionVerdict(True, side.reason, (plain[side.reason],), side)
+    # The user may not read the policies of the namespaces in `hidden_policies`, nor the labels of those in
+    # `hidden_labels`.
     if pod.namespace in cluster.hidden_policies:
         return DirectionVerdict(
             None, "Forbidden", (f"you may not list the policies of namespace {pod.namespace}",), side
@@ -277,16 +287,20 @@ def _needs_labels(side: SideVerdict, direction: str) -> bool:
     return any(each.key != NAME_LABEL for selector in selectors for each in selector.requirements)
 
 
-def _rule_name(trial: RuleMatch, direction: str) -> str:
-    return f"{direction}[{trial.index}] of policy {trial.policy.metadata.name}"
+def _rule_name(rule_match: RuleMatch, direction: str) -> str:
+    return f"{direction}[{rule_match.index}] of policy {rule_match.policy.metadata.name}"
 
 
-def _rule_text(trial: RuleMatch, direction: str) -> str:
-    ports = _abbreviated(map(port_text, trial.rule.ports), _LISTED_MAX) or "every port"
-    peer = "everywhere" if trial.peer is None else _peer_text(trial.peer, trial.policy.metadata.namespace)
-    more = len(peers_of(trial.rule)) - 1
+def _rule_text(rule_match: RuleMatch, direction: str) -> str:
+    ports = _abbreviated(map(port_text, rule_match.rule.ports), _LISTED_MAX) or "every port"
+    peer = (
+        "everywhere"
+        if rule_match.peer is None
+        else _peer_text(rule_match.peer, rule_match.policy.metadata.namespace)
+    )
+    more = len(peers_of(rule_match.rule)) - 1
     others = ""
-    if more > 0 and not trial.allows:
+    if more > 0 and not rule_match.allows:
         others = f", or {more} other {'peers' if more > 1 else 'peer'}"
     return f"{ports} {'to' if direction == 'egress' else 'from'} {peer}{others}"
 
@@ -310,16 +324,16 @@ def _peer_text(peer: networking.NetworkPolicyPeer, policy_namespace: str) -> str
 
 def _mismatches(
     cluster: ReachabilityReader,
-    trial: RuleMatch,
+    rule_match: RuleMatch,
     direction: str,
     other: TrafficEndpoint,
     connection: PolicyConnection,
 ) -> Iterator[str]:
     """Yields why a rule does not allow a connection."""
     role = "destination" if direction == "egress" else "source"
-    peer = trial.peer
+    peer = rule_match.peer
     address = address_of(other, connection.version)
-    if peer is None or trial.fit is PeerFit.MATCH:
+    if peer is None or rule_match.fit is PeerFit.MATCH:
         pass
     elif peer.HasField("ipBlock"):
         exception = next((each for each in getattr(peer.ipBlock, "except") if is_within(address, each)), "")
@@ -338,10 +352,10 @@ def _mismatches(
                 is_by_name = unmet == f"{NAME_LABEL}={other.namespace}"
                 detail = "" if is_by_name else f", which has {unmet}"
                 yield f"the {role} is in {other.namespace}{detail}"
-        elif other.namespace != trial.policy.metadata.namespace:
+        elif other.namespace != rule_match.policy.metadata.namespace:
             yield f"the {role} is in {other.namespace}, and the peer has no namespaceSelector"
-    if not trial.has_port:
-        yield f"the port is {connection.port}/{connection.protocol}{_named_port_hint(trial, connection)}"
+    if not rule_match.has_port:
+        yield f"the port is {connection.port}/{connection.protocol}{_named_port_hint(rule_match, connection)}"
 
 
 def _unmatched_labels(selector: meta.LabelSelector, labels: Mapping[str, str]) -> str:
@@ -354,8 +368,8 @@ def _unmatched_labels(selector: meta.LabelSelector, labels: Mapping[str, str]) -
     )
 
 
-def _named_port_hint(trial: RuleMatch, connection: PolicyConnection) -> str:
-    for port in trial.rule.ports:
+def _named_port_hint(rule_match: RuleMatch, connection: PolicyConnection) -> str:
+    for port in rule_match.rule.ports:
         name = intstr.value_of(port.port)
         if isinstance(name, str):
             number = connection.destination.ports.get((port.protocol, name))

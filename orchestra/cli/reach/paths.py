@@ -3,8 +3,7 @@
 An "end" is a single network peer, such as a pod or a node. A "target" is an end and a port at which the
 connection arrives; its `entry` is the node and port that the client dials, for a node port or a hostPort.
 Nodes translate addresses on the way, so the egress and the ingress policies may see different connections. A
-node's
-"gateway" is its own address in the pod network, which it uses as the source of translated connections.
+node's "gateway" is its own address in the pod network, which it uses as the source of translated connections.
 
 Ends that no policy can distinguish are evaluated once, so that two large workloads cost as little as two
 pods.
@@ -192,6 +191,5 @@ def _versions(source: TrafficEndpoint, target: ConnectionTarget, wanted: int) ->
         end for end in (source, target.end) if end.addresses and not (end is source and end.role is Role.NODE)
     ]
     versions = [each for each in (4, 6) if wanted in (0, each) and target.version in (0, each)]
-    return [each for each in versions if all(address_of(end, each) for end in addressed_ends)][
-        : 2 if addressed_ends else 1
-    ]
+    common = [each for each in versions if all(address_of(end, each) for end in addressed_ends)]
+    return common if addressed_ends else common[:1]

@@ -75,7 +75,8 @@ class ScaleDownPlanner:
         count = self._model.movable_count
         unneeded = self._cluster.unneeded
         for shape in self._shapes.values():
-            # A shape that is growing loses no nodes.
+            # A shape that is growing loses no nodes. `record` returns the autoscaler's state for a shape, and
+            # `coming` counts the nodes that were ordered but are not usable yet.
             if not self._plan.add.get(shape.name) and not self._cluster.record(shape).coming:
                 for node in self._model.nodes_by_shape[shape.name]:
                     if is_ready(node) and not node.spec.unschedulable and not stage_of(node).name:
@@ -99,6 +100,8 @@ class ScaleDownPlanner:
         """Checks whether a working node is unneeded, and starts its drain if it is overdue."""
         name = name_of(node)
         shape = self._shapes[shape_name(node)]
+        # The plan has placed pods on the `needed` nodes, and has found another reason to keep those in
+        # `kept`.
         if (
             name in self._model.needed
             or name in self._plan.kept
@@ -151,7 +154,9 @@ class ScaleDownPlanner:
             return f"pod {name_of(stuck)} no longer fits elsewhere"
         if pods:
             self._is_evicting = True
-            self._plan.evict += choose_evictions(self._workload, pods)[0]
+            # This chooses at most one healthy pod of each workload at a time.
+            evictions, _ = choose_evictions(self._workload, pods)
+            self._plan.evict += evictions
         elif age_seconds >= SETTLE_SECONDS and not self._cluster.record(shape).is_backing_off(
             self._cluster.now
         ):
@@ -218,6 +223,7 @@ class ScaleDownPlanner:
         """Returns why a pod must not be evicted, as the rest of a sentence about the pod, or ""."""
         safe_to_evict = pod.metadata.annotations.get(SAFE_TO_EVICT)
         owner = owner_of(pod)
+        # Only the mirror pod of a static pod has a `mirrored_hash`.
         if is_daemon(pod) or mirrored_hash(pod):
             return ""
         if safe_to_evict == "false":
@@ -243,6 +249,7 @@ class ScaleDownPlanner:
 
     def _why_budget_blocks(self, node: core.Node) -> str:
         """Returns a message if a PodDisruptionBudget forbids evicting one of the node's pods, or ""."""
+        # Budgets do not protect pods that are pending, finished or being deleted.
         for pod in filter(is_protected, self._movable(node)):
             for budget in self._budgets_of(pod):
                 if budget.status.disruptionsAllowed < 1:

@@ -122,6 +122,7 @@ class HAProxyProvider:
                     folder.chmod(0o755)
                 link = workspace.new_path()
                 link.symlink_to(packed.name)
+                # BUNDLE_LINK is the symbolic link through which the agents find the current version.
                 link.replace(folder / BUNDLE_LINK)
                 for old in folder.glob(f"{HAPROXY_NAME_PREFIX}*"):
                     if old.name != packed.name and not _is_in_use(old.name):

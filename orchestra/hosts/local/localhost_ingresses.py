@@ -172,8 +172,8 @@ class LocalhostIngresses:
             with contextlib.suppress(ApiError):
                 await self._client.delete(INGRESS, ingress.metadata.namespace, ingress.metadata.name)
             return ""
+        # `why_not` is the reason why the route has not answered.
         if outcome.why_not:
-            # `why_not` is the reason why the route has not answered.
             return f"warning: {route.host} does not answer: {outcome.why_not}"
         when = "" if is_in_domain(route.host, "localhost") else f"  (once that name points to {_LOOPBACK})"
         return f"{route.service or ingress.metadata.name} in a browser:  {route.url(outcome.port)}{when}"

@@ -139,6 +139,7 @@ class ConversionReview:
 def _object_json(obj: "custom.CustomObject") -> bytes:
     """Returns an object's JSON as clients see it, with apiVersion and kind."""
     head = json.dumps({"apiVersion": obj.apiVersion, "kind": obj.kind}).encode()
+    # The store keeps managedFields in a packed form, which `with_expanded_fields` undoes.
     return b"%b,%b" % (head[:-1], json_of(type(obj), with_expanded_fields(obj).SerializeToString())[1:])
 
 

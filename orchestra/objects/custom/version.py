@@ -4,8 +4,7 @@
 kind.
 
 A CustomObject keeps its "content" (everything except apiVersion, kind and metadata) as JSON bytes. An object
-is
-"normalized" if its content has been pruned and defaulted. Its `schemaHash` then identifies the schema that
+is "normalized" if its content has been pruned and defaulted. Its `schemaHash` then identifies the schema that
 was used, so that reads can skip this work until the schema changes.
 """
 
@@ -59,7 +58,9 @@ class CustomVersion(Resource, CustomVersionForm):
         )
         self.singular = names.singular or self.singular
         self.list_kind = names.listKind or self.list_kind
+        # The deprecation warning for clients of this version, or "".
         self.warning = warning
+        # A cache key that distinguishes this version from those of earlier definitions of the same kind.
         self.serial = next(_serials)
         self.scalable = spec.subresources.HasField("scale")
         self.scale = ScalePaths(spec.subresources.scale) if self.scalable else None
@@ -101,6 +102,7 @@ class CustomVersion(Resource, CustomVersionForm):
 
     @cached_property
     def layout(self) -> Layout:
+        """Describes how server-side apply merges the fields of this version."""
         return layout_of_schema(self.schema.root)
 
     @cached_property
@@ -158,13 +160,13 @@ class CustomVersion(Resource, CustomVersionForm):
         """Returns a stored object of this version, normalized. It is copied only if it needs changes."""
         if obj.schemaHash == self.schema_hash and obj.kind == self.kind:
             return obj
-        settled = copy_of(obj)
-        self.adopt(settled)
+        normalized = copy_of(obj)
+        self.adopt(normalized)
         content = content_of(obj)
         self.schema.normalize_stored(content)
-        settled.content = encoded_content(content)
-        settled.schemaHash = self.schema_hash
-        return settled
+        normalized.content = encoded_content(content)
+        normalized.schemaHash = self.schema_hash
+        return normalized
 
     def finish_conversion(self, obj: custom.CustomObject) -> custom.CustomObject:
         """Finishes a conversion to this version in place. As in Kubernetes, it only prunes."""

@@ -12,7 +12,7 @@ from typing import Any, Final
 from orchestra.objects.schemas.nodes import SchemaNode
 from orchestra.objects.schemas.values import hashable_key
 
-# The old value of a new value, or of a list item that has no key by which to find its old value.
+# Stands for a missing old value: the value is new, or is a list item without a key to find its old value by.
 ABSENT: Final[Any] = object()
 
 

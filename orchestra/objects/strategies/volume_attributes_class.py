@@ -2,8 +2,6 @@
 
 A VolumeAttributesClass holds attributes, such as throughput, that can change while a volume is in use. The
 base class in `strategy.py` documents each attribute and hook of a strategy.
-
-Syntax checks return an error message, or None if the text is valid.
 """
 
 from orchestra.objects import names
@@ -31,6 +29,7 @@ class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
     def validate(self, errors: FieldErrors, obj: storage.VolumeAttributesClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
+        # `qualified_name` returns an error message, or None if the text is valid.
         errors.check_required("driverName", obj.driverName, lambda text: names.qualified_name(text.lower()))
         if not obj.parameters:
             errors.required("parameters", "must contain at least one key/value pair")

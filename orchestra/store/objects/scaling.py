@@ -88,8 +88,9 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
     if kind.is_built_in:
         obj.spec.replicas = scale.spec.replicas
         if waking_replicas(obj):
-            # Orchestra had scaled this idle workload to zero, and the user now asks for zero explicitly.
-            # Record that, so that the next request does not start the workload again.
+            # Orchestra had scaled this idle workload to zero, and the user now asks for zero explicitly. The
+            # annotation ASLEEP has the replicas with which the next connection would start it again.
+            # STAYS_DOWN makes the update remove that annotation.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET_REPLICAS:
@@ -97,6 +98,6 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
     content = content_of(obj)
     form.scale.set_replicas(content, scale.spec.replicas)
     obj.content = encoded_content(content)
-    # The hash would claim that the changed content is already pruned and defaulted.
+    # `schemaHash` would claim that the changed content is already pruned and defaulted.
     obj.ClearField("schemaHash")
     return obj

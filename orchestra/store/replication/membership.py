@@ -1,8 +1,9 @@
 """The members of the store's Raft group, and the rules for adding, removing, promoting and updating them.
 
-Raft's `Configuration` has only the ids of the voters and the learners. Their names and addresses are encoded
-in its opaque field `context`. The `plan_*` functions check a requested change and compute the new
-configuration, without I/O. The leader calls them from `leader/reconfiguration.py`.
+Each master (control-plane server) is one member. Raft's `Configuration` has only the ids of the voters and
+the learners. Their names and addresses are encoded in its opaque field `context`. The `plan_*` functions
+check a requested change and compute the new configuration, without I/O. The leader calls them from
+`leader/reconfiguration.py`.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -156,6 +157,7 @@ def decode_membership(configuration: Configuration, *, committed: Configuration 
     """
     learners = configuration.learners
     if committed is not None:
+        # During a membership change (joint consensus), `outgoing` has the voters from before the change.
         learners |= configuration.all_voters - (committed.outgoing or committed.voters)
     infos = {member.id: member for member in pb.Membership.FromString(configuration.context).members}
     return tuple(

@@ -71,7 +71,7 @@ def make_directory_fixup_layer(stack: Sequence[UnpackedLayer], top: Path) -> boo
     # `found` the entry of each layer at that path, both with the highest layer first. `metadata_sources` has
     # the absolute path of the directory whose metadata containerd would show.
     merged = {"": list(reversed(stack))}
-    found = {"": [_LayerEntry(layer, "", True) for layer in merged[""]]}
+    found = {"": [_LayerEntry(layer, "", is_directory=True) for layer in merged[""]]}
     metadata_sources: dict[str, str] = {}
     to_fix = []
     candidates = itertools.chain(
@@ -110,7 +110,10 @@ def _look_up(parent_entry: _LayerEntry, name: str) -> _LayerEntry | None:
     try:
         mode = os.lstat(root + path).st_mode
         if stat.S_ISLNK(mode):
-            path = os.fsdecode(resolve_links(os.fsencode(root), os.fsencode(path), (), lambda: None))
+            resolved = resolve_links(
+                os.fsencode(root), os.fsencode(path), directories=(), count_work=lambda: None
+            )
+            path = os.fsdecode(resolved)
             mode = os.lstat(root + path).st_mode
     except (FileNotFoundError, NotADirectoryError, LayerRejected):
         return None

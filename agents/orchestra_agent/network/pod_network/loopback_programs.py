@@ -29,7 +29,7 @@ _LOCALHOST: Final = IPv4Address("127.0.0.1")
 
 
 class LoopbackExemptions:
-    """Exempts each loopback address from the rules on which a program listens on the port of a hostPort."""
+    """Exempts a loopback address from the NAT rules if a program listens there on a hostPort's number."""
 
     def __init__(self, rules: KernelServices) -> None:
         self._rules = rules
@@ -65,6 +65,7 @@ class LoopbackExemptions:
         }
         if exempt != self._exempt:
             self._exempt = exempt
+            # The callback gets the node's address ranges. Without an IPv4 range, nothing needs an exemption.
             self._rules.set_extra_frontends("loopback", lambda layout: exempt if layout.family(4) else {})
 
 

@@ -3,8 +3,8 @@
 `runner.py` calls `container_spec` for each run (each start of a container, numbered from 1). Orchestra runs
 containers in more ways than Kubernetes does:
 
-- The root file system may be an image or the node's own files. An image that "stands on the node" is a mix:
-  it has only /app, built by `orchestra push`, and takes all other files from the node.
+- The root file system may be an image or the node's own files. A "pushed folder" is a mix: that image has
+  only /app, built by `orchestra push`, and takes all other files from the node.
 - On a node without Linux namespaces, containers are plain processes and nothing can be mounted for them.
   Environment variables then give them the real paths of their volumes.
 - The node agent may be an unprivileged user. With ranges in /etc/subuid and /etc/subgid it runs in a user
@@ -64,7 +64,11 @@ class StartContext:
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
-    """Returns the node's facts with this container's base variables, which are the node's or its image's."""
+    """Returns the node's facts with this container's base variables, which are the node's or its image's.
+
+    All other sources of environment variables override `base`. `kept_image_variables` are the image's
+    variables that the node must not override, such as HOSTNAME=0.0.0.0.
+    """
     base = dict(context.node.base)
     image = context.images.image
     if security.user is not None or security.image_user:
@@ -165,7 +169,9 @@ def container_spec(
         and not (can_mount and _covers_service_account(mounts, in_image))
     ):
         source = str(context.service_account_dir)
-        mounts.append(VolumeMount(source, service_account_files.MOUNT_PATH, True, source, kind="token"))
+        mounts.append(
+            VolumeMount(source, service_account_files.MOUNT_PATH, read_only=True, volume=source, kind="token")
+        )
         environment.setdefault(
             service_account_files.FOLDER_VARIABLE, service_account_files.MOUNT_PATH if can_mount else source
         )
@@ -182,7 +188,7 @@ def container_spec(
         if security.user is not None and os.geteuid() == 0:
             os.chown(directory, security.user, -1 if security.group is None else security.group)
         # It needs a mount, because it is in the agent's data directory, which is hidden from containers.
-        mounts.append(VolumeMount(directory, directory, False, directory))
+        mounts.append(VolumeMount(directory, directory, read_only=False, volume=directory))
     elif not can_mount:
         directory = _real_working_directory(directory, mounts)
     return ContainerSpec(

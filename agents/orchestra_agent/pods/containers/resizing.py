@@ -3,7 +3,8 @@
 Each pod's worker has one `PodResizer`. The worker calls `sync` when the manifest changes or a container
 starts or ends, and `before_start` is called before each run (each start of a container). The decisions are in
 `pod_model/lifecycle/resize.py`. A container's resources are first desired (in the manifest), then allocated
-(granted by the node), and finally applied (in force in its cgroup).
+(granted by the node), and finally applied (in force in its cgroup). A container's `plan` has its settings,
+such as its name.
 
 The kernel dictates the order of the changes. With cgroup v1 it refuses a pod's CPU quota that is below that
 of one of its containers. So the pod's limits are raised first, then the limits of the running containers
@@ -117,7 +118,9 @@ class PodResizer:
             condition = (resize.PENDING, refusal.reason, refusal.message)
             if state.resize_condition != condition:
                 state.resize_condition = condition
-                event = instructions.RecordEvent("Warning", f"Resize{refusal.reason}", refusal.message, "")
+                event = instructions.RecordEvent(
+                    "Warning", f"Resize{refusal.reason}", refusal.message, container=""
+                )
                 self._context.reporter.record(pod, event)
             return
         resize.allocate(state, pod)

@@ -48,7 +48,7 @@ def make_message_file(
         return file, ()
     path = container.terminationMessagePath or _PATH_DEFAULT
     path = path if path.startswith("/") else f"/{path}"
-    return path, (VolumeMount(file, path, False, file),)
+    return path, (VolumeMount(source=file, target=path, read_only=False, volume=file),)
 
 
 def with_termination_message(

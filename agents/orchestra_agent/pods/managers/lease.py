@@ -34,7 +34,8 @@ class NodeLease:
         self, session: MasterSession, runtime: Runtime, registry: PodRegistry, until_ns: int
     ) -> None:
         self._session = session
-        # The state of the agent's session with a master. Its `version` increases at each change.
+        # The state of the agent's session with a master. Its `version` increases at each change, and its
+        # `lease_wanted` is whether the heartbeats ask for a lease.
         self._registration = session.registration
         self._runtime = runtime
         self._registry = registry
@@ -64,6 +65,7 @@ class NodeLease:
                 self._enforced_ns = registration.lease_until_ns
                 registration.notify()
                 continue
+            # The graceful stop begins when a third of the lease's duration is left.
             left_s = (registration.stop_at_ns(self._enforced_ns) - registration.now()) / NS_PER_SECOND
             leased_workers = [worker for worker in self._registry if worker.leased]
             if leased_workers and not registration.lease_wanted:
@@ -71,6 +73,7 @@ class NodeLease:
             if left_s <= 0:
                 for worker in leased_workers:
                     log.warning("the lease expires: stopping a pod that must not run twice", pod=worker.title)
+                    # This sends the event to the pod's worker, the task that runs the pod.
                     await self._registry.tell(worker, events.PodFailed(_REASON, _MESSAGE))
             try:
                 async with asyncio.timeout(left_s if leased_workers and left_s > 0 else None):

@@ -1,5 +1,7 @@
 """Serializes the spawner's state, so that another version of its code can take over (see `reexec`).
 
+The spawner is the node's container runtime: a separate process that is the parent of all containers.
+
 Everything that must survive an upgrade is an attribute of a `Serializable` class, and is plain data: numbers,
 text, bytes, collections, or other Serializable objects. A file descriptor is stored as its number. A new
 attribute needs a default in `__init__`, because an older version does not send it. A renamed attribute needs
@@ -81,7 +83,7 @@ def pack(value: object) -> str:
 def _encode(value: object, seen: dict[int, int]) -> object:
     """Converts a value to what JSON can represent.
 
-    `known` has the number of each object that was stored already, by id(), so that none is stored twice.
+    `seen` has the number of each object that was stored already, by id(), so that none is stored twice.
     """
     if value is None or isinstance(value, (bool, int, float, str)):
         return value

@@ -44,6 +44,7 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
         or volumes.is_marked_for_erasure(volume)
     ):
         return "the volume was deleted"
+    # After the cluster was restored from a backup, the master may list an older version than the node knows.
     if catalog.is_outdated(command.volume):
         return OUTDATED_MESSAGE
     is_on_hold = volumes.HOLD in volume.metadata.annotations
@@ -126,6 +127,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     command = CopyCommand.FromString(encoded)
     catalog = context.volumes
     settings = context.settings
+    # COPY_FOLDER is the folder in a volume's home with the last complete copy of the data.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, settings.name)
@@ -133,6 +135,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     try:
         if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT):
             await asyncio.to_thread(_make_home, home, settings.data_dir)
+        # The bytes and inodes that have to stay free on the disk.
         thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
         with contextlib.closing(_Pause(context, command.volume)) as pause:
             result = await _run(call, home, [encoded.hex(), *map(str, thresholds)], pause)

@@ -4,7 +4,10 @@ If the masters' store is restored from an old backup, it may lack a volume or ha
 The node then reports its saved object, from which the master learns where the data is. The object of a volume
 that was moved away or erased is kept for a while too, since it explains why the folder is gone.
 
-Each object is a file in DATA_DIR/held. In memory they are in `VolumeCatalog.last_known`.
+Each object is a file in DATA_DIR/held. In memory they are in `last_known` of the catalog, which is the
+agent's cache of the volumes that the master lists. The catalog's `erased` has the volumes that this node has
+erased, but that a restored store lists again. A volume's "version" is a counter in an annotation, which
+unlike the resourceVersion can be compared across a restore.
 """
 
 import asyncio
@@ -87,6 +90,7 @@ class KnownVolumes:
     def _compare(self) -> None:
         """Handles the catalog's changes. In a new session, also reports the volumes that the master lacks."""
         catalog = self._catalog
+        # The catalog is current once the master has sent its complete list.
         if not catalog.is_current:
             return
         if self._catalog_volumes is not catalog.volumes:
@@ -111,6 +115,8 @@ class KnownVolumes:
             # The data was not erased yet, or is restored, or this is a new volume. The master's version wins.
             del catalog.last_known[name]
             known = None
+        # The annotation PROVIDED is set once the volume's node has created its folder. The holders are the
+        # nodes that have the volume's data or a copy of it.
         if catalog.is_outdated(name):
             self._report_known_version(name)
         elif volumes.PROVIDED in volume.metadata.annotations and (

@@ -1,7 +1,8 @@
 """Sets up the volumes of one pod that outlive it: those of PersistentVolumeClaims, and inline NFS volumes.
 
 `pod_volumes.py` calls it. The pod's directory has only a symlink to each such volume, so that removing the
-directory removes no data.
+directory removes no data. The *catalog* is the agent's cache of the claims and PersistentVolumes from the
+master (the control plane), and also tracks which pods use each volume.
 
 The *spawner* is the node's container runtime, a separate process. NFS exports and block devices are mounted
 in its mount namespace, which the agent sees through the path prefix `spawner_root`.
@@ -50,6 +51,8 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
+    # After the cluster was restored from a backup, the master may list an older version of the volume than
+    # this node knows, or a volume that the node has erased. A volume is held during a move, for example.
     if catalog.is_outdated(volume.metadata.name):
         raise VolumeFailure(OUTDATED_MESSAGE)
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
@@ -59,6 +62,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     other_users = catalog.users(volume.metadata.name) - {pod.metadata.uid}
     if "ReadWriteOncePod" in claim.spec.accessModes and other_users:
         raise VolumeFailure(f"{title} is ReadWriteOncePod, and another pod uses it")
+    # Whether Orchestra's built-in provisioner has created the volume, as a folder on one node.
     if volumes.is_provisioned(volume):
         if volumes.node_of(volume) != node:
             raise VolumeFailure(f"the data of {title} is on node {volumes.node_of(volume)}")
@@ -104,6 +108,7 @@ class PersistentVolumes:
 
     def resume(self) -> None:
         """Registers the pod as a user of the volumes that were set up before the agent restarted."""
+        # The pod's folder `used` has an entry for each of these volumes.
         with contextlib.suppress(FileNotFoundError):
             self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
 

@@ -1,7 +1,8 @@
 """Creates `ssl.SSLContext` objects from our `Tls` settings, and explains TLS errors in plain words.
 
 Orchestra's gRPC client and server use it, as do a few other TLS clients and servers. An "authority" is a CA
-certificate. In the error messages, "it" is the peer, because they are shown after the peer's address.
+certificate. `Tls.server_name` is set for connections within a cluster. In the error messages, "it" is the
+peer, because they are shown after the peer's address.
 """
 
 import hashlib
@@ -88,6 +89,8 @@ def new_client_context(tls: Tls) -> ssl.SSLContext:
     if tls.certificate or tls.key:
         load_certificate(context, tls)
         if tls.server_name:
+            # A master of several processes routes a connection by this extra ALPN name, straight to the
+            # process that runs the controllers and the agents' sessions.
             context.set_alpn_protocols([ALPN, MACHINE_PROTOCOL])
     return context
 

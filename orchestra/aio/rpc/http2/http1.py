@@ -97,6 +97,7 @@ class Http1Server:
         if reply is None:
             return request.finished()
         response = web.Response(status=reply.status, headers=_headers(reply.headers), body=reply.body or None)
+        # CLOSE is the header `connection: close`.
         if CLOSE in reply.headers:
             response.force_close()
         return response
@@ -170,6 +171,8 @@ class _Request(HttpRequest):
             self._inner.transport.abort()
 
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
+        # A bulk socket may carry whole files. It allows larger messages, and gives a slow client minutes to
+        # read the rest before it is closed.
         socket = web.WebSocketResponse(
             protocols=[protocol] if protocol else [],
             compress=False,

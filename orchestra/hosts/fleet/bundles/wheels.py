@@ -1,8 +1,9 @@
 """Collects the Python libraries that Orchestra needs on a host, for `orchestra fleet` to send there.
 
-If all libraries that are installed on the user's computer suit the host's platform, those are packed.
-Otherwise pip downloads wheels for that platform. The parameter `workspace` provides a download cache, a
-scratch folder, and a callback for messages to the user.
+`orchestra fleet` installs a cluster on hosts over SSH, from a "bundle" of archives, of which this module
+makes one. If all libraries that are installed on the user's computer suit the host's platform, those are
+packed. Otherwise pip downloads wheels for that platform. The parameter `workspace` provides a download cache,
+a scratch folder, and a callback for messages to the user.
 """
 
 import asyncio

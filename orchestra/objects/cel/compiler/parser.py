@@ -223,9 +223,9 @@ class _Reader:
                     "has" if 3 in fields else "select", offset, _string_field(fields, 2), args=children(1)
                 )
             case 6:  # call_expr: 1 target, 2 function, 3 args
-                return ExprNode(
-                    "call", offset, _string_field(fields, 2).removeprefix("."), 1 in fields, children(1, 3)
-                )
+                function = _string_field(fields, 2).removeprefix(".")
+                is_method = 1 in fields
+                return ExprNode("call", offset, function, value=is_method, args=children(1, 3))
             case 7:  # list_expr: 1 elements, 2 optional_indices
                 return ExprNode(
                     "list", offset, value=_decode_packed_varints(fields.get(2, (b"",))[0]), args=children(1)
@@ -237,8 +237,8 @@ class _Reader:
                 optional = {2 * at + 1 for at, entry in enumerate(entries) if 5 in entry}
                 parts = [part for entry in entries for part in children(3, 4, among=entry)]
                 return ExprNode("map", offset, value=optional, args=parts)
-        # comprehension_expr: 1 iter_var, 8 iter_var2, 3 accu_var, 2 iter_range, 4 accu_init, 5
-        # loop_condition, 6 loop_step, 7 result
+        # comprehension_expr: 1 iter_var, 8 iter_var2, 3 accu_var, 2 iter_range, 4 accu_init,
+        # 5 loop_condition, 6 loop_step, 7 result
         variables = tuple(_string_field(fields, field) for field in (1, 8) if field in fields)
         return ExprNode("fold", offset, _string_field(fields, 3), variables, children(2, 4, 5, 6, 7))
 

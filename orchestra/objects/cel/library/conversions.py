@@ -1,7 +1,8 @@
 """CEL's type conversions: `int()`, `uint()`, `double()`, `bool()`, `bytes()`, `string()`, `dyn()`, `type()`.
 
-The conversions to timestamps and durations are in `times.py`. `overloads.py` explains the declarations at the
-end, and the `run` argument.
+The conversions to timestamps and durations are in `times.py`. Each `function(...)` at the end declares one
+overload: its name, its parameter types, its result type, its implementation and optionally its cost. `A` is a
+type variable. The argument `run` is the current evaluation, to whose budget the functions charge their work.
 """
 
 import math

@@ -184,6 +184,7 @@ class RaftDriver:
             Propose: self._forwarder.handle_propose,
             ProposeRefused: lambda refused: self._proposals.resend_soon(refused.sequences, self._loop.time()),
             LeaderRequest: events.on_leader_request,
+            # A thread of the peer reports that the peer is alive, but too overloaded to send heartbeats.
             Busy: lambda busy: core.report_busy(busy.frm, busy.term),
             LeaderResponse: lambda message: requests.leader.handle_response(message.answer),
         }
@@ -371,6 +372,7 @@ class RaftDriver:
     async def _finish(self, ready: Ready) -> None:
         """Does the part of a Ready that follows its write to disk."""
         self._links.send(ready.send_after_sync)
+        # The batcher briefly holds proposals back, so that those of concurrent callers share one write.
         self._requests.batcher.record_callers(len(self._proposals))
         await self._apply(ready)
         self.core.advance(ready)

@@ -5,8 +5,11 @@
 There is one frontend for each front, which is a listening port of the routes. Routing is mostly done by
 look-ups in routes.map, which store their result in the variable txn.to. Hosts are searched in levels, from
 exact names through wildcards to the host that matches all names. A path with further conditions leads to a
-chain, a list of rules in the frontend. `hosts.py` explains the map's entries. A request for a plain route
-passes only the first few rules of its frontend, up to an `allow`.
+chain, a list of rules in the frontend. A request for a plain route passes only the first few rules of its
+frontend, up to an `allow`.
+
+The first characters of txn.to give its type: `b` for a backend, `/w` for a weighted choice, and `/c` for a
+chain. `hosts.py` explains the map's entries.
 """
 
 from collections.abc import Iterator
@@ -61,12 +64,14 @@ _LOG_FORMAT: Final = (
 
 def render_files(state: ProxyState, stamp: str, version: Version) -> dict[str, str]:
     """Returns the content of each file, by its name."""
+    # Leftovers are obsolete entries that a request between two look-ups may still need.
     entries = {STAMP_KEY: stamp} | state.entries | state.leftovers
     contents = {
         CONFIGURATION: "".join(_configuration(state, version)),
         "routes.map": "".join([f"{key} {value}\n" for key, value in entries.items()]),
     }
     for front, lines in state.crt_lists.items():
+        # The file of the default certificate, or "".
         default = state.frontends[front].default
         contents[f"{front}.list"] = "\n".join([f"{default} !*" if default else "", *lines, ""])
     return contents | error_files()
@@ -140,6 +145,7 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
         yield from _frontend(front, frontend, steps[front])
         yield from _newest_worker_backends(front)
     yield from _released_frontend()
+    # A slot is a backend that is in use. Spares are unused ones, because a running HAProxy cannot add any.
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():
@@ -158,6 +164,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
     tls += " strict-sni" if frontend.tls and not frontend.default else ""
     definitions = steps.pop(DEFINITIONS, [])
     moved_port_rules = []
+    # `moved` is the substitute port on which the node serves this front, or 0 if it uses the front's own.
     if frontend.moved:
         moved_port_rules.append(
             f"http-request set-header x-forwarded-port {frontend.moved}{if_host_has_port(frontend.moved)}"
@@ -244,7 +251,10 @@ def _lookup(front: str, level: int) -> str:
 
 
 def _released_frontend() -> Iterator[str]:
-    """Yields the frontend to which the agent hands requests that it has held. See `request_holder.py`."""
+    """Yields the frontend to which the agent releases the requests that it has held.
+
+    The agent holds requests while their Service is scaled to zero. See `request_holder.py`.
+    """
     name = f"str({RELEASED_MARK}),concat(,sess.key),map(routes.map)"
     yield f"frontend {RELEASED}\n" + section(
         [

@@ -1,9 +1,10 @@
 """Keeps one namespace's wildcard host from taking over the hosts of another namespace's Ingresses.
 
-A host is a host name with its routing rules (see `routes_v1.proto`). The ingress proxy searches the hosts
-that match a request from the most specific one, both for a rule and for a certificate. All namespaces share
-the nodes' ports. So a wildcard would otherwise get the requests that another namespace's host does not match,
-and would supply that host's certificate. `plan.py` and `certificates.py` call this module, which does no I/O.
+A host is a host name with its routing rules, on one front, which is a listening port (see `routes_v1.proto`).
+The ingress proxy searches the hosts that match a request from the most specific one, both for a rule and for
+a certificate. All namespaces share the nodes' ports. So a wildcard would otherwise get the requests that
+another namespace's host does not match, and would supply that host's certificate. `plan.py` and
+`certificates.py` call this module, which does no I/O.
 """
 
 from collections.abc import Iterator, Mapping
@@ -77,6 +78,7 @@ def isolate_hosts(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, rout
     for key, host in hosts.items():
         if host.name.startswith("*.") or host.ends_search:
             continue
+        # The namespaces of each wildcard that matches this host. A HostKey is (front, name, `one_label`).
         above = [wildcards.get((host.front, *each), set()) for each in matching_wildcards(host.name)]
         if not any(above) or any(map(_matches_everything, host.rules)):
             continue

@@ -119,6 +119,7 @@ class PreforkedProcess:
         """Forks the process, if the slot is empty. See `PreforkedProcesses.fork`. Raises: OSError."""
         if self.pid:
             return
+        # This lets the new process see the mounts of pods that are created after the fork.
         node.share()
         if not self._for_image:
             node.read_mounts()
@@ -154,9 +155,11 @@ class PreforkedProcess:
     ) -> tuple[int, int]:
         """Makes the process call `child.run`. Returns its pid and that of its pause process.
 
-        `tags` are for these two processes (see `process_tags`). `tmpfs` lists the pod's volumes in memory,
-        which are passed as descriptors, because they were mounted after the process left the spawner's mount
-        namespace. The process waits for `join_groups` before it joins its cgroups.
+        `tags` are the numbers that mark these two processes, so that they and their descendants can be found
+        without cgroups (see `process_tags`). `namespaces` has (descriptor, kind) for each namespace to join.
+        `tmpfs` lists the pod's volumes in memory, which are passed as descriptors, because they were mounted
+        after the process left the spawner's mount namespace. The process waits for `join_groups` before it
+        joins its cgroups.
 
         Raises: OSError if the slot is empty, or the process is unsuitable for the request.
         """

@@ -1,6 +1,9 @@
 """Mounts an image's layers for a container, between fork and exec. No symlink in them may lead to the host.
 
-`upper` is the directory for the container's writable layer. `rootfs` calls these functions.
+The spawner, which is the node's container runtime, calls these functions from `rootfs.py`. `upper` is the
+directory for the container's writable layer. `node` has what the spawner has prepared once for all
+containers: `image_options` are the mount options for an overlay of an image, or "" if overlayfs cannot be
+used, and `mount_points_layer` supplies the mount points that an image may lack.
 """
 
 from __future__ import annotations
@@ -47,6 +50,7 @@ def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
     root = node.mount_point
     if node.image_options:
         make_upper(upper)
+        # Despite its name, `image_layer` has only /proc, /sys and /dev.
         mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
     else:
         _mount_without_overlay(root, ())
@@ -71,6 +75,7 @@ def _mount_without_overlay(root: str, layers: Sequence[str]) -> None:
         syscalls.mount("orchestra", root, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
     for path in KERNEL_DIRECTORIES:
         _make_directory(root + path)
+    # Each container has its own /tmp and /run.
     for path, mode in PRIVATE_DIRECTORIES:
         _make_directory(root + path)
         syscalls.mount("orchestra", root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
@@ -119,13 +124,13 @@ def _copy_data(source: int, target: int) -> None:
 def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> MountSpec:
     """Returns an image's /app as a volume, for a container on the node's files. Raises: OSError."""
     if not node.image_options:
-        return MountSpec(layers[0] + _APP, _APP, True, layers[0])
+        return MountSpec(source=layers[0] + _APP, target=_APP, read_only=True, volume=layers[0])
     root = f"{node.directory}/app"
     for folder in (root, upper):
         os.makedirs(folder, exist_ok=True)
     make_upper(upper + _APP)
     mount_overlay(root, _top_first(layers), upper + _APP, node.image_options)
-    return MountSpec(root + _APP, _APP, read_only, root)
+    return MountSpec(source=root + _APP, target=_APP, read_only=read_only, volume=root)
 
 
 def _top_first(layers: Sequence[str]) -> list[str]:

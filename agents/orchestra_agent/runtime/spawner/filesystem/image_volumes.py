@@ -30,17 +30,20 @@ _KERNEL_DIRECTORIES = ("/proc/", "/sys/", "/dev/")
 
 
 def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list[MountSpec]:
-    """Creates an empty directory in `upper` for each VOLUME where the pod mounts nothing. Raises: OSError."""
+    """Creates an empty directory for each VOLUME where the pod mounts nothing. Raises: OSError.
+
+    `upper` is the directory of the container's writable layer, and `others` are the pod's own mounts.
+    """
     taken = {mount.target for mount in others}
     mounts = []
     for number, path in enumerate(config["image_volumes"]):
         folder = f"{upper}/volume-{number}"
-        mount = MountSpec(folder, path, False, folder, kind=KIND)
+        mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
         mount.in_image = True
         mount.flags = syscalls.MS_NODEV if config["no_devices_in_volumes"] else 0
         if mount.target not in taken:
             taken.add(mount.target)
-            # A start that failed may have left it.
+            # A start that failed may have left the folder behind.
             remove_upper(folder)
             os.makedirs(folder, 0o755)
             mounts.append(mount)

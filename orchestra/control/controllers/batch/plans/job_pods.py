@@ -147,9 +147,9 @@ def index_of(job: batch.Job, pod: core.Pod) -> int | None:
 
 def earlier_failures(pod: core.Pod) -> tuple[int, int]:
     """Returns the numbers of counted and of ignored failures that the pod's index had before this pod."""
-    return _annotated_number(pod, jobs.INDEX_FAILURES) or 0, _annotated_number(
-        pod, jobs.INDEX_IGNORED_FAILURES
-    ) or 0
+    counted = _annotated_number(pod, jobs.INDEX_FAILURES) or 0
+    ignored = _annotated_number(pod, jobs.INDEX_IGNORED_FAILURES) or 0
+    return counted, ignored
 
 
 def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] = (0, 0)) -> core.Pod:

@@ -1,9 +1,8 @@
 """Decides the next step of a Deployment's rollout: which ReplicaSets to create, scale and delete.
 
 The Deployment controller calls the pure function `plan`, and performs the `DeploymentPlan` that it returns.
-The
-*new* ReplicaSet has the Deployment's current pod template, and all others are *old*. A *draft* is a working
-copy of a ReplicaSet, whose size the planner changes.
+The *new* ReplicaSet has the Deployment's current pod template, and all others are *old*. A *draft* is a
+working copy of a ReplicaSet, whose size the planner changes.
 
 Source: Kubernetes' pkg/controller/deployment.
 """
@@ -232,6 +231,7 @@ def plan(observed: DeploymentObserved, now_ns: int) -> DeploymentPlan:
     if deployment.metadata.HasField("deletionTimestamp"):
         return planner.finish(progress=False)
     deployment_status.report_pause(deployment, planner.draft_status, now_ns)
+    # `is_scaling` means that spec.replicas has changed. That is handled first, without advancing the rollout.
     if deployment.spec.paused or deployment_scaling.is_scaling(deployment, planner.drafts):
         planner.sync_new(create=False)
         deployment_scaling.scale(deployment, planner.old, planner.new)
