@@ -35,16 +35,18 @@ async def run_agent(
     os.umask(FILES_UMASK)
     # Each connection through the userspace proxy for node ports needs two file descriptors.
     raise_open_files_limit()
+    # Saves memory: all threads then share one arena of glibc's malloc.
     memory.limit_arenas()
     memory.lower_oom_score()
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:
+            # Creates the subfolders now, because the runtime hides them from containers only if they exist.
             node_logs.prepare(settings.node_log_dir)
         await _restart_until_stopped(live or LiveSettings(settings), stop)
 
 
 async def _restart_until_stopped(live: LiveSettings[AgentSettings], stop: asyncio.Event) -> None:
-    backoff = Backoff(50, 5_000)
+    backoff = Backoff(initial_ms=50, limit_ms=5_000)
     while True:
         try:
             await Agent(live.value).run(stop, live)

@@ -57,9 +57,8 @@ def _empty(top: int) -> None:
     """Removes the entries of a directory, in passes, until a pass changes nothing.
 
     It works relative to file descriptors, so replacing a directory by a symlink cannot redirect it. It does
-    not
-    recurse: to remove a subdirectory, it moves the directories inside that up to `top`, for the next pass. So
-    the tree may be of any depth, with only two directories open.
+    not recurse: to remove a subdirectory, it moves the directories in that subdirectory up to `top`, for the
+    next pass. So the tree may be of any depth, with only two directories open.
     """
     numbers = itertools.count()
     changed = True

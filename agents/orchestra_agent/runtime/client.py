@@ -41,6 +41,7 @@ CLOSE_TIMEOUT_S = 120.0
 _REAP_TIMEOUT_S = 2.0
 # The exit code of a container whose program could not be run.
 _EXIT_CODE_NOT_RUN = 128
+# The values of the keys that an older spawner leaves out of a container's state.
 _CONTAINER_RECORD_DEFAULTS: protocol.ContainerRecordOptions = {
     "user": (), "signalled": False, "oom_killed": False,
 }  # fmt: skip
@@ -228,6 +229,8 @@ class SpawnerClient:
     def _on_reply(self, header: protocol.Header, message: Any) -> None:
         """Passes a reply to its caller. `message` is parsed JSON, whose type depends on the request."""
         reply: protocol.Reply = message
+        # On the wire, `given` is the number of file descriptors that came with the reply. The caller gets the
+        # descriptors themselves under that key.
         fd_count = header["given"] or 0
         fds = reply["given"] = self._connection.take_descriptors() if fd_count else []
         op, future = self._pending.pop(header["id"], ("", None))
@@ -255,7 +258,8 @@ class SpawnerClient:
     def _on_unexpected_error(self, reply: protocol.ProcessErrorReply) -> None:
         """Reports a failed start that no caller waits for as an exit.
 
-        An earlier agent has started the container, and the reply to `list` had it among the running ones.
+        An earlier agent process has requested that start, and the reply to `list` showed the container as
+        running.
         """
         # Any other ErrorReply lacks this key.
         reply = {"container": "", **reply}

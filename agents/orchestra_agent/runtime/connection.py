@@ -9,6 +9,7 @@ import os
 import socket
 from collections import deque
 
+# The size of the largest frame, in bytes.
 FRAME_MAX = 8 << 20
 # The most bytes, and the most file descriptors, that one read takes from the socket.
 _READ_BYTES = 1 << 18
@@ -86,12 +87,12 @@ class SpawnerConnection:
             self._fail(error)
             return
         for fd in fds:
-            # recv_fds may ignore its flags. A subprocess of the agent must not keep a port or a namespace
-            # alive.
+            # recv_fds may ignore its flags. The agent's subprocesses must not keep a port or namespace alive.
             os.set_inheritable(fd, False)
         if fds or flags & socket.MSG_CTRUNC:
             self._descriptors.append(fds)
         self._received += data
+        # These messages are shown after "the spawner is gone", so "it" is the spawner.
         if not data:
             self._fail(ConnectionResetError("it has closed the connection"))
         elif len(self._received) > 3 * FRAME_MAX:

@@ -7,7 +7,8 @@
 
 This module splits the input into frames, and handles DATA, HEADERS, CONTINUATION and RST_STREAM. `control`
 handles all other frames, `sending` produces the output, and `stream` defines the events. `orchestra.aio.rpc`
-drives it from sockets.
+drives it from sockets. An event is a tuple: its kind, the stream or None, a value that depends on the kind,
+and whether the peer will send nothing more on the stream.
 """
 
 from typing import Final
@@ -36,11 +37,9 @@ from orchestra.aio.http2.stream import (
 )
 
 DEFAULT_LIMITS: Final = Http2Limits()
-# The flags that show whether a HEADERS frame holds exactly one complete header block, without padding or
-# priority.
+# The flags that show whether a HEADERS frame holds one complete header block, without padding or priority.
 _BLOCK_LAYOUT_FLAGS: Final = PADDED | PRIORITIZED | END_HEADERS
-# An incomplete frame's chunks are joined when there are more than this, because each chunk has a memory
-# overhead.
+# An incomplete frame's chunks are joined when there are more than this, because each has a memory overhead.
 _PARTIAL_CHUNKS_MAX: Final = 256
 # A request's header fields count against the server's memory budget only if they are larger than this.
 _UNCOUNTED_HEADER_BYTES: Final = 4096
@@ -89,8 +88,7 @@ class Http2Connection:
         self._preface = b"" if client else frames.PREFACE
         # The only frame type that may come next, or None for any. Source: RFC 9113 §3.4, §6.10.
         self._required_frame_type: int | None = frames.SETTINGS
-        # A header block that awaits CONTINUATION frames: stream ID, flags of its HEADERS frame, and
-        # fragments.
+        # A header block that awaits CONTINUATION frames: (stream ID, flags of its HEADERS frame, fragments).
         self._block: tuple[int, int, list[bytes]] | None = None
         self._block_bytes = 0
         # The connection-level receive window. It is refilled once it falls below half of its full size.
@@ -307,6 +305,7 @@ class Http2Connection:
         if flags & PADDED:
             payload = _without_padding(payload)
         if flags & PRIORITIZED:
+            # The priority takes 5 bytes: a stream ID and a weight.
             if len(payload) < 5:
                 raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "HEADERS without their priority")
             if stream_dependency(payload) == id:

@@ -21,13 +21,11 @@ HAS_OTHER_MASTERS: Final = ("orchestra-has-others", "true")
 FORWARDED_BY: Final = "orchestra-forwarded-by"
 # In a response: the master's time, in nanoseconds since the Unix epoch.
 MASTER_TIME: Final = "orchestra-time"
-# In a stream that an agent opens for logs, exec and the like: the ID of the master's `OpenStream` request for
-# it.
+# In a stream that an agent opens for logs, exec and the like: the ID of the master's `OpenStream` request.
 OPEN_STREAM_ID: Final = "orchestra-relay"
 # In any call: "Bearer TOKEN".
 AUTHORIZATION: Final = "authorization"
-# Kubernetes' user impersonation. The values are percent-encoded, and the group key is repeated for each
-# group.
+# Kubernetes' user impersonation. The values are percent-encoded, and each group has an entry of its own.
 IMPERSONATE_USER: Final = "impersonate-user"
 IMPERSONATE_GROUP: Final = "impersonate-group"
 IMPERSONATE_UID: Final = "impersonate-uid"

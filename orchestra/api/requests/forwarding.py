@@ -49,6 +49,7 @@ class Forwarding:
         self._calls: dict[Channel, int] = {}
         self._closed = False
         self._keepalive = SESSION_KEEPALIVE
+        # The copies that `sibling` has made.
         self._siblings: list[Forwarding] = []
 
     def sibling(self, keepalive: Keepalive) -> "Forwarding":
@@ -213,6 +214,7 @@ class Forwarding:
 
     async def _raise(self, error: CallError, context: Context | None) -> NoReturn:
         """Ends the caller's call with the leader's error. Raises: Aborted, ApiError."""
+        # An error that the leader itself has sent is passed on unchanged.
         if is_from_orchestra(error):
             if context is None:
                 raise from_call_error(error) from None

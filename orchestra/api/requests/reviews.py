@@ -24,6 +24,7 @@ async def caller_rules(gate: Gate, namespace: str) -> list[rbac.PolicyRule]:
 
     `gate` is the master's access control.
     """
+    # Start the caches of roles and bindings, and wait until they have every write so far.
     gate.authorizer.cache_roles()
     await gate.authorizer.catch_up()
     return list(gate.authorizer.rules_of(CALLER.get().user, namespace))

@@ -11,6 +11,7 @@ from orchestra.pb import api_v1_pb2 as api
 COLUMNS = ("ID", "NAME", "STATUS", "ROLE", "PEER", "API", "ETCD")
 WIDE_COLUMNS = (*COLUMNS, "PROBLEM")
 NONE = "<none>"
+# A value of `ClusterMember.reason`, the code of a member's problem. Other codes are printed as they are.
 UNREACHABLE = "Unreachable"
 
 
@@ -27,6 +28,7 @@ def status(member: api.ClusterMember) -> str:
         return "unstarted"
     if member.reason and member.reason != UNREACHABLE:
         return member.reason
+    # `active` is whether the leader has recently heard from the member. Only the leader sets it.
     return "unreachable" if member.HasField("active") and not member.active else "started"
 
 

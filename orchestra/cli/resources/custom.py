@@ -58,6 +58,7 @@ async def load_with_custom_kinds(
         aggregated: Sequence[str] = ()
         kinds = defined_kinds(loaded)
         remedy = "apply its CustomResourceDefinition first"
+        # `by_name` means that the verb needs only the objects' names, as `delete -f` does.
         if loaded.by_name or needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
             try:
                 served = await session.custom_kinds()
@@ -95,6 +96,7 @@ def resolve_custom_objects(
     objects = []
     for obj in loaded.objects:
         if isinstance(obj, dict):
+            # `manifests` has each object's source, with its file and line, by the object's id().
             found = loaded.manifests.pop(id(obj))
             if (kind := by_type.get(_api_version_and_kind(obj))) is None:
                 version = obj["apiVersion"]

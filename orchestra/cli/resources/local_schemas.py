@@ -35,7 +35,7 @@ async def schema_for(session: Session, kind: CustomKind) -> CustomSchema:
         _drop_rules(data)
         props = apiextensions.JSONSchemaProps()
         # Ignore problems: a schema from a newer server may have keywords that this version does not know.
-        SchemaReader(lambda *_: None, strict=False).fill(props, data, None)
+        SchemaReader(report=lambda *_: None, strict=False).fill(props, data, path=None)
         kind.schema = CustomSchema(props)
     schema: CustomSchema = kind.schema
     return schema

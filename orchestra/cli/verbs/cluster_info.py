@@ -50,6 +50,7 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
             lines.append(f"{title} has not been started yet")
         elif member.reason and member.reason != UNREACHABLE:
             lines.append(f"{title} at {address} has a problem: {member.problem}")
+        # `active` is whether the leader has recently heard from the member. Only the leader sets it.
         elif member.HasField("active") and not member.active:
             detail = f" ({member.problem})" if member.problem else ""
             lines.append(f"{title} at {address} does not answer{detail}")
@@ -76,7 +77,8 @@ async def _list_masters(session: Session) -> Sequence[api.ClusterMember]:
 async def _network_lines(session: Session) -> list[str]:
     """Describes the address ranges, which the ServiceCIDR `kubernetes` stores, and the DNS domain.
 
-    It returns no lines if the caller may not read that object, or if the master runs 0.3.0, which lacks it.
+    It returns no lines if the caller may not read that object, or if the master runs Orchestra 0.3.0, which
+    lacks it.
     """
     try:
         ranges = ranges_of(await session.client.get(SERVICE_CIDR, "", KUBERNETES))

@@ -95,7 +95,8 @@ async def _create_node_debug_pod(session: Session, node: str) -> tuple[core.Pod,
     name = session.options.container or "debugger"
     container = _container_from_flags(session, name)
     container.volumeMounts.add(name="host-root", mountPath="/host")
-    pod = generated.pod(f"node-debugger-{node}-{_random_suffix()}", session.namespace, container, {}, "Never")
+    pod_name = f"node-debugger-{node}-{_random_suffix()}"
+    pod = generated.pod(pod_name, session.namespace, container, labels={}, restart_policy="Never")
     pod.spec.nodeName = node
     pod.spec.hostNetwork = pod.spec.hostPID = pod.spec.hostIPC = True
     pod.spec.tolerations.add(operator="Exists")

@@ -99,6 +99,7 @@ async def _newest_backup_name(storage: BackupDestination, location_text: str) ->
 
 
 def refuse_keys_among_backups(key_file: Path) -> None:
-    """Raises OrchestraError if the key file would be stored beside the scheduled backups that it decrypts."""
+    """Raises OrchestraError if the file of encryption keys would be stored beside the backups it decrypts."""
+    # Only the files' names matter here, so their sizes are given as 0.
     if backups_among({path.name: 0 for path in key_file.parent.glob(f"*{SUFFIX}")}):
         raise OrchestraError(f"{key_file.parent}: holds backups, which the keys open: name another folder")

@@ -98,6 +98,7 @@ async def _top_pods(session: Session, name: str) -> int:
         session.warn(f"warning: node {node} does not report the usage of its pods")
     if not answer.pods:
         if name:
+            # `Reported` prints these lines as they are, and makes the command fail.
             raise Reported([f"Metrics not available for pod {session.namespace}/{name}"])
         suffix = "" if options.all_namespaces else f" in {session.settings.namespace} namespace."
         session.warn(f"No resources found{suffix}")

@@ -117,6 +117,7 @@ def _age(copy: Copy) -> str:
 
 
 def _copy_row(copy: Copy) -> list[str]:
+    # Data that was only set aside by renaming it, and not copied, has no checksum and no known size.
     size = size_text(copy.size) if copy.checksum else "<unknown>"
     return [copy.name, copy.node, size, copy.checksum[:16] or "<none>", _age(copy)]
 

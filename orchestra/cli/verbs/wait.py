@@ -2,7 +2,8 @@
 
 It waits until objects have a status condition or a value at a JSONPath, are created, or are deleted. After a
 timeout on a condition, it also explains why the pods are not ready. A `ParsedObject` is a custom object,
-whose `content` is plain JSON. Built-in objects are protobuf messages.
+whose `content` is plain JSON. Built-in objects are protobuf messages. The exception `Reported` carries
+finished error lines, which the command line prints before it exits with a failure.
 """
 
 import asyncio

@@ -172,6 +172,7 @@ class ClusterReader:
             quotas=await each_namespace(kinds.RESOURCE_QUOTA),
             limit_ranges=await each_namespace(kinds.LIMIT_RANGE),
         )
+        # The kinds that the user may not list are "hidden". All but nodes and pods are about storage.
         snapshot.hidden = [kind.plural for kind in _ESSENTIAL if not self.may_list(kind)]
         is_storage_hidden = bool(set(snapshot.hidden) - {"nodes", "pods"})
         snapshot.storage = None if is_storage_hidden else self.storage
@@ -186,8 +187,7 @@ class ClusterReader:
         usage_by_uid = {}
 
         async def measure(namespace: str, **selectors: str) -> None:
-            # Errors are ignored, because the advice is still correct without measurements, only less
-            # specific.
+            # Errors are ignored: without measurements the advice is less specific, but still correct.
             with suppress(ApiError):
                 answer = await self.access.client.pod_usage(
                     namespace, timeout=_MEASURING_SECONDS, **selectors

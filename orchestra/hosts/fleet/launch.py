@@ -4,6 +4,10 @@ A "fleet" is a set of hosts that Orchestra manages over SSH, and its "inventory"
 are "master" (control plane) and "agent" (node), and each role's "settings" are the flags in its configuration
 file. A "release" is one build of Orchestra, and a "bundle" has the files that a host needs to run it. A "join
 string" holds the masters' addresses and a token, with which a new master or agent joins the cluster.
+
+`fleet.remotes` has all hosts of the command, and `fleet.working` those that have not failed in it. A host's
+"findings" are the problems that its checks have found. A "restricted" label is one that an agent may not give
+its own node.
 """
 
 import json
@@ -307,6 +311,7 @@ def _outdated_settings(remote: RemoteHost) -> dict[str, Settings]:
 
     That is a role whose settings have changed, or any role if the host's last change was interrupted.
     """
+    # `installed.fallback`, the release to roll back to, is set only until a change has passed its check.
     installed = remote.installed
     wanted = {role: remote.desired_settings(role) for role in ROLES if installed.has_joined(role)}
     return {

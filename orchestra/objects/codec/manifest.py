@@ -53,8 +53,7 @@ def decode_manifest(
 ) -> tuple[kinds.ApiObject | None, tuple[FieldProblem, ...]]:
     """Decodes a manifest. Returns the object, or None if its kind is missing or unknown, and all problems.
 
-    The manifest of a view yields an object of the stored kind. With `strict`, unknown fields are problems
-    too.
+    The manifest of a view yields an object of the stored kind. With `strict`, unknown fields are problems.
     """
     if not isinstance(data, dict):
         return None, (FieldProblem((), f"expected an object, got {shown(data)}", TYPE_INVALID),)
@@ -100,6 +99,7 @@ def _check_type_field(field: str, value: Any) -> FieldProblem | None:
 
 
 def _unknown_kind(name: str) -> str:
+    # `shown` quotes a value and adds its type, as in `"Pood" (a string)`.
     unknown = f"unknown kind {shown(name).removesuffix(' (a string)')}"
     exact = kinds.kind_named(name)
     similar = exact.kind if exact is not None else nearest(name, list(kinds.BY_NAME))

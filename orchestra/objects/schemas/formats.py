@@ -85,8 +85,7 @@ def _is_hostname(text: str) -> bool:
     data = text.encode(errors="replace")
     if len(data) > 255 or any(len(part) > 63 for part in data.split(b".")):
         return False
-    # Replace each Unicode letter with `a` and each symbol with `0`, so that ASCII patterns can check the
-    # rest.
+    # Replace each Unicode letter with `a` and each symbol with `0`, so that ASCII patterns suffice.
     shape = "".join(
         {"L": "a", "S": "0"}.get(unicodedata.category(character)[0], character) for character in text
     )

@@ -119,7 +119,7 @@ class SchemaNode:
         self.is_embedded_resource = False
         self.properties = _NO_PROPERTIES
         self.required: tuple[str, ...] = ()
-        # Whether `additionalProperties` allows them, or None if that keyword is absent.
+        # Whether `additionalProperties` allows unlisted properties, or None if that keyword is absent.
         self.allows_additional: bool | None = None
         # The schema in `additionalProperties`, if any. It makes the object a map.
         self.map_values: SchemaNode | None = None
@@ -143,7 +143,7 @@ class SchemaNode:
         self.constraints = NO_CONSTRAINTS
         self.rules: tuple[ValidationRule, ...] = ()
         # A cache that `programs.py` fills at first use. The key is whether the node is used as the root of an
-        # object, which changes the type of `self`.
+        # object, which changes the type of the CEL variable `self`.
         self.compiled_rules: dict[bool, tuple[CompiledValidationRule, ...]] | None = None
 
     def child(self, name: str) -> "SchemaNode | None":

@@ -6,6 +6,9 @@ Programs compare the causes in an error's Status with Kubernetes', so REST clien
 
 A rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The write path
 in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
+
+A `Violation` is one validation error: the named tuple (path, message, reason). A *lenient* violation rejects
+only strict writes, such as REST requests, and is a warning for other writes.
 """
 
 from orchestra.base.errors import LenientViolation, Violation

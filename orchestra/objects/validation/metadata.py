@@ -4,7 +4,8 @@
 for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
 
 A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs. The
+functions in `names` return a description of the problem, or None for a valid name.
 """
 
 from collections.abc import Mapping, Sequence
@@ -72,6 +73,7 @@ def validate_labels(
             continue
         item_path = _entry_path(path, key)
         at_map = errors.with_kubernetes_path(item_path, kubernetes_path or path)
+        # For a key with an empty prefix or name, Kubernetes' version of the error keeps the entry's path.
         (errors if _has_empty_part(key) else at_map).check(item_path, key, names.qualified_name)
         at_map.check(item_path, value, names.label_value)
     if size > LABELS_BYTES_MAX:

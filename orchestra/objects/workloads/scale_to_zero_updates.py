@@ -34,6 +34,7 @@ def update_sleep_state(new: "ScalableObject", old: "ScalableObject") -> None:
     because `rollout undo` also replaces the annotations.
     """
     annotations = new.metadata.annotations
+    # The write path sets the annotation to STAYS_DOWN when a user explicitly asks for 0 replicas.
     if new.spec.replicas or annotations.get(ASLEEP) == STAYS_DOWN or _applies_zero_replicas(new, old):
         annotations.pop(ASLEEP, None)
     elif new.spec.template != old.spec.template:

@@ -20,6 +20,7 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
     """
     if one.spec == other.spec and bare_template(one) == bare_template(other):
         return True
+    # Unlike `==`, `same` treats an unset field and its zero value as equal wherever Kubernetes does.
     return same(comparable_pod(one), comparable_pod(other))
 
 

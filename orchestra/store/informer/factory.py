@@ -18,8 +18,9 @@ from orchestra.store.objects import ObjectStore
 class Informers:
     """The shared informers of the process: one for each kind in use.
 
-    To save memory, they cache only the metadata of custom objects, and CustomResourceDefinitions without
-    their schemas. `on_unreadable` is called for each stored object that cannot be decoded.
+    To save memory, they cache only the "outlines" of some kinds: the metadata of custom objects, and
+    CustomResourceDefinitions without their schemas. `on_unreadable` is called for each stored object that
+    cannot be decoded.
     """
 
     def __init__(self, objects: ObjectStore, on_unreadable: UnreadableHandler = log_unreadable) -> None:
@@ -52,7 +53,7 @@ class Informers:
         """Subscribes a handler to the informer of every stored kind, present or future, that `is_wanted`.
 
         Returns those informers, in a mapping that changes as kinds are added and removed.
-        parts: see `Informer.subscribe`.
+        `parts` is a bit mask of the parts of an object whose changes matter: see `Informer.subscribe`.
         """
         caches: dict[Kind, Informer] = {}
 

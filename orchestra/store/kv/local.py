@@ -108,6 +108,7 @@ class LocalStore:
 
         Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
+        # The decoded form is a transaction with no comparisons, and with the put as its only operation.
         result = await self._proposer.propose(command, Txn((), (put,)))
         assert isinstance(result, TxnResult)
         return result
@@ -130,7 +131,7 @@ class LocalStore:
         return self._watches.watch(key, range_end, start_revision, prev_kv, ready)
 
     async def lease_grant(self, ttl_seconds: int, lease: int = 0) -> int:
-        """Grants a lease, returns its id.
+        """Grants a lease, and returns its id. `lease` is the id to use, or 0 for a new one.
 
         Raises: LeaseExists, LeaseTtlTooLarge, StoreUnavailable, NoSpace.
         """

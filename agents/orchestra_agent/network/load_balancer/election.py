@@ -51,9 +51,8 @@ class Advertisement:
     # The sending agent's identity, a random 64-bit number.
     sender: int
     # For how many intervals the sender's interface has received nothing. Of two holders of an address, the
-    # one
-    # with the longer silence yields: it was cut off, and the other has the clients' connections. At equal
-    # silences, the higher identity yields.
+    # holder with the longer silence yields: it was cut off, and the other has the clients' connections. At
+    # equal silences, the higher identity yields.
     silence: int
     # The addresses that the sender holds in each block. An empty bitmap withdraws its claim on that block.
     blocks: Blocks
@@ -221,8 +220,7 @@ class Election:
         self._silent_holders = {
             sender: holder for sender, holder in self._silent_holders.items() if holder.expires_at > now
         }
-        # A new agent first listens for DEAD_MS, so that it has heard every live holder before it takes
-        # anything.
+        # A new agent first listens for DEAD_MS, so that it hears every live holder before it takes anything.
         if now >= DEAD_MS:
             self._take_free_addresses()
         has_expired_claim = len(self._claims) < claim_count_before
@@ -235,8 +233,7 @@ class Election:
             for prefix, bits in intersection(self._announce_at.pop(at), self.held).items():
                 add(output.announce, prefix, bits)
         is_ping_due = self._ping_at is not None and now >= self._ping_at
-        # An announcement comes with an advertisement, so that a holder with a better claim corrects it at
-        # once.
+        # An advertisement accompanies each announcement, so that a holder with a better claim reacts at once.
         is_due = is_ping_due or output.announce or (self.held and now >= self._advertise_at)
         if is_due or self.held != self._advertised:
             output.advertisement = self._advertise()

@@ -1,8 +1,9 @@
 """The node's copy of its NetworkPolicies, and the matching of pods against them. It does no I/O.
 
 The leading master resolves each peer selector of a rule into a *group*: an id and the addresses of the
-selected pods. It sends a node the policies that select its pods, and their groups. Each update is a
-`wire.Piece` inside an `agent.Order` (see policies_v1.proto). `enforcer.py` applies them here.
+selected pods. It sends a node the policies that select its pods, and their groups. Each update is an
+`agent.Order` with a `wire.Piece`: a policy, a whole group, or some members of a group (see
+policies_v1.proto). `enforcer.py` applies them here.
 
 A *target group* is a group whose members have a protocol and a port as well as an address. Egress rules use
 it for named ports, whose numbers differ between the destination pods.
@@ -44,7 +45,7 @@ _Name = tuple[str, str]
 class CompiledRule(NamedTuple):
     """One ingress or egress rule. It allows its ports to its peers, and also the members of its targets."""
 
-    # See `Peer`.
+    # Each is ANY_PEER, a group's id, or the text of the ipBlocks. See `Peer`.
     peers: tuple[str, ...]
     ports: Ports
     # Only for ingress: (protocol, name) pairs, which are looked up in the pod that the policy selects.
@@ -86,8 +87,7 @@ class PolicyCatalog:
 
     def __init__(self) -> None:
         self._policies: dict[_Name, CompiledPolicy] = {}
-        # The policies by (namespace, pod selector). Policies often share a selector, which is then matched
-        # once.
+        # The policies by (namespace, pod selector), so that a shared selector is matched only once.
         self._by_selector: dict[tuple[str, Selector], set[CompiledPolicy]] = {}
         # An index over the keys of `_by_selector`, which finds the selectors that may match a pod's labels.
         self._index = SelectorIndex[tuple[str, Selector]]()

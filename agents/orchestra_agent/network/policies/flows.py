@@ -4,9 +4,9 @@ The nftables rules check only a connection's first packet. So `enforcer.py` uses
 kernel's conntrack entries (*flows*), and to delete those that are now forbidden. Their next packets are then
 checked again.
 
-The *model* is the agent's copy of the table's content, and the *layout* describes the node's pod network. A
-pod's
-*number* is the offset of its address in the node's pod CIDR. All functions block, and raise OSError.
+The *model* is the agent's copy of the nftables table's content, and the *layout* describes the node's pod
+network. A pod's *number* is the offset of its address in the node's pod CIDR. All functions block, and raise
+OSError.
 """
 
 import socket
@@ -117,10 +117,11 @@ def end_forbidden(
             destination = ip_address(flow.reply_destination.host)
             ports = port_key(flow.reply_source.port) + port_key(flow.reply_destination.port)
             reply_keys.setdefault(source.version, set()).add(source.packed + destination.packed + ports)
+    # An element is (key, attribute type, attribute), and these elements have no attribute.
     sets.commit(
         table,
         [
-            SetChange(f"ended{version}", True, [(key, NOTHING, b"") for key in keys])
+            SetChange(f"ended{version}", is_added=True, elements=[(key, NOTHING, b"") for key in keys])
             for version, keys in reply_keys.items()
         ],
     )

@@ -5,7 +5,9 @@ reached through the tunnel. The probes in the package `paths` override that choi
 through. `node_routes.py` calls `PeerRoutes.sync` after each relevant change.
 
 A node's gateway address is its own address in its pod CIDR. All routes of this node have a metric that is
-unique to it, because several nodes may share a machine.
+unique to it, because several nodes may share a machine. The `layout` has this node's addresses and device
+names, and one "family" for each IP version in use. The `snapshot` has the kernel's links, routes and
+neighbours as they were read before the sync.
 """
 
 from collections.abc import Iterable, Mapping
@@ -37,7 +39,7 @@ _ETHERNET_MTU: Final = 1500
 _VXLAN_OVERHEAD_BYTES: Final = {4: 50, 6: 70}
 # The kernel turns IPv6 off on a device whose MTU is smaller than this.
 _IPV6_MTU_MIN: Final = 1280
-# The metric of the Service routes of the node that serves the machine. It is below every node's own metric.
+# The metric of the Service routes with `serves_host` (see `PeerRoutes.sync`). It is below every node's own.
 _HOST_ROUTE_METRIC: Final = 1
 # The value of rp_filter that accepts a packet if any device has a route back to its source.
 _LOOSE_REVERSE_PATH_FILTER: Final = 2
@@ -281,8 +283,8 @@ def _ensure_tunnel_device(
     link = snapshot.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
-        # This is set only for a rootless agent, whose packets pass through slirp4netns. That program opens a
-        # socket for each source port, so the port is then fixed.
+        # `source` is set only for a rootless agent, whose packets pass through slirp4netns. That program
+        # opens a socket for each source port, so the port is then fixed.
         source = netns.pod_network.tunnel_source
         vni = vni_of(primary.node_cidr)
         kernel.add_vxlan(

@@ -1,8 +1,8 @@
 """Loads the node's part of scaling to zero when the node sees the first Service that can scale to zero.
 
-That part holds connections to Services whose pods are scaled down ("asleep"), asks the leading master to wake
-them, and reports idle times. `daemon/parts.py` creates the loader. This is the only module of the package
-that an agent without such a Service imports.
+That part holds connections to Services whose pods are scaled down ("asleep"). Its "waker" asks the leading
+master to wake them, and reports idle times. `daemon/parts.py` creates the loader. This is the only module of
+the package that an agent without such a Service imports.
 """
 
 import asyncio
@@ -67,7 +67,7 @@ class ScaleToZeroLoader:
             self.waker.start_session()
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
-        """Passes a query to the waker. Without a waker, it reports all the Services as in use."""
+        """Passes a query to the waker. Without a waker, it reports an idle time of 0 for each Service."""
         if self._is_on.is_set():
             self.waker.handle_idle_query(query)
         else:

@@ -99,6 +99,7 @@ def is_resize_requested(state: PodState, pod: core.Pod) -> bool:
 
 def is_in_progress(state: PodState) -> bool:
     """Whether allocated resources have yet to be applied to the cgroup of a container or of the pod."""
+    # `pod_limits` is set only while the pod's own cgroup is being resized.
     return state.pod_limits is not None or any(
         container_state.applied != container_state.allocated for container_state in state.containers
     )

@@ -17,6 +17,7 @@ from orchestra_agent.pods.logs.records import TAG_OFFSET
 
 # How much of a log is read at a time. A chunk fits into one HTTP/2 frame, and larger chunks are slower.
 CHUNK_BYTES = 240 << 10
+# The most files of one run that are opened.
 _ROTATED_MAX = 100
 
 
@@ -41,8 +42,9 @@ def open_files(path: Path, newer_than: os.stat_result | None = None) -> list[int
     `path` is the newest file. The file that `newer_than` describes, and all older files, are omitted.
 
     The files are opened from the newest to the oldest. A concurrent rotation moves files in the same
-    direction, so none is missed, and a file that is opened twice is recognized by its inode. Raises:
-    LogFailure.
+    direction, so none is missed, and a file that is opened twice is recognized by its inode.
+
+    Raises: LogFailure.
     """
     files: list[int] = []
     inodes = set()

@@ -75,6 +75,7 @@ class _ContainerHistory:
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = SpikeDetector(_CPU_FLOOR_MILLIS)
         self.memory = SpikeDetector(_MEMORY_FLOOR_KIB)
+        # It keeps as many samples as the longest rise that the detector looks for.
         self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=RISE_SPANS[-1])
         # The start of the next report's window, and the start of the last report's window.
         self.next_window_start = self.last_window_start = self.cpu_points[0]
@@ -91,6 +92,7 @@ class _ContainerHistory:
         if then_ns < self.counts_from_ns:
             self.next_window_start = self.last_window_start = self.cpu_points[-1]
             return False
+        # The sample is in millicores. `span` is the length of a sharp rise in samples, or 0 without one.
         span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
         # The first sample of a rise is left out, because the rise has begun somewhere within it.
         self.rise_ns = now_ns - self.cpu_points[-span].at_ns if span else 0
@@ -116,7 +118,7 @@ class _ContainerHistory:
         """Fills in the usage from `start` until the last sample, and returns the length of that window."""
         end = self.cpu_points[-1]
         window_ns = max(1, end.at_ns - start.at_ns)
-        # It rounds up, as Kubernetes does.
+        # The two negations make the division round up, as Kubernetes does.
         into.cpu_millis = -((start.spent_ns - end.spent_ns) * 1000 // window_ns)
         into.memory_bytes = self.last.memory_bytes
         self.cpu.record_reported(into.cpu_millis)
@@ -155,8 +157,7 @@ class _Pod:
                 has_risen |= history.add(now_ns, sample)
             self.histories[name] = history
         if not samples or not self.is_measured:
-            # A pod is reported with all its containers or not at all, because a part would look like less
-            # load.
+            # A pod is reported with all its containers or not at all: a part would look like less load.
             begins = [history.next_window_start.at_ns for history in self.histories.values()]
             self.is_measured = now_ns - max(begins, default=now_ns) >= WINDOW_NS_MIN
         return has_risen

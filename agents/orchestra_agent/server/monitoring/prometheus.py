@@ -21,6 +21,7 @@ _MEMORY = "Current working set in bytes."
 async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> Metrics:
     """Collects the metrics of the node called `name`. Raises: RuntimeFailure."""
     metrics = Metrics()
+    # The keys are the uids of pods, and the runtime's names for containers.
     usage = await runtime.stats()
     states: Counter[str] = Counter()
     for worker in registry:
@@ -36,6 +37,7 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
                 states["exited"] += 1
             else:
                 states["created"] += 1
+            # `plan` is the container's fixed description, and `run` numbers its starts.
             found = usage.get(worker.runner.name(state.plan.name, state.run))
             if found is None:
                 continue

@@ -63,6 +63,7 @@ def running_container_name(worker: "PodWorker", container: str) -> str:
     state = worker.state.container(container)
     if state is None or not state.is_running:
         raise OrchestraError(f'container "{container}" of pod {worker.title} is not running')
+    # `run` numbers the container's starts.
     return worker.runner.name(container, state.run)
 
 
@@ -70,9 +71,10 @@ def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     """Adapts the `tar` command of `kubectl cp` on a rootless node. Other commands are returned unchanged.
 
     The archive's files are typically owned by the user who runs the agent. If the agent's user namespace does
-    not map that uid, tar, as the container's root, would fail to restore their owner. The option -o skips
-    that.
+    not map that uid, tar, as the container's root, would fail to restore their owner. With -o it does not
+    try.
     """
+    # The namespace maps the ids from 0 up to, but not including, `count`.
     user = user_ids.host_uid()
     if user and user >= user_ids.agent_namespace.count and command[:3] == ["tar", "-xmf", "-"]:
         return ["tar", "-o", *command[1:]]
@@ -109,6 +111,8 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     finally:
         for file in files:
             file.close()
+        # The client has left early. Send the command SIGHUP, unless the client has asked that it keep
+        # running.
         if not ended and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
                 await runtime.hang_up(command.name)

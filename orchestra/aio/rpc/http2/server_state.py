@@ -88,6 +88,7 @@ class ServerState:
 
         Returns False if there is none.
         """
+        # `origin.state` caches the connection's authenticated caller.
         oldest = next((each for each in self.connections if each.origin.state is None), None)
         if oldest is not None:
             oldest.abort("too many connections are open")

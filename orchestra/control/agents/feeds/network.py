@@ -1,8 +1,8 @@
 """Sends every agent the cluster's address ranges, and each node's address and pod ranges.
 
 An agent needs them to route traffic to the pods of other nodes. `dispatcher.ObjectFeed` owns this feed. The
-updates go through `Rounds`, which sends objects to all agents, in rate-limited rounds if the cluster is
-large.
+updates go through `Rounds`, which sends objects to all agents, in rate-limited rounds in a large cluster. In
+the protobuf messages, an update is called an `Order`. A session is an agent's stream to this master.
 """
 
 from collections.abc import Callable, Hashable
@@ -38,7 +38,7 @@ def answers_probes(node: core.Node) -> bool:
     """Whether other nodes may expect a node to answer their probes of the pod network."""
     conditions = {each.type: each for each in node.status.conditions}
     is_ready = "Ready" in conditions and conditions["Ready"].status == "True"
-    # Agents of these releases do not answer probes.
+    # Agents of Orchestra 0.3 and 0.4 do not answer probes.
     is_old = orchestra_version_of(node.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4."))
     return is_ready and not is_old and gives_pods_addresses(node)
 

@@ -1,8 +1,9 @@
 """Reports which masters the connected nodes cannot reach, according to their agents' heartbeats.
 
-An agent that cannot reach the leader connects to another master, which *relays* its session. The cluster's
-status lists each node that cannot reach a master as a `Detour`. A leader that no node reaches uses
-`relaying_masters` to choose a successor (see `master/leader_handover.py`).
+A *session* is an agent's stream to the leading master. An agent that cannot reach the leader connects to
+another master, which *relays* its session. The cluster's status lists each node that cannot reach a master as
+a `Detour`. A leader that no node reaches uses `relaying_masters` to choose a successor (see
+`master/leader_handover.py`).
 """
 
 import asyncio
@@ -33,10 +34,12 @@ class MasterReachability:
     async def try_masters(self) -> None:
         """Asks a random sample of nodes to connect to every master, and waits until they have reported.
 
-        A call that overlaps with an earlier call only waits for the results of that.
+        A call that overlaps with an earlier call asks no nodes itself, and only waits for the earlier one.
         """
         is_already_running = self._trying.locked()
         async with self._trying:
+            # `synced` means that the agent has applied its initial snapshot. `masters` has the masters'
+            # addresses as they were last sent to the agent.
             candidates = [
                 session for session in self._sessions if session.synced and len(session.masters) > 1
             ]
@@ -45,7 +48,9 @@ class MasterReachability:
             )
             answers = [asyncio.Event() for _ in asked]
             for session, answer in zip(asked, answers, strict=True):
+                # The session sets this event when the agent has reported.
                 session.has_tried_masters = answer
+                # A Welcome is the message that lists the masters. It may be sent again during a session.
                 welcome = agent.Welcome(masters=session.masters, try_masters=True)
                 session.outbox.send(agent.MasterMessage(welcome=welcome))
             with contextlib.suppress(TimeoutError):

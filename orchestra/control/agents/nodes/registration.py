@@ -1,7 +1,8 @@
 """Validates the Register message with which an agent opens its session, and writes the agent's Node object.
 
-Unlike a kubelet, an agent does not write its own Node: the leader does, from the agent's messages. The hub
-calls these functions at registration, and `reports/node_status.py` calls `update_report` for later changes.
+Unlike a kubelet, an agent does not write its own Node: the leading master does, from the agent's messages.
+`AgentHub`, which serves the agents' sessions (their streams to the leader), calls these functions at
+registration. `reports/node_status.py` calls `update_report` for later changes.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -132,8 +133,7 @@ def update_node(node: core.Node, register: agent.Register) -> bool:
 def update_node_status(node: core.Node, register: agent.Register) -> bool:
     """Copies the registration into the Node's status, and returns whether anything changed.
 
-    Extended resources that the agent has not declared, such as those that an administrator has added, are
-    kept.
+    It keeps the extended resources that the agent has not declared, such as those from an administrator.
     """
     declared = node.metadata.annotations.get(ANNOTATION_RESOURCES, "").split(",")
     before = core.NodeStatus()
@@ -153,6 +153,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
     del status.runtimeHandlers[:]
     status.runtimeHandlers.extend(register.runtime_handlers)
     update_conditions(node, register.conditions)
+    # These conditions are removed from the Node when the agent no longer reports them.
     withdrawn = {POLICIES_ENFORCED, *REBOOT_CONDITIONS} - {each.type for each in register.conditions}
     for condition in [each for each in status.conditions if each.type in withdrawn]:
         status.conditions.remove(condition)
@@ -207,6 +208,7 @@ def data_directory_id(register: agent.Register) -> str:
 
     A restarted agent has the same id, which entitles it to replace its old session.
     """
+    # `register.home` identifies the data directory.
     boot = register.node_info.bootID
     return f"{register.home}/{boot}" if register.home and boot else ""
 
@@ -247,6 +249,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
 
     async def update(change: Callable[[core.Node, agent.Register], bool], subresource: str = "") -> None:
         try:
+            # Yields to the event loop if the current iteration has used up its time budget.
             await yield_if_due()
             await objects.mutate(NODE, "", name, lambda node: change(node, register), subresource=subresource)
         except ApiError as error:

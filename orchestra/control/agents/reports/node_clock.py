@@ -55,8 +55,7 @@ class NodeClock:
         else:
             return
         for part in parts:
-            # Timestamps are truncated to seconds. One more second ensures that nothing looks older than it
-            # is.
+            # Timestamps are truncated to seconds. Add one, so that nothing looks older than it is.
             _shift(part, NS_PER_SECOND - self.ahead_ns, now_ns)
 
     def pod_for_node(self, pod: core.Pod) -> core.Pod:
@@ -79,7 +78,7 @@ def _statuses(reports: Iterable[agent.PodReport]) -> list[core.PodStatus]:
 
 
 def _ahead_by_conditions(message: agent.AgentMessage, now_ns: int) -> int | None:
-    """Estimates how far the clock of an agent of 0.3 is ahead. Returns None if the message has no timestamp.
+    """Estimates how far the clock of an Orchestra 0.3 agent is ahead, or returns None without a timestamp.
 
     Such an agent sends its time only in the node's conditions, truncated to seconds. Of the offsets that are
     possible within that second, the result is the closest to zero.

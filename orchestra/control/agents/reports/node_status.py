@@ -1,6 +1,6 @@
 """Writes the NodeReports of a connected agent (conditions, addresses and images) to its Node's status.
 
-The agent's session on the leader creates the writer, and runs it as a task.
+The agent's session (its stream to the leading master) creates the writer, and runs it as a task.
 """
 
 import asyncio
@@ -34,8 +34,9 @@ class NodeStatusWriter:
 
     async def run(self) -> None:
         """Writes until cancelled; retries what cannot be written."""
+        # This task's writes are made in the node's name, as a kubelet's would be.
         AUTHOR.set(node_author(self._node))
-        backoff = Backoff(50, 2000, rng=self._objects.rng)
+        backoff = Backoff(initial_ms=50, limit_ms=2000, rng=self._objects.rng)
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -43,7 +44,7 @@ class NodeStatusWriter:
             try:
                 await self._objects.mutate(NODE, "", self._node, update, subresource="status")
             except NotFound:
-                # The Node was deleted; the hub closes the session, and the agent registers again.
+                # The Node was deleted. `AgentHub` closes the session, and the agent registers again.
                 continue
             except ApiError as error:
                 log.debug("cannot write a node report yet", node=self._node, why=error)

@@ -1,7 +1,8 @@
 """Checks the `default` values in the schema of a CustomResourceDefinition, for `check_schemas`.
 
 A default must have no unknown fields, and must satisfy its own schema and CEL rules. A `node` is the compiled
-schema of a value. An "embedded resource" is a value with `x-kubernetes-embedded-resource`.
+schema of a value. An "embedded resource" is a value with `x-kubernetes-embedded-resource`. The `budget`
+limits the work of one validation, in steps. A "fault" is a validation error that is not yet formatted.
 """
 
 from typing import Any
@@ -29,11 +30,11 @@ def check_defaults(
 ) -> None:
     """Checks the defaults of a node and its descendants. As in Kubernetes, it skips additionalProperties.
 
-    metadata_path: if the node is in the apiVersion, kind or metadata of an embedded resource, its path from
-    that
-        resource. Otherwise empty.
+    If the node is in the apiVersion, kind or metadata of an embedded resource, `metadata_path` is its path
+    from that resource. Otherwise it is empty.
     """
     if node.default is not None:
+        # An estimate of the steps below. `default_weight` is about the number of JSON values in the default.
         budget.spend(20 + 4 * node.default_weight)
         errors_before = len(errors.violations)
         if metadata_path:
@@ -98,6 +99,8 @@ def _validate_default(node: SchemaNode, budget: ValidationBudget) -> list[Violat
     if validator.embedded_errors or validator.faults or not node.has_rules:
         return validator.embedded_errors or violations_of(validator.faults)
     runner = RuleRunner(budget, ChangeDetector())
+    # The old value is first the default itself, and then missing, as in a create.
     for old in (node.default, ABSENT):
         runner.run(node, node.default, _DEFAULT_PATH, old)
+    # `ratcheted` has the faults of unchanged values. An update only warns about them, but here they count.
     return violations_of((*runner.faults, *runner.ratcheted))

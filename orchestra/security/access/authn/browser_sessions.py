@@ -25,8 +25,7 @@ CODE_SECONDS: Final = 15 * 60
 # The default and the longest lifetime of a session.
 DEFAULT_SECONDS: Final = 12 * 3600
 SECONDS_MAX: Final = 30 * 86400
-# The sessions of one user. Beyond that, a new session replaces the oldest unused code, or else the oldest
-# session.
+# The most sessions of one user. A further one replaces the oldest unused code, or else the oldest session.
 SESSIONS_MAX: Final = 16
 # How many expired sessions, of any user, are deleted along with the creation of a session.
 _EXPIRED_MAX: Final = 50
@@ -87,6 +86,8 @@ class BrowserSessions:
         """
         user = caller.user
         own = self._cache.by_id.get(caller.credential)
+        # Two callers need no credential, unless they are impersonated (`actor` is the authenticated user):
+        # anyone in a cluster without access control, and a local user of the master's machine.
         if user == caller.actor and (user == UNSECURED or (not own and user.name.startswith(LOCAL_PREFIX))):
             return _NEVER
         if own is None or own.type != Credential.USER or own.HasField("session"):

@@ -7,6 +7,9 @@ admission and validation in the version of the request (`form`), and is converte
 A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
 content is to prune it and set its defaults by the version's schema. `schemaHash` names the schema by which it
 was settled, or is 0. A "strict" write gets exactly Kubernetes' behaviour.
+
+The base classes supply `obj` (the object to store), `old` (the object before an update), and `removes`
+(whether the write deletes the object, because it drops the last finalizer).
 """
 
 from collections.abc import Callable
@@ -59,6 +62,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         return False
 
     async def run_pure_step(self, step: Callable[[], T]) -> T:
+        """Runs a step in a thread if the object is large, or if a large schema has yet to be compiled."""
         return await run_pure(self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step)
 
     def set_defaults(self) -> None:
@@ -66,10 +70,12 @@ class _CustomWrite(WriteRequest[CustomObject]):
         self._drop_misplaced_namespace()
         if self.is_verbatim:
             return
+        # Sets the object's apiVersion and kind to those of the request.
         self.form.adopt(obj)
         self._drop_repeated_owners()
         if obj.content == self._settled:
             return
+        # `normalize` settles the content, and returns the problems that it has found.
         for each in self.form.normalize(obj):
             if each.reason != UNKNOWN:
                 raise BadRequest(f'{self.form.singular} "{self.name}": {each.violation()}')
@@ -101,6 +107,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
             return await committer.commit(self, kv)
         as_read = await self._convert()
         if self.stored is not None and _is_same(self.obj, self.stored):
+            # Nothing changes, so return `old`. `existing` is `old`, typed as not None.
             return Written(self.existing)
         # Convert the response before the commit, so that a failing webhook cannot fail a committed write.
         [response] = await self.converter.converted([as_read], self.form)
@@ -144,6 +151,7 @@ class CustomCreate(_CustomWrite, CreateWrite[CustomObject]):
         # A webhook may have changed the object.
         self.set_defaults()
         if self.form.has_status:
+            # With a status subresource, a create cannot set the status.
             self.obj.content = rules.with_status_of(self.obj.content, b"")
         return CreateWrite.prepare(self, now_ns)
 
@@ -181,6 +189,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
                 wanted.content = rules.with_status_of(wanted.content, old.content)
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
+        # Sets metadata.managedFields, in the compressed form (the "pack") in which they are stored.
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)

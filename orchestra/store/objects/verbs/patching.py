@@ -3,9 +3,10 @@
 `writer.py` calls it for JSON patches, merge patches and strategic merge patches. `applying.py` calls it for
 the three-way merge with the last-applied annotation.
 
-`write_options.view` is the API version of the request, which may differ from the stored one. A "strict" write
-gets exactly Kubernetes' behaviour and messages; the REST API asks for that. Other writes come from
-Orchestra's gRPC API, and get Orchestra's own messages.
+`write_options.view`, also called `form`, is the API version of the request, which may differ from the stored
+one. A "strict" write gets exactly Kubernetes' behaviour and messages; the REST API asks for that. Other
+writes come from Orchestra's gRPC API, and get Orchestra's own messages. That is independent of
+`write_options.unknown_fields`, Kubernetes' fieldValidation, which can be "Strict" too.
 """
 
 from collections.abc import Mapping, Sequence
@@ -172,6 +173,7 @@ def _apply_patch(
     else:
         raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
     if isinstance(body, dict):
+        # Keeps the meaning of `managedFields: []`, which protobuf cannot tell from a missing list.
         body = dict(with_explicit_reset(body))
         stated = body.pop("apiVersion", None), body.pop("kind", None)
         _check_type(old, stated, type_, patch_type, write_options)
@@ -190,6 +192,7 @@ def _apply_patch(
     if problems or parse_problems:
         _report_problems(problems, parse_problems, type_[1], old.metadata.name, write_options)
     if write_options.strict:
+        # Go cannot tell most zero values from unset fields, so Kubernetes drops them.
         clear_zeros(decoded.message)
     return decoded.message
 
@@ -238,6 +241,7 @@ def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions)
     It has managedFields only for a JSON patch, which can read them.
     """
     if patch_type == "json":
+        # The store keeps managedFields compressed, so they are expanded first.
         return (served_json if write_options.strict else to_json)(with_expanded_fields(old))
     shown = to_json(old, fill_required=False)
     shown.get("metadata", {}).pop("managedFields", None)
@@ -376,6 +380,7 @@ def three_way_merged(
     body = strategic_merge(kind.message, present, patch) if kind.is_built_in else merge_patch(present, patch)
     new: ObjectT = _decode_manifest(kind, current.metadata.name, body)
     if form is not None:
+        # Sets the apiVersion and kind of a custom object.
         form.adopt(new)
     _forget_copied_requests(new, current, manifest)
     return new

@@ -35,7 +35,11 @@ def write_private(path: Path, content: bytes, *, durably: bool = False) -> None:
 
 
 class ConfigFolder:
-    """The folder with HAProxy's configuration, certificates and sockets. All methods do blocking I/O."""
+    """The folder with HAProxy's configuration, certificates and sockets. All methods do blocking I/O.
+
+    `version` is HAProxy's version. A `Pem` is a certificate with its key. Its file name has the form
+    `../certificates/NAME.pem`, relative to a state's subfolder, so that all states share the file.
+    """
 
     def __init__(self, path: Path, version: Version) -> None:
         self.current = path / "current"
@@ -113,6 +117,7 @@ class ConfigFolder:
             if name.startswith(_PREFIX) and name not in (new.name, previous):
                 shutil.rmtree(self._path / name)
         self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
+        # RELEASED is the socket to which the agent hands requests that it has held for a scaled-down Service.
         self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
 
     def _keep_only(self, folder: str, names: set[str]) -> None:

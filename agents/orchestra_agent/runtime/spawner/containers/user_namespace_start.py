@@ -33,11 +33,13 @@ def start(
 ) -> int:
     """Starts both processes, and returns the pid of PID 1. Raises: OSError.
 
-    `run` calls `child.run` with a configuration, a mount namespace to enter or -1, and a user namespace to
-    enter.
+    `streams` has the file descriptors of stdin, stdout and stderr, or -1 for none. `run` turns a forked
+    process into the container by calling `child.run`. Its arguments are a configuration, a mount namespace to
+    enter or -1, and a user namespace to enter or None.
     """
     # PID 1 waits on the first socket for the mount namespace that the second process builds.
     waiting, building = socket.socketpair()
+    # The files to which a forked child has to write in order to join its cgroups. `fork` sets them.
     cgroup_files: list[str] = []
 
     def fork() -> int:
@@ -65,6 +67,7 @@ def start(
                         **config,
                         "cgroup_files": cgroup_files,
                         "own_terminal": False,
+                        # With this socket, `run` only builds the root, sends its mount namespace, and exits.
                         "hand_over_fd": building.fileno(),
                     }
                     run(builder_config, -1, users)

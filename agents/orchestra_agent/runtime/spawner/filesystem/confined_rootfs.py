@@ -57,6 +57,7 @@ def add_node_paths(node: NodeRootfs, paths: Sequence[str]) -> None:
         elif stat.S_ISREG(mode) and mode & stat.S_IROTH:
             with open(path, "rb") as source, open(root + path, "xb") as copy:
                 copy.write(source.read())
+    # Orchestra's data directories stay hidden, even if they are below one of the paths.
     for path in node.hidden:
         is_shown = path.startswith(tuple(f"{each}/" for each in paths)) and os.path.isdir(root + path)
         if is_shown and os.path.realpath(root + path) == root + path:

@@ -8,8 +8,11 @@ in a scratch directory, possibly before the container is known, and to move it i
 """
 
 # The key `base` of the configuration is "image", "node" (the node's files below a writable layer), "live"
-# (the node's files without an overlay) or "programs" (an empty root with a few of the node's paths). A
+# (the node's files without an overlay) or "programs" (an empty root with only the node's paths in `shown`). A
 # container is `confined` if Pod Security applies to it.
+#
+# Two read-only layers lie over the node's files. The "node's layer" hides /tmp, /run and `node.hidden`, the
+# data directories of Orchestra. The pod's layer, its folder `names`, has `pod.files`, such as /etc/hosts.
 
 from __future__ import annotations
 
@@ -125,6 +128,7 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     else:
         _mount_node_files(node, pod, config)
     if layers:
+        # The container has an image, but runs on the node's files. It gets only the image's /app.
         upper = _upper_directory(pod, config, node.image_upper_in_memory)
         app = image_rootfs.mount_app(node, layers, upper, security["read_only"])
         app.flags = MS_NODEV if config["no_devices_in_volumes"] else 0
@@ -141,7 +145,9 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     for path in devices:
         bind_device(root, path, path)
     if not _is_overlay(node, config):
-        volumes += [MountSpec(pod_layer + path, path, False, pod_layer) for path in pod.files]
+        volumes += [
+            MountSpec(pod_layer + path, path, read_only=False, volume=pod_layer) for path in pod.files
+        ]
     return volumes
 
 
@@ -169,7 +175,11 @@ def _is_overlay(node: NodeRootfs, config: ProcessConfig) -> bool:
 
 
 def _upper_directory(pod: PodRootfs, config: ProcessConfig, in_memory: bool) -> str:
-    """Returns the directory for the container's writable layer, which is named CONTAINER.RUN."""
+    """Returns the directory for the container's writable layer, which is named CONTAINER.RUN.
+
+    `config["container"]` is POD_UID/CONTAINER/RUN, where RUN numbers the container's starts.
+    `config["scratch"]` is a directory on disk for the layer, or "" to keep the layer in memory.
+    """
     folder = f"{pod.path}/layers" if in_memory or not config["scratch"] else config["scratch"]
     return f"{folder}/{config['container'].partition('/')[2].replace('/', '.')}"
 
@@ -189,6 +199,7 @@ def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -
         if path in pod.files:
             # Container engines and `ip netns exec` mount the node's resolv.conf. It must not cover the pod's.
             continue
+        # These directories are below /tmp or /run, and stay visible because Orchestra's programs are in them.
         if path in node.program_directories:
             os.makedirs(root + path, exist_ok=True)
         mount(staged, root + path, "", MS_MOVE)

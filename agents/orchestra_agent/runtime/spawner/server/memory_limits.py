@@ -1,8 +1,9 @@
 """Enforces containers' memory limits where the kernel has no memory controller, as on a Raspberry Pi.
 
-The spawner's supervisor measures what a container's processes use, and kills a container that is over its
-limit as the OOM killer would. It counts what the kernel cannot drop: anonymous memory, shared memory and
-swap. It does not count cached files, or addresses that are only reserved.
+The spawner is the parent process of the node's containers. Its supervisor measures what a container's
+processes use, and kills a container that is over its limit as the OOM killer would. It counts what the kernel
+cannot drop: anonymous memory, shared memory and swap. It does not count cached files, or addresses that are
+only reserved.
 
 Reading every process is too slow to do often. So the machine's total is polled, and the processes are only
 measured when that total has grown by enough to take a container over its limit.
@@ -27,7 +28,7 @@ _GROWTH_MIN = 4 << 20
 
 
 def _sum_fields(text: str, *names: str) -> int:
-    """Returns the sum of these fields in lines such as `Name: 12 kB`. The first line is not searched."""
+    """Returns the sum, in bytes, of these fields in lines such as `Name: 12 kB`, except in the first line."""
     kibibytes = 0
     for name in names:
         rest = text.partition(f"\n{name}:")[2]
@@ -96,7 +97,7 @@ class MemoryWatch:
         self._headroom = 0
 
     def timeouts(self, limits: Mapping[str, int]) -> list[float]:
-        """Returns the seconds until `over_limit` has to be called, or an empty list without limits."""
+        """Returns a list with the seconds until `over_limit` has to be called. It is empty without limits."""
         return [self._poll_at - time.monotonic()] if limits else []
 
     def measure_soon(self) -> None:

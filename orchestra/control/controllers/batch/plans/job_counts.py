@@ -9,6 +9,9 @@ three writes:
 
 Between any two writes, the pod and the status show which step is next. The successes of an Indexed Job need
 no uids, because adding an index to status.completedIndexes twice does no harm.
+
+A `PodEnding` is a pod that has ended, with a verdict on how it counts. Its `failures` are the numbers of
+counted and of ignored failures of the pod's index, including this pod.
 """
 
 from collections.abc import Mapping, Sequence

@@ -104,12 +104,12 @@ def ties_to_node(
     claim: VolumeClaim, volume: storage.PersistentVolume | None, classes: Sequence[storage.StorageClass]
 ) -> bool:
     """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any."""
+    # A volume that the built-in provisioner has not created is on one node only if its type is `local`.
     if volume is not None and not volumes.is_provisioned(volume):
         return volume.spec.persistentVolumeSource.HasField("local")
     name = volumes.class_of(claim) if volumes.names_class(claim) else default_class(classes)
     # The built-in provisioner keeps a volume on one node, unless the StorageClass has a parameter other than
-    # the
-    # folder: all other parameters configure copies on other nodes.
+    # the folder: all other parameters configure copies on other nodes.
     return any(
         each.provisioner == volumes.PROVISIONER and set(each.parameters) <= {volumes.FOLDER_PARAMETER}
         for each in classes
