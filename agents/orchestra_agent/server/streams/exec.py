@@ -71,8 +71,8 @@ def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     """Adapts the `tar` command of `kubectl cp` on a rootless node. Other commands are returned unchanged.
 
     The archive's files are typically owned by the user who runs the agent. If the agent's user namespace does
-    not map that uid, tar, as the container's root, would fail to restore their owner. With -o it does not
-    try.
+    not map that uid, tar, as the container's root, would fail to restore their owner. The option -o tells tar
+    not to restore owners.
     """
     # The namespace maps the ids from 0 up to, but not including, `count`.
     user = user_ids.host_uid()
@@ -111,8 +111,7 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     finally:
         for file in files:
             file.close()
-        # The client has left early. Send the command SIGHUP, unless the client has asked that it keep
-        # running.
+        # If the client has left early, send the command SIGHUP, unless it is meant to outlast the call.
         if not ended and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
                 await runtime.hang_up(command.name)
