@@ -1,4 +1,6 @@
-"""The doors of a master: `grpc` serves Orchestra's own API, `rest` Kubernetes', and `etcd` etcd's.
+"""The APIs that a master (a control plane server) serves.
 
-Each door is a thin adapter. It converts requests and errors, and leaves the work to the wings below.
+`grpc` is Orchestra's own API, `rest` is Kubernetes' REST API, and `etcd` is etcd's v3 API. Each is a thin
+adapter: it converts requests and errors, and leaves the work to lower packages such as `orchestra.store` and
+`orchestra.security`. `requests` has the request logic that the APIs share.
 """

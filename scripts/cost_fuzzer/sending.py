@@ -140,8 +140,10 @@ class Sender:
         query = "?fieldManager=fuzzer" + ("&dryRun=All" if dry_run else "")
         if form == "protobuf":
             assert sent.kind is not None
-            type_ = formats.Type(sent.api_version, sent.kind.kind, sent.kind.message)
-            body = formats.one(formats.Format(formats.PROTOBUF), type_, sent.message.SerializeToString())
+            type_ = formats.ObjectType(sent.api_version, sent.kind.kind, sent.kind.message)
+            body = formats.encode_object(
+                formats.ResponseFormat(formats.PROTOBUF), type_, sent.message.SerializeToString()
+            )
             return await self.rest("POST", sent.collection + query, body, formats.PROTOBUF)
         if form == "yaml":
             body = yaml.dump(sent.manifest, Dumper=yaml.CSafeDumper).encode()

@@ -1,4 +1,4 @@
-"""Puts the REST API of a master together from its parts."""
+"""Assembles a master's REST API from its routes. `orchestra.master.web` calls it at the first request."""
 
 from collections.abc import Callable
 
@@ -21,25 +21,31 @@ from orchestra.store.objects import ObjectStore
 
 
 def rest_api(
-    objects: ObjectStore, server: ApiServer, gate: Gate | None, problem: Callable[[], str] = str
+    objects: ObjectStore, server: ApiServer, gate: Gate | None, contact_problem: Callable[[], str] = str
 ) -> RestApi:
-    """Returns the REST API with all its routes. It reaches agents and the leader as `server` does.
+    """Returns the REST API with all its routes.
 
-    Without a gate it lets every caller in. `problem` returns why the master cannot serve now, or "".
+    server: the master's gRPC API, whose connections to node agents and to the leader are shared.
+    gate: authenticates and authorizes requests. If it is None, every request is allowed.
+    contact_problem: returns why this master has lost contact with the other masters, or "" if it has not.
+    The default, `str`, always returns "".
     """
     routes = Routes(objects, server.objects.open_watches, Aggregator(objects, server.outbound))
-    api = RestApi(routes, gate, problem)
+    api = RestApi(routes, gate, contact_problem)
 
     async def metrics() -> Metrics:
-        figures = await server.metrics()
-        # In a master of several processes, each has added its own.
+        collected = await server.metrics()
+        # If the master runs as several processes, `all_metrics` has collected each one's REST metrics
+        # already.
         if server.all_metrics is None:
-            api.add_metrics(figures)
-        return figures
+            api.add_metrics(collected)
+        return collected
 
     add_discovery(routes)
     add_openapi(routes)
-    add_health(routes, Probes(routes, objects, problem, lambda: api.is_stopping), problem, metrics)
+    add_health(
+        routes, Probes(routes, objects, contact_problem, lambda: api.is_stopping), contact_problem, metrics
+    )
     if gate is not None:
         add_reviews(routes, gate)
         add_tokens(routes, objects, gate)

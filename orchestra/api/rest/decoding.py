@@ -1,10 +1,18 @@
-"""Turns the body of a request into an object, from JSON, YAML or Kubernetes' protobuf. Pure."""
+"""Decodes the body of a REST request into an object, from JSON, YAML or Kubernetes' protobuf encoding.
+
+`calls.py` and `writing.py` call it, possibly in a thread; it does no I/O. Errors use kube-apiserver's
+wording.
+
+A tree is a parsed JSON or YAML document. A field warning is the message about one unknown or duplicate field;
+depending on the request's `fieldValidation`, the caller rejects the request, warns or ignores it.
+`values_max` limits the number of JSON values in a body, which bounds the CPU time of a write.
+"""
 
 from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError
 
-from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF, YAML, Type
+from orchestra.api.rest.formats import JSON, PROTOBUF, PROTOBUF_MAGIC, YAML, ObjectType
 from orchestra.api.rest.status import UnsupportedMediaType
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec import decode, render_path
@@ -19,175 +27,205 @@ from orchestra.objects.syntax.tree import TreePath, TreeProblem, Unreadable
 from orchestra.pb.rest_v1_pb2 import Unknown
 
 if TYPE_CHECKING:
+    from orchestra.objects.custom import CustomVersion
     from orchestra.pb import custom
 
-_REMARKS_MAX: Final = 100
+# The most unknown fields that are reported for one body.
+_UNKNOWN_FIELDS_MAX: Final = 100
+# The subject of error messages.
 _BODY: Final = "the request's body"
 
-# An unknown or a repeated field, and what is said of it.
-_Remark = tuple[TreePath, str]
+# The path of an unknown or duplicate field, and the message about it.
+_FieldWarning = tuple[TreePath, str]
 
 
-def media_type(header: str) -> str:
-    """Returns the type that a header Content-Type names. Without one, a body is JSON."""
+def parse_media_type(header: str) -> str:
+    """Returns the media type in a Content-Type header, without parameters. The default is JSON."""
     return header.partition(";")[0].strip().lower() or JSON
 
 
-def read_tree(media: str, body: bytes, values_max: int) -> tuple[Any, list[str]]:
-    """Parses the body of an apply. Returns it, and a remark for each repeated key. Raises: BadRequest."""
-    value, repeated = _parsed(media, body, values_max)
-    if repeated and body.lstrip()[:1] == b"{":
-        # Kubernetes reads this JSON as YAML, so its remarks have lines.
-        value, repeated = _parsed_yaml(body, values_max)
-    return value, [remark for _, remark in repeated]
+def parse_apply_body(media_type: str, body: bytes, values_max: int) -> tuple[Any, list[str]]:
+    """Parses the body of a server-side apply. Raises: BadRequest.
+
+    Returns the tree, and a warning for each duplicate key.
+    """
+    value, duplicates = _parse(media_type, body, values_max)
+    if duplicates and body.lstrip()[:1] == b"{":
+        # Kubernetes parses such JSON as YAML, so its warnings have line numbers. Parse again to get them.
+        value, duplicates = _parse_yaml(body, values_max)
+    return value, [warning for _, warning in duplicates]
 
 
-def check_json(media: str, body: bytes, values_max: int) -> None:
-    """Raises BadRequest for a patch that is no JSON, or is beyond the limits."""
+def check_patch_json(media_type: str, body: bytes, values_max: int) -> None:
+    """Raises BadRequest for a patch that is not valid JSON, or exceeds the limits."""
     # A JSON patch may have 10,000 operations, and each is four values.
-    load_json(body, "the patch", max(values_max, 50_000) if "json-patch" in media else values_max)
+    load_json(body, "the patch", max(values_max, 50_000) if "json-patch" in media_type else values_max)
 
 
-def _parsed(media: str, body: bytes, values_max: int) -> tuple[Any, list[_Remark]]:
-    if media == JSON or body.lstrip()[:1] == b"{":
+def _parse(media_type: str, body: bytes, values_max: int) -> tuple[Any, list[_FieldWarning]]:
+    """Parses JSON or YAML. Returns the tree and its duplicate keys. Raises: BadRequest."""
+    if media_type == JSON or body.lstrip()[:1] == b"{":
         try:
-            value, repeated = load_json(body, _BODY, values_max)
+            value, duplicates = load_json(body, _BODY, values_max)
         except NotJson:
-            # YAML has braces too.
-            if media == JSON:
+            # A YAML document may begin with a brace without being JSON.
+            if media_type == JSON:
                 raise
         else:
-            return value, _remarks("duplicate", repeated)
-    return _parsed_yaml(body, values_max)
+            return value, _field_warnings("duplicate", duplicates)
+    return _parse_yaml(body, values_max)
 
 
-def _parsed_yaml(body: bytes, values_max: int) -> tuple[Any, list[_Remark]]:
+def _parse_yaml(body: bytes, values_max: int) -> tuple[Any, list[_FieldWarning]]:
     # Imported here, because most clients send no YAML, and the first request should not wait for it.
     from orchestra.objects.syntax.documents import read_value
 
-    repeated: list[TreeProblem] = []
+    duplicates: list[TreeProblem] = []
     try:
-        value = read_value(body, repeated)
+        value = read_value(body, duplicates)
     except Unreadable as error:
         raise BadRequest(f"error decoding YAML: line {error.line}: {error}") from None
     check_tree(value, _BODY, values_max)
     return value, [
-        (each.path, f'line {each.line}: key "{each.path[-1]}" already set in map') for each in repeated
+        (each.path, f'line {each.line}: key "{each.path[-1]}" already set in map') for each in duplicates
     ]
 
 
-def _remarks(word: str, paths: list[TreePath]) -> list[_Remark]:
-    return [(path, f'{word} field "{render_path(path)}"') for path in paths]
+def _field_warnings(adjective: str, paths: list[TreePath]) -> list[_FieldWarning]:
+    return [(path, f'{adjective} field "{render_path(path)}"') for path in paths]
 
 
 def decode_object(
-    media: str, body: bytes, type_: Type, values_max: int = Strategy.values_max, form: Any = None
+    media_type: str,
+    body: bytes,
+    type_: ObjectType,
+    values_max: int = Strategy.values_max,
+    custom_version: "CustomVersion | None" = None,
 ) -> tuple[Any, list[str]]:
-    """Decodes an object. Returns it, and a remark for each unknown or repeated field. Raises: BadRequest.
+    """Decodes a body as a message of `type_`. Raises: BadRequest.
 
-    form: the version of a custom object, which prunes it.
+    Returns the object, and a warning for each unknown or duplicate field. For a custom object,
+    `custom_version` is the version of its CustomResourceDefinition whose schema prunes and defaults it.
     """
-    remarks: list[str] = []
-    if media == PROTOBUF and form is None:
+    warnings: list[str] = []
+    if media_type == PROTOBUF and custom_version is None:
         obj = _from_protobuf(body, type_, values_max)
-    elif media in (JSON, YAML):
-        tree, repeated = _parsed(media, body, values_max)
-        if form is not None and isinstance(tree, dict):
+    elif media_type in (JSON, YAML):
+        tree, duplicates = _parse(media_type, body, values_max)
+        if custom_version is not None and isinstance(tree, dict):
             _check_custom_type(tree, type_)
         obj, unknown = _from_tree(tree, type_)
-        if form is not None:
-            found = repeated + _remarks("unknown", unknown + _pruned(form, obj, type_))
+        if custom_version is not None:
+            field_warnings = duplicates + _field_warnings(
+                "unknown", unknown + _check_custom_schema(custom_version, obj, type_)
+            )
         else:
-            found = _remarks("unknown", unknown) + repeated
-            if unknown and repeated:
-                found.sort(key=lambda each: _place(tree, each[0]))
-        remarks = [remark for _, remark in found]
+            field_warnings = _field_warnings("unknown", unknown) + duplicates
+            if unknown and duplicates:
+                field_warnings.sort(key=lambda each: _position_in_document(tree, each[0]))
+        warnings = [warning for _, warning in field_warnings]
     else:
-        raise unsupported(media, (JSON, YAML, PROTOBUF) if form is None else (JSON, YAML))
-    if media != PROTOBUF and type_.kind == "CustomResourceDefinition" and form is None:
-        # A schema counts as several values, and even copying too many of them is a long pause.
-        _check_values(type_, obj.SerializeToString(), values_max)
+        raise unsupported_media_type(
+            media_type, (JSON, YAML, PROTOBUF) if custom_version is None else (JSON, YAML)
+        )
+    if media_type != PROTOBUF and type_.kind == "CustomResourceDefinition" and custom_version is None:
+        # Count again in protobuf, where each node of a schema counts as several values. Even copying a
+        # message with too many of them would block the event loop for long.
+        _check_value_count(type_, obj.SerializeToString(), values_max)
+    # To Kubernetes, a field such as `workingDir: ""` is the same as no field.
     clear_zeros(obj)
-    return obj, remarks
+    return obj, warnings
 
 
-def _check_values(type_: Type, encoded: bytes, values_max: int) -> None:
-    # No message has more values than twice its bytes.
+def _check_value_count(type_: ObjectType, encoded: bytes, values_max: int) -> None:
+    # A message has at most two values per byte, so a short one need not be counted.
     may_be_over = 2 * len(encoded) > values_max
     if may_be_over and count_values(type_.message.DESCRIPTOR, encoded, values_max) > values_max:
         raise too_many_values(_BODY, values_max)
 
 
-def _pruned(form: Any, obj: "custom.CustomObject", type_: Type) -> list[TreePath]:
-    """Makes a custom object one of its version. Returns the paths of its unknown fields."""
-    sent = obj.content
-    problems = form.normalize(form.adopt(obj))
+def _check_custom_schema(
+    version: "CustomVersion", obj: "custom.CustomObject", type_: ObjectType
+) -> list[TreePath]:
+    """Checks a custom object against its version's schema, and returns the paths of its unknown fields.
+
+    An object without problems gets its defaults in place. Raises: BadRequest for any other problem than an
+    unknown field.
+    """
+    original_content = obj.content
+    problems = version.normalize(version.adopt(obj))
     if problems:
-        # The chain prunes it, by a newer schema if this master has lagged.
-        obj.content = sent
+        # Undo the pruning. The store prunes the object when it is written, by a newer schema if this master's
+        # was outdated.
+        obj.content = original_content
         obj.schemaHash = 0
-    if wrong := [each for each in problems if each.reason != UNKNOWN]:
-        raise unhandled(type_, "; ".join(str(each.violation()) for each in wrong[:10]))
+    if errors := [each for each in problems if each.reason != UNKNOWN]:
+        raise cannot_be_handled(type_, "; ".join(str(each.violation()) for each in errors[:10]))
     paths = sorted((each.path for each in problems), key=lambda path: ("metadata" in path, render_path(path)))
-    return paths[:_REMARKS_MAX]
+    return paths[:_UNKNOWN_FIELDS_MAX]
 
 
-def unsupported(media: str, accepted: tuple[str, ...]) -> UnsupportedMediaType:
-    """Returns the error for a body of another type than these."""
+def unsupported_media_type(media_type: str, accepted: tuple[str, ...]) -> UnsupportedMediaType:
+    """Returns the error for a body whose media type is not among the accepted ones."""
     return UnsupportedMediaType(
-        f"the body of the request was in an unknown format ({media[:100]}) - accepted media types include: "
-        + ", ".join(accepted)
+        f"the body of the request was in an unknown format ({media_type[:100]}) "
+        "- accepted media types include: " + ", ".join(accepted)
     )
 
 
-def unhandled(type_: Type, why: str) -> BadRequest:
-    """Returns the error for a body that is no object of the path's type, in Kubernetes' words."""
+def cannot_be_handled(type_: ObjectType, why: str) -> BadRequest:
+    """Returns the error for a body that is not a valid object of the type that the URL path names."""
     version = type_.api_version.rpartition("/")[2]
     return BadRequest(f'{type_.kind} in version "{version}" cannot be handled as a {type_.kind}: {why}')
 
 
-def _place(tree: Any, path: TreePath) -> list[int]:
-    """Returns where a field stands in its document, because Kubernetes names fields in that order."""
-    place = []
+def _position_in_document(tree: Any, path: TreePath) -> list[int]:
+    """Returns a sort key for a field's position in its document. Kubernetes reports fields in that order."""
+    position = []
     for step in path:
-        steps = list(tree) if isinstance(tree, dict) else range(len(tree) if isinstance(tree, list) else 0)
-        if step not in steps:
+        if isinstance(tree, dict) and step in tree:
+            position.append(list(tree).index(step))
+        elif isinstance(tree, list) and isinstance(step, int) and 0 <= step < len(tree):
+            position.append(step)
+        else:
             break
-        place.append(steps.index(step))  # type: ignore[arg-type]
         tree = tree[step]
-    return place
+    return position
 
 
-def _from_tree(tree: Any, type_: Type) -> tuple[Any, list[TreePath]]:
+def _from_tree(tree: Any, type_: ObjectType) -> tuple[Any, list[TreePath]]:
+    """Converts a tree to a message. Returns it and the paths of its unknown fields. Raises: BadRequest."""
     if not isinstance(tree, dict):
-        raise unhandled(type_, "the body is no object")
+        raise cannot_be_handled(type_, "the body is not an object")
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
+    # `with_visible_reset` keeps `managedFields: []`, a request to clear them, from being lost in protobuf.
     decoded = decode(type_.message, with_explicit_reset(tree), null_items=True)
     unknown = [each for each in decoded.problems if each.reason == UNKNOWN]
-    # Many unknown fields may have used up the room for other mistakes.
+    # The decoder reports only a limited number of problems, so unknown fields may hide real errors. To find
+    # those, decode again and ignore unknown fields.
     problems = (
         decode(type_.message, tree, strict=False, null_items=True).problems if unknown else decoded.problems
     )
     if problems:
-        raise unhandled(type_, "; ".join(str(each.violation()) for each in problems[:10]))
-    return decoded.message, [each.path for each in unknown[:_REMARKS_MAX]]
+        raise cannot_be_handled(type_, "; ".join(str(each.violation()) for each in problems[:10]))
+    return decoded.message, [each.path for each in unknown[:_UNKNOWN_FIELDS_MAX]]
 
 
-def _from_protobuf(body: bytes, type_: Type, values_max: int) -> Any:
-    if not body.startswith(MAGIC):
-        raise unhandled(type_, 'a body in protobuf begins with the bytes "k8s" and 0')
+def _from_protobuf(body: bytes, type_: ObjectType, values_max: int) -> Any:
+    if not body.startswith(PROTOBUF_MAGIC):
+        raise cannot_be_handled(type_, 'a body in protobuf begins with the bytes "k8s" and 0')
     try:
-        envelope = Unknown.FromString(body[len(MAGIC) :])
+        envelope = Unknown.FromString(body[len(PROTOBUF_MAGIC) :])
         _check_type(envelope.typeMeta.apiVersion, envelope.typeMeta.kind, type_)
         raw = envelope.raw
-        _check_values(type_, raw, values_max)
+        _check_value_count(type_, raw, values_max)
         return from_wire(type_.message, raw)
     except (DecodeError, ValueError) as error:
-        raise unhandled(type_, f"the body is not valid protobuf: {error}") from None
+        raise cannot_be_handled(type_, f"the body is not valid protobuf: {error}") from None
 
 
-def _check_custom_type(tree: dict[str, Any], type_: Type) -> None:
-    """Refuses a custom object that does not state its type, or states another kind."""
+def _check_custom_type(tree: dict[str, Any], type_: ObjectType) -> None:
+    """Rejects a custom object that lacks its kind or apiVersion, or has another kind than the URL path."""
     for field in ("kind", "apiVersion"):
         if not tree.get(field):
             word = "Kind" if field == "kind" else field
@@ -199,13 +237,13 @@ def _check_custom_type(tree: dict[str, Any], type_: Type) -> None:
         raise wrong_kind(tree["kind"], type_.kind, str(name or "")[:253])
 
 
-def _check_type(api_version: Any, kind: Any, type_: Type) -> None:
-    """Refuses a body that says that it is something else. One that says nothing is of the path's type."""
+def _check_type(api_version: object, kind: object, type_: ObjectType) -> None:
+    """Rejects a body whose kind or apiVersion differs from the URL path's. Both may be omitted."""
     if kind and kind != type_.kind:
         raise BadRequest(
             f"the kind in the data ({kind!s:.100}) does not match the expected kind ({type_.kind})"
         )
-    # Clients send the options of a delete in the version of the object, and evictions in an older one.
+    # Clients send DeleteOptions with the apiVersion of the deleted object, and an Eviction with an older one.
     if api_version and api_version != type_.api_version and type_.kind not in ("DeleteOptions", "Eviction"):
         raise BadRequest(
             f"the API version in the data ({api_version!s:.100}) does not match the expected API version "

@@ -1,6 +1,12 @@
-"""The forms of a response: which one a client asks for, and objects, lists and events in each. Pure.
+"""Content negotiation for the REST API, and the encoding of objects, lists and watch events.
 
-Everything starts from an object's protobuf encoding, which the store has ready.
+A response is JSON, YAML or Kubernetes' protobuf encoding. The handlers of the REST API call this module,
+which does no I/O. An object is always passed in as serialized protobuf (`encoded`), because the store has it
+in that form.
+
+Protobuf is written by hand here, so that objects need not be parsed. A Kubernetes protobuf body is
+PROTOBUF_MAGIC followed by a `runtime.Unknown` message, the envelope: its field 1 is the TypeMeta, and its
+field 2 is the object.
 """
 
 import json
@@ -20,75 +26,91 @@ from orchestra.pb.rest_v1_pb2 import Status
 JSON: Final = "application/json"
 YAML: Final = "application/yaml"
 PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
-MAGIC: Final = b"k8s\0"
+PROTOBUF_MAGIC: Final = b"k8s\0"
 META_GROUP: Final = "meta.k8s.io"
 TABLE: Final = "Table"
-METADATA: Final = "PartialObjectMetadata"
-METADATA_LIST: Final = "PartialObjectMetadataList"
-# People read what these programs fetch, so it is indented.
-PRETTY_AGENTS: Final = ("curl", "Wget", "Mozilla")
+PARTIAL_METADATA: Final = "PartialObjectMetadata"
+PARTIAL_METADATA_LIST: Final = "PartialObjectMetadataList"
+# User-Agent prefixes of programs whose output people read. As in Kubernetes, they get indented JSON.
+PRETTY_USER_AGENTS: Final = ("curl", "Wget", "Mozilla")
 
-_MEDIA: Final = {JSON: JSON, YAML: YAML, PROTOBUF: PROTOBUF, "*/*": JSON, "application/*": JSON}
-_VERSIONS: Final = {META_GROUP: ("v1", "v1beta1"), "apidiscovery.k8s.io": ("v2",)}
+# For each supported entry of an Accept header, the media type of the response.
+_RESPONSE_MEDIA_TYPES: Final = {
+    JSON: JSON,
+    YAML: YAML,
+    PROTOBUF: PROTOBUF,
+    "*/*": JSON,
+    "application/*": JSON,
+}
+# By group, the versions to which a client may ask for a conversion, as in `as=Table;g=meta.k8s.io;v=v1`.
+_CONVERSION_VERSIONS: Final = {META_GROUP: ("v1", "v1beta1"), "apidiscovery.k8s.io": ("v2",)}
 _ACCEPT_CHARS_MAX: Final = 2048
-# Go's encoder ends an Unknown with an empty contentEncoding and an empty contentType.
-_UNKNOWN_END: Final = b"\x1a\x00\x22\x00"
-_compact: Final = large_json.encoder()
+# The protobuf tags of the length-delimited fields 1 and 2.
+_FIELD_1: Final = b"\x0a"
+_FIELD_2: Final = b"\x12"
+# Go's encoder ends the envelope with an empty contentEncoding and an empty contentType.
+_ENVELOPE_END: Final = b"\x1a\x00\x22\x00"
+_compact_json: Final = large_json.encoder()
 
 
-class Type(NamedTuple):
-    """What a response says that it is, and the class of its message."""
+class ObjectType(NamedTuple):
+    """The apiVersion and kind of an object in a request or a response, and its protobuf class."""
 
     api_version: str
     kind: str
     message: type[Message]
-    # The kind of a list of custom objects. These have no protobuf form, and name their type in a list too.
-    custom_list: str = ""
+    # For a custom kind, the kind of its lists; otherwise "". Custom objects cannot be sent as protobuf, and
+    # keep their apiVersion and kind even as items of a list.
+    custom_list_kind: str = ""
 
 
-STATUS: Final = Type("v1", "Status", Status)
+STATUS: Final = ObjectType("v1", "Status", Status)
 
 
-class Format(NamedTuple):
-    """The form of a response."""
+class ResponseFormat(NamedTuple):
+    """How the client wants a response: the result of content negotiation."""
 
-    media: str = JSON
+    media_type: str = JSON
     # The kind to which the client wants the response converted, such as Table, and that kind's apiVersion.
+    # Both are "" for no conversion.
     as_kind: str = ""
     as_version: str = ""
     pretty: bool = False
 
 
-def negotiate(accept: str, conversions: tuple[str, ...] = (), *, is_custom: bool = False) -> Format:
-    """Chooses the form that a header Accept prefers.
+def negotiate(accept: str, conversions: tuple[str, ...] = (), *, is_custom: bool = False) -> ResponseFormat:
+    """Chooses the supported format that an Accept header prefers. Raises: NotAcceptable.
 
-    `conversions` are the kinds to which the path can convert its objects. Custom objects have no
-    protobuf form, but their metadata has. Raises: NotAcceptable.
+    `conversions` are the kinds to which the handler can convert its objects. Set `is_custom` for custom
+    objects, which cannot be sent as protobuf unless they are converted to PartialObjectMetadata.
     """
     return _negotiate(accept[:_ACCEPT_CHARS_MAX], conversions, is_custom)
 
 
 @lru_cache(256)
-def _negotiate(accept: str, conversions: tuple[str, ...], is_custom: bool) -> Format:
+def _negotiate(accept: str, conversions: tuple[str, ...], is_custom: bool) -> ResponseFormat:
     offers = []
     for offer in (accept.strip() or JSON).split(","):
-        media, *more = (part.strip() for part in offer.split(";"))
-        options = {key.strip(): value.strip() for key, _, value in (each.partition("=") for each in more)}
-        offers.append((media.lower(), options))
-    for media, options in sorted(offers, key=lambda offer: (-_quality(offer[1]), offer[0].count("*"))):
-        if media not in _MEDIA:
+        media_type, *parameters = (part.strip() for part in offer.split(";"))
+        options = {
+            key.strip(): value.strip() for key, _, value in (each.partition("=") for each in parameters)
+        }
+        offers.append((media_type.lower(), options))
+    # The highest quality comes first, and among equals the offer with the fewest wildcards.
+    for media_type, options in sorted(offers, key=lambda offer: (-_quality(offer[1]), offer[0].count("*"))):
+        if media_type not in _RESPONSE_MEDIA_TYPES:
             continue
         kind = options.get("as", "")
         group = options.get("g", "")
         version = options.get("v", "")
         if not kind:
-            if is_custom and media == PROTOBUF:
+            if is_custom and media_type == PROTOBUF:
                 continue
-            return Format(_MEDIA[media], pretty=options.get("pretty") == "1")
-        # Kubernetes' Table has no protobuf form, and the documents of discovery are sent as text.
-        is_encodable = media != PROTOBUF or kind in (METADATA, METADATA_LIST)
-        if kind in conversions and version in _VERSIONS.get(group, ()) and is_encodable:
-            return Format(_MEDIA[media], kind, f"{group}/{version}")
+            return ResponseFormat(_RESPONSE_MEDIA_TYPES[media_type], pretty=options.get("pretty") == "1")
+        # Kubernetes' Table has no protobuf form, and we send discovery documents only as JSON or YAML.
+        is_encodable = media_type != PROTOBUF or kind in (PARTIAL_METADATA, PARTIAL_METADATA_LIST)
+        if kind in conversions and version in _CONVERSION_VERSIONS.get(group, ()) and is_encodable:
+            return ResponseFormat(_RESPONSE_MEDIA_TYPES[media_type], kind, f"{group}/{version}")
     accepted = (JSON, YAML) if is_custom else (JSON, YAML, PROTOBUF)
     raise NotAcceptable(f"only the following media types are accepted: {', '.join(accepted)}")
 
@@ -100,134 +122,157 @@ def _quality(options: dict[str, str]) -> float:
         return 0
 
 
-def document(form: Format, value: Any) -> bytes:
-    """Encodes a JSON value as YAML if the client wants that, and else as JSON."""
-    if form.media == YAML:
+def encode_document(response_format: ResponseFormat, value: Any) -> bytes:
+    """Encodes a JSON value as YAML if the client wants that, and otherwise as JSON."""
+    if response_format.media_type == YAML:
         from orchestra.objects.syntax.yaml_writer import yaml_text
 
         return yaml_text(value).encode()
-    if form.pretty:
+    if response_format.pretty:
         return json.dumps(value, indent=2, ensure_ascii=False).encode()
-    return _compact(value).encode() + b"\n"
+    return _compact_json(value).encode() + b"\n"
 
 
-def one(form: Format, type_: Type, encoded: bytes) -> bytes:
+def encode_object(response_format: ResponseFormat, type_: ObjectType, encoded: bytes) -> bytes:
     """Returns the body for one object."""
-    if form.media == PROTOBUF:
+    if response_format.media_type == PROTOBUF:
         return b"".join(
-            (_envelope(type_.api_version, type_.kind), varint(len(encoded)), encoded, _UNKNOWN_END)
+            (_envelope_start(type_.api_version, type_.kind), varint(len(encoded)), encoded, _ENVELOPE_END)
         )
     text = typed_json(type_, encoded)
-    return document(form, large_json.loads(text)) if form.pretty or form.media == YAML else text + b"\n"
+    return (
+        encode_document(response_format, large_json.loads(text))
+        if response_format.pretty or response_format.media_type == YAML
+        else text + b"\n"
+    )
 
 
-def typed_json(type_: Type, encoded: bytes) -> bytes:
+def typed_json(type_: ObjectType, encoded: bytes) -> bytes:
     """Returns an object as compact JSON, with its kind and its apiVersion."""
     text = _item_json(type_, encoded)
-    return b"".join((_json_head(type_.api_version, type_.kind), b"," * (len(text) > 2), text[1:]))
+    comma = b"" if text == b"{}" else b","
+    return b"".join((_json_head(type_.api_version, type_.kind), comma, text[1:]))
 
 
-def _item_json(type_: Type, encoded: bytes) -> bytes:
+def _item_json(type_: ObjectType, encoded: bytes) -> bytes:
+    """Returns an object as compact JSON, without its kind and its apiVersion."""
     if type_.message is meta.ObjectMeta:
-        return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _first_field(encoded)[1])
+        return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _read_metadata(encoded)[1])
     return json_of(type_.message, encoded)
 
 
-def metadata_type(api_version: str) -> Type:
-    """Returns the type of what `only_metadata` leaves."""
-    return Type(api_version, METADATA, meta.ObjectMeta)
+def metadata_type(api_version: str) -> ObjectType:
+    """Returns the type of a PartialObjectMetadata, which is what `only_metadata` produces."""
+    return ObjectType(api_version, PARTIAL_METADATA, meta.ObjectMeta)
 
 
 def only_metadata(encoded: bytes) -> bytes:
     """Cuts an encoded object down to a PartialObjectMetadata. Both have their metadata as the first field."""
-    return encoded[: _first_field(encoded)[0]]
+    return encoded[: _read_metadata(encoded)[0]]
 
 
-def _first_field(encoded: bytes) -> tuple[int, bytes]:
-    """Returns where an object's metadata ends, and its encoding."""
-    if encoded[:1] != b"\n":
+def _read_metadata(encoded: bytes) -> tuple[int, bytes]:
+    """Returns the offset at which an object's metadata (field 1) ends, and the serialized metadata."""
+    if encoded[:1] != _FIELD_1:
         return 0, b""
     size, start = read_varint(encoded, 1)
     return start + size, encoded[start : start + size]
 
 
-def many(
-    form: Format, type_: Type, metadata: meta.ListMeta, items: Callable[[], Iterable[bytes]]
+def encode_list(
+    response_format: ResponseFormat,
+    type_: ObjectType,
+    metadata: meta.ListMeta,
+    items: Callable[[], Iterable[bytes]],
 ) -> Iterator[bytes]:
-    """Yields the body for a list piece by piece, so that neither memory nor a turn of the loop grows with it.
+    """Yields the body for a list in small pieces, so that the caller can stream it and pause in between.
 
-    `items` is called twice for protobuf, which states its size first. Some pieces are empty.
+    For protobuf, `items` is called twice, because the total size precedes the items. Empty pieces are yielded
+    during the first pass, only to allow a pause.
     """
-    kind = type_.custom_list or f"{type_.kind}List"
-    if form.media == PROTOBUF:
-        head = _field(b"\n", metadata.SerializeToString())
+    kind = type_.custom_list_kind or f"{type_.kind}List"
+    if response_format.media_type == PROTOBUF:
+        head = _field(_FIELD_1, metadata.SerializeToString())
         size = len(head)
         for item in items():
             size += 1 + len(varint(len(item))) + len(item)
             yield b""
-        yield _envelope(type_.api_version, kind) + varint(size) + head
+        yield _envelope_start(type_.api_version, kind) + varint(size) + head
         for item in items():
-            yield _field(b"\x12", item)
-        yield _UNKNOWN_END
+            yield _field(_FIELD_2, item)
+        yield _ENVELOPE_END
         return
-    encode = typed_json if type_.kind == METADATA or type_.custom_list else _item_json
-    listed = json.loads(json_of(meta.ListMeta, metadata.SerializeToString()))
-    rest = {"kind": kind, "apiVersion": type_.api_version, "metadata": listed}
-    yield from with_items(form, rest, "items", (encode(type_, item) for item in items()))
+    encode = typed_json if type_.kind == PARTIAL_METADATA or type_.custom_list_kind else _item_json
+    list_metadata = json.loads(json_of(meta.ListMeta, metadata.SerializeToString()))
+    fields = {"kind": kind, "apiVersion": type_.api_version, "metadata": list_metadata}
+    yield from encode_document_with_items(
+        response_format, fields, "items", (encode(type_, item) for item in items())
+    )
 
 
-def with_items(form: Format, rest: dict[str, Any], name: str, items: Iterable[bytes]) -> Iterator[bytes]:
-    """Yields a JSON or YAML document with the fields of `rest` and one list, whose items are compact JSON."""
+def encode_document_with_items(
+    response_format: ResponseFormat, fields: dict[str, Any], list_name: str, items: Iterable[bytes]
+) -> Iterator[bytes]:
+    """Yields a JSON or YAML document in pieces: `fields`, followed by a list with the key `list_name`.
+
+    `items` are the list's elements as compact JSON. `fields` must not be empty.
+    """
     count = 0
-    if form.media == YAML:
-        yield document(form, rest) + name.encode() + b":"
+    if response_format.media_type == YAML:
+        yield encode_document(response_format, fields) + list_name.encode() + b":"
         for count, item in enumerate(items, 1):
-            yield b"\n" * (count == 1) + document(form, [large_json.loads(item)])
+            line_break = b"\n" if count == 1 else b""
+            yield line_break + encode_document(response_format, [large_json.loads(item)])
         yield b"" if count else b" []\n"
-    elif form.pretty:
-        yield document(form, rest)[:-2] + b',\n  "%b": [' % name.encode()
+    elif response_format.pretty:
+        # Here and below, [:-2] cuts off the closing brace and a line break, so that the list can follow.
+        yield encode_document(response_format, fields)[:-2] + b',\n  "%b": [' % list_name.encode()
         for count, item in enumerate(items, 1):
-            yield b"," * (count > 1) + (b"\n" + document(form, large_json.loads(item))).replace(
-                b"\n", b"\n    "
-            )
+            comma = b"," if count > 1 else b""
+            lines = b"\n" + encode_document(response_format, large_json.loads(item))
+            yield comma + lines.replace(b"\n", b"\n    ")
         yield b"\n  ]\n}" if count else b"]\n}"
     else:
-        yield document(form, rest)[:-2] + b',"%b":[' % name.encode()
+        yield encode_document(response_format, fields)[:-2] + b',"%b":[' % list_name.encode()
         for count, item in enumerate(items):
             yield b"," + item if count else item
         yield b"]}\n"
 
 
-def event(form: Format, change: str, type_: Type, encoded: bytes) -> bytes:
-    """Returns one event of a watch, with the line end or the length that parts it from others."""
-    if form.media != PROTOBUF:
-        return json_event(change, typed_json(type_, encoded))
-    body = _field(b"\n", change.encode()) + _field(b"\x12", _field(b"\n", one(form, type_, encoded)))
+def encode_watch_event(
+    response_format: ResponseFormat, event_type: str, type_: ObjectType, encoded: bytes
+) -> bytes:
+    """Returns one framed watch event: a line of JSON, or protobuf after a 4-byte length."""
+    if response_format.media_type != PROTOBUF:
+        return json_watch_event(event_type, typed_json(type_, encoded))
+    # A WatchEvent has the type as field 1, and as field 2 a RawExtension whose field 1 is the object.
+    raw_extension = _field(_FIELD_1, encode_object(response_format, type_, encoded))
+    body = _field(_FIELD_1, event_type.encode()) + _field(_FIELD_2, raw_extension)
     return len(body).to_bytes(4, "big") + body
 
 
-def json_event(change: str, text: bytes) -> bytes:
+def json_watch_event(event_type: str, text: bytes) -> bytes:
     """Returns one event of a watch, for an object that is JSON already."""
-    return b'{"type":"%b","object":%b}\n' % (change.encode(), text)
+    return b'{"type":"%b","object":%b}\n' % (event_type.encode(), text)
 
 
-def as_message(form: Format, framed: bytes) -> bytes | str:
-    """Returns an event as a message of a WebSocket, which needs no length."""
-    return framed[4:] if form.media == PROTOBUF else framed.decode()
+def websocket_message(response_format: ResponseFormat, framed: bytes) -> bytes | str:
+    """Converts a framed watch event to a WebSocket message, which needs no length prefix."""
+    return framed[4:] if response_format.media_type == PROTOBUF else framed.decode()
 
 
 def in_chunks(pieces: Iterable[bytes], bytes_max: int, count_max: int) -> Iterator[bytes]:
     """Joins pieces until a chunk has `bytes_max` bytes or `count_max` pieces. The last one may be empty."""
-    taken: list[bytes] = []
+    chunk: list[bytes] = []
     size = 0
     for piece in pieces:
-        taken.append(piece)
+        chunk.append(piece)
         size += len(piece)
-        if size >= bytes_max or len(taken) >= count_max:
-            yield b"".join(taken)
-            taken = []
+        if size >= bytes_max or len(chunk) >= count_max:
+            yield b"".join(chunk)
+            chunk = []
             size = 0
-    yield b"".join(taken)
+    yield b"".join(chunk)
 
 
 def _field(tag: bytes, value: bytes) -> bytes:
@@ -235,13 +280,13 @@ def _field(tag: bytes, value: bytes) -> bytes:
 
 
 @lru_cache(1024)
-def _envelope(api_version: str, kind: str) -> bytes:
-    """Returns a protobuf body up to the length of its object."""
-    return (
-        MAGIC + _field(b"\n", _field(b"\n", api_version.encode()) + _field(b"\x12", kind.encode())) + b"\x12"
-    )
+def _envelope_start(api_version: str, kind: str) -> bytes:
+    """Returns the start of a protobuf body: everything that precedes the length of its object."""
+    type_meta = _field(_FIELD_1, api_version.encode()) + _field(_FIELD_2, kind.encode())
+    return PROTOBUF_MAGIC + _field(_FIELD_1, type_meta) + _FIELD_2
 
 
 @lru_cache(1024)
 def _json_head(api_version: str, kind: str) -> bytes:
-    return document(Format(), {"kind": kind, "apiVersion": api_version})[:-2]
+    """Returns the start of a JSON object with its kind and apiVersion, without the closing brace."""
+    return encode_document(ResponseFormat(), {"kind": kind, "apiVersion": api_version})[:-2]

@@ -1,4 +1,7 @@
-"""What a master says about itself: its version, its health, its metrics, and the old ComponentStatuses."""
+"""The REST endpoints about the master itself: /version, health probes, /metrics and ComponentStatuses.
+
+`assembly.py` calls `add_health`. The probes themselves are in `healthz.py`.
+"""
 
 import platform
 from collections.abc import Awaitable, Callable
@@ -8,54 +11,62 @@ from typing import Final
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest import formats
-from orchestra.api.rest.calls import Call, Route
+from orchestra.api.rest.calls import RestCall, RestRoute
 from orchestra.api.rest.healthz import PROBES, Probes
-from orchestra.api.rest.rendering import small_table
+from orchestra.api.rest.rendering import simple_table
 from orchestra.api.rest.routes import Routes
 from orchestra.base.errors import not_found
 from orchestra.base.versions import KUBERNETES_VERSION, REPORTED_VERSION
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
 
+# Go's names for the values of `platform.machine()`.
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
-# Programs know the parts of a control plane by these names. Each works while the masters have a leader.
+# The components of a Kubernetes control plane, which clients expect. A master includes them all, so they are
+# all reported healthy while the master is in contact with the other masters.
 _COMPONENTS: Final = ("controller-manager", "etcd-0", "scheduler")
 
 
 def add_health(
-    routes: Routes, probes: Probes, problem: Callable[[], str], metrics: Callable[[], Awaitable[Metrics]]
+    routes: Routes,
+    probes: Probes,
+    contact_problem: Callable[[], str],
+    metrics: Callable[[], Awaitable[Metrics]],
 ) -> None:
-    """Adds the paths about the master itself. `problem` returns why it cannot serve now, or ""."""
-    health = _Health(problem)
-    routes.add_page("/version", _version, is_public=True)
+    """Adds the endpoints.
+
+    `contact_problem` returns why this master has lost contact with the other masters, or "" if it has not.
+    """
+    statuses = _ComponentStatuses(contact_problem)
+    routes.add_non_resource("/version", _version, is_public=True)
     for probe in PROBES:
-        routes.add_page(f"/{probe}", probes.answer, is_public=True)
-        routes.add_page(f"/{probe}/*", probes.answer, is_public=True)
-    routes.add_page("/metrics", partial(_scrape, metrics))
-    routes.add_page("/metrics/slis", partial(_scrape, probes.metrics))
-    handlers = {"get": health.components, "list": health.components}
+        routes.add_non_resource(f"/{probe}", probes.answer, is_public=True)
+        routes.add_non_resource(f"/{probe}/*", probes.answer, is_public=True)
+    routes.add_non_resource("/metrics", partial(_scrape, metrics))
+    routes.add_non_resource("/metrics/slis", partial(_scrape, probes.metrics))
+    handlers = {"get": statuses.components, "list": statuses.components}
     routes.add(
-        Route(
+        RestRoute(
             "v1",
             "componentstatuses",
             "ComponentStatus",
             lambda: ComponentStatus,
-            False,
-            handlers,
+            namespaced=False,
+            handlers=handlers,
             short_names=("cs",),
         )
     )
 
 
-async def _scrape(metrics: Callable[[], Awaitable[Metrics]], call: Call) -> HttpResponse:
+async def _scrape(metrics: Callable[[], Awaitable[Metrics]], call: RestCall) -> HttpResponse:
     text = (await metrics()).text().encode()
     return HttpResponse(200, (("content-type", "text/plain; version=0.0.4; charset=utf-8"),), text)
 
 
-async def _version(call: Call) -> HttpResponse:
+async def _version(call: RestCall) -> HttpResponse:
     major, minor, _ = KUBERNETES_VERSION.split(".")
     machine = platform.machine()
-    return call.document(
+    return call.document_response(
         {
             "major": major,
             "minor": minor,
@@ -69,36 +80,39 @@ async def _version(call: Call) -> HttpResponse:
             "compiler": platform.python_implementation(),
             "platform": f"linux/{_ARCHITECTURES.get(machine, machine)}",
         },
-        formats.Format(pretty=True),
+        formats.ResponseFormat(pretty=True),
     )
 
 
-class _Health:
-    def __init__(self, problem: Callable[[], str]) -> None:
-        self._problem = problem
+class _ComponentStatuses:
+    """Serves the deprecated resource `componentstatuses`."""
 
-    async def components(self, call: Call) -> HttpResponse | None:
+    def __init__(self, contact_problem: Callable[[], str]) -> None:
+        self._contact_problem = contact_problem
+
+    async def components(self, call: RestCall) -> HttpResponse | None:
         """Answers `kubectl get componentstatuses`."""
-        form = call.format(formats.TABLE)
+        response_format = call.negotiate_format(formats.TABLE)
         name = call.target.name
-        problem = self._problem()
+        error = self._contact_problem()
         if name and name not in _COMPONENTS:
             raise not_found("componentstatuses", name)
-        condition = {"status": "False", "error": problem} if problem else {"status": "True", "message": "ok"}
-        found = [
+        condition = {"status": "False", "error": error} if error else {"status": "True", "message": "ok"}
+        components = [
             ComponentStatus(
                 metadata=meta.ObjectMeta(name=each),
                 conditions=[ComponentCondition(type="Healthy", **condition)],
             )
             for each in ([name] if name else _COMPONENTS)
         ]
-        if form.as_kind:
-            cells = ["Unhealthy", "", problem] if problem else ["Healthy", "ok", ""]
-            rows = [(each, [each.metadata.name, *cells]) for each in found]
-            return small_table(call, form, ("Name", "Status", "Message", "Error"), rows)
+        if response_format.as_kind:
+            cells = ["Unhealthy", "", error] if error else ["Healthy", "ok", ""]
+            rows = [(each, [each.metadata.name, *cells]) for each in components]
+            return simple_table(call, response_format, ("Name", "Status", "Message", "Error"), rows)
         if name:
-            return call.reply(found[0])
-        items = [each.SerializeToString() for each in found]
-        return await call.send(
-            form.media, formats.many(form, call.route.type, meta.ListMeta(), lambda: items)
+            return call.object_response(components[0])
+        items = [each.SerializeToString() for each in components]
+        return await call.send_body(
+            response_format.media_type,
+            formats.encode_list(response_format, call.route.type, meta.ListMeta(), lambda: items),
         )

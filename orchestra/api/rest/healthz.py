@@ -1,10 +1,10 @@
 """Answers /healthz, /livez and /readyz with kube-apiserver's named checks, and /metrics/slis.
 
-Load balancers and monitoring ask these paths. `health.py` adds them to the REST API.
+Load balancers and monitoring systems request these paths. `health.py` adds them to the REST API.
 
-Most of kube-apiserver's checks say that a step of its start-up has finished, and never fail afterwards.
-Each is tied here to the step by which a master provides the same thing. The first probes carry out these
-steps, so later ones cost no read of the store.
+Most of kube-apiserver's checks report that a step of its start-up has finished, and never fail afterwards.
+Each of them is mapped here to the equivalent start-up step of an Orchestra master (a control plane server).
+The first probes run these steps, so later probes need not read the store.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from typing import Final, Literal
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.rest.calls import Call
+from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import ApiError
@@ -24,11 +24,18 @@ from orchestra.store.objects.admission.plugins.namespaces import PERMANENT_NAMES
 
 PROBES: Final = ("healthz", "livez", "readyz")
 
-# What a check is about. The last four are steps of the start-up.
-_Subject = Literal["loop", "majority", "serving", "leader", "admission", "definitions", "api services"]
+# What a check depends on:
+#   loop: the event loop responds, which is true of any probe that gets an answer.
+#   majority: this master is in contact with a majority of the masters.
+#   serving: the master is not shutting down.
+# The others are start-up steps, which pass permanently once they have succeeded:
+#   leader: a leader has created the system namespaces.
+#   admission, definitions, api services: the master has read the admission configurations, the
+#   CustomResourceDefinitions and the APIServices, respectively.
+_Dependency = Literal["loop", "majority", "serving", "leader", "admission", "definitions", "api services"]
 
 # The checks of all three probes, in kube-apiserver's order.
-_CHECKS: Final[Mapping[str, _Subject]] = {
+_CHECKS: Final[Mapping[str, _Dependency]] = {
     "ping": "loop",
     # The event loop writes the log itself, so it could not answer if the log were stuck.
     "log": "loop",
@@ -51,64 +58,66 @@ _CHECKS: Final[Mapping[str, _Subject]] = {
     "autoregister-completion": "api services",
     "poststarthook/apiservice-openapi-controller": "api services",
 }
-_READYZ_CHECKS: Final[Mapping[str, _Subject]] = {
+_READYZ_CHECKS: Final[Mapping[str, _Dependency]] = {
     **_CHECKS,
     "etcd-readiness": "majority",
     "informer-sync": "admission",
     "shutdown": "serving",
 }
 # A probe waits this long for the steps of the start-up.
-_STEPS_SECONDS: Final = 2.0
+_START_UP_TIMEOUT_SECONDS: Final = 2.0
+# The most unknown names from the parameter `exclude` that a response repeats.
 _EXCLUDED_SHOWN_MAX: Final = 32
-_TEXT: Final = (("content-type", "text/plain; charset=utf-8"), ("x-content-type-options", "nosniff"))
+_TEXT_HEADERS: Final = (("content-type", "text/plain; charset=utf-8"), ("x-content-type-options", "nosniff"))
 
 
 class Probes:
     """The health of one process of a master.
 
-    `problem` returns why the master is out of touch with the others, or "" if it is not.
+    `contact_problem` returns why this master has lost contact with the other masters, or "" if it has not.
     """
 
     def __init__(
         self,
         routes: Routes,
         objects: ObjectStore,
-        problem: Callable[[], str],
+        contact_problem: Callable[[], str],
         is_stopping: Callable[[], bool],
     ) -> None:
         self._objects = objects
-        self._problem = problem
+        self._contact_problem = contact_problem
         self._is_stopping = is_stopping
         # The steps of the start-up that have not succeeded yet.
-        self._pending: dict[_Subject, Callable[[], Awaitable[object]]] = {
+        self._pending: dict[_Dependency, Callable[[], Awaitable[object]]] = {
             "leader": self._read_permanent_namespaces,
             "admission": objects.review_dispatcher.configurations.refresh,
             "definitions": routes.defined.catch_up,
             "api services": routes.aggregator.services,
         }
-        self._why_pending = ""
-        # How often each check has run, by its name, its probe and its outcome.
+        self._pending_reason = ""
+        # How often each check has run, by (check name, probe name, "success" or "error").
         self._counts: Counter[tuple[str, str, str]] = Counter()
 
-    async def answer(self, call: Call) -> HttpResponse:
+    async def answer(self, call: RestCall) -> HttpResponse:
         """Answers a probe, or one check of it such as /readyz/etcd."""
-        probe, _, only = call.target.path.strip("/").partition("/")
-        if only and only not in _checks_of(probe):
+        probe, _, check_name = call.target.path.strip("/").partition("/")
+        if check_name and check_name not in _checks_of(probe):
             raise no_such_path()
-        # A plain /livez must not wait for the store, and no result of a step could fail it.
-        if probe != "livez" or only or "verbose" in call.query:
+        # A plain /livez must not wait for the store, and does not depend on the start-up steps anyway.
+        if probe != "livez" or check_name or "verbose" in call.query:
             await self._finish_start_up()
         results = self._results(probe)
-        if only:
-            why = results[only]
+        if check_name:
+            why = results[check_name]
             return (
-                HttpResponse(500, _TEXT, f"internal server error: {why}\n".encode())
+                HttpResponse(500, _TEXT_HEADERS, f"internal server error: {why}\n".encode())
                 if why
-                else HttpResponse(200, _TEXT, b"ok")
+                else HttpResponse(200, _TEXT_HEADERS, b"ok")
             )
         excluded = {name.strip() for value in call.query.all("exclude") for name in value.split(",")} - {""}
         if probe == "livez":
-            # /livez asks whether a restart is needed. A check fails only while it waits for other masters.
+            # /livez asks whether the process needs a restart. Our checks fail only while the master waits for
+            # other masters, which a restart would not fix, so failed checks are shown as excluded.
             excluded.update(name for name, why in results.items() if why)
         lines = []
         has_failed = False
@@ -120,12 +129,14 @@ class Probes:
             lines.append(f"[-]{name} failed: {why}" if why else f"[+]{name} ok")
             has_failed = has_failed or bool(why)
         if not has_failed and "verbose" not in call.query:
-            return HttpResponse(200, _TEXT, b"ok")
+            return HttpResponse(200, _TEXT_HEADERS, b"ok")
         if unknown := sorted(excluded - results.keys())[:_EXCLUDED_SHOWN_MAX]:
             listed = ",".join(f'"{name[:100]}"' for name in unknown)
             lines.append(f"warn: some health checks cannot be excluded: no matches for {listed}")
         lines.append(f"{probe} check {'failed' if has_failed else 'passed'}\n")
-        return HttpResponse(500 if has_failed else 200, _TEXT, "\n".join(lines).encode(errors="replace"))
+        return HttpResponse(
+            500 if has_failed else 200, _TEXT_HEADERS, "\n".join(lines).encode(errors="replace")
+        )
 
     async def metrics(self) -> Metrics:
         """Returns the present result of each check, and how often the probes have seen it pass and fail."""
@@ -145,32 +156,35 @@ class Probes:
     def _results(self, probe: str) -> dict[str, str]:
         """Returns for each check of a probe why it fails, or "" if it passes."""
         checks = _checks_of(probe)
-        problems: dict[_Subject, str] = dict.fromkeys(self._pending, f"not finished: {self._why_pending}")
-        problems["majority"] = self._problem()
+        problems: dict[_Dependency, str] = dict.fromkeys(
+            self._pending, f"not finished: {self._pending_reason}"
+        )
+        problems["majority"] = self._contact_problem()
         problems["serving"] = "the master is stopping" if self._is_stopping() else ""
-        return {name: problems.get(subject, "") for name, subject in checks.items()}
+        return {name: problems.get(dependency, "") for name, dependency in checks.items()}
 
     async def _finish_start_up(self) -> None:
+        """Runs the pending start-up steps for a limited time, and records why if one does not succeed."""
         if not self._pending:
             return
-        if problem := self._problem():
-            self._why_pending = problem
+        if why := self._contact_problem():
+            self._pending_reason = why
             return
         try:
-            async with asyncio.timeout(_STEPS_SECONDS):
-                for subject, step in list(self._pending.items()):
+            async with asyncio.timeout(_START_UP_TIMEOUT_SECONDS):
+                for dependency, step in list(self._pending.items()):
                     await step()
-                    self._pending.pop(subject, None)
+                    self._pending.pop(dependency, None)
         except TimeoutError:
-            self._why_pending = "the store has not answered yet"
+            self._pending_reason = "the store has not answered yet"
         except ApiError as error:
-            self._why_pending = error.message
+            self._pending_reason = error.message
 
     async def _read_permanent_namespaces(self) -> None:
-        """Succeeds once the cluster is set up and has a leader, which runs the controllers."""
+        """Reads the system namespaces, which exist once a leader has run the controllers."""
         for name in PERMANENT_NAMESPACES:
             await self._objects.get(NAMESPACE, "", name)
 
 
-def _checks_of(probe: str) -> Mapping[str, _Subject]:
+def _checks_of(probe: str) -> Mapping[str, _Dependency]:
     return _READYZ_CHECKS if probe == "readyz" else _CHECKS

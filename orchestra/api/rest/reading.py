@@ -1,4 +1,8 @@
-"""The verbs get and list of stored kinds, and the parameters that lists share with watches."""
+"""The REST handlers for get and list of stored objects, and the query parameters shared with watches.
+
+`routes.py` registers the handlers for every stored kind. Objects stay serialized as protobuf from the store
+to `rendering.py`, which converts them to the client's format. A revision is a resourceVersion as a number.
+"""
 
 from typing import Any, Final
 
@@ -9,8 +13,8 @@ from orchestra.api.requests.objects import (
     parse_resource_version,
     parse_selectors,
 )
-from orchestra.api.rest.calls import Call
-from orchestra.api.rest.rendering import Showing
+from orchestra.api.rest.calls import RestCall
+from orchestra.api.rest.rendering import ObjectRenderer
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, Invalid
 from orchestra.objects.field_selectors import FieldSelector, NameRangeRequirement, parse_field_selector
@@ -18,29 +22,35 @@ from orchestra.objects.selectable_fields import check_selectable
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectStore
 
-NOT_OLDER: Final = "NotOlderThan"
+# The values of the parameter resourceVersionMatch.
+NOT_OLDER_THAN: Final = "NotOlderThan"
 _EXACT: Final = "Exact"
 
 
-def selection(call: Call) -> dict[str, Any]:
-    """Returns the request's selectors as keywords for the ObjectStore. Raises: BadRequest."""
+def selector_arguments(call: RestCall) -> dict[str, Any]:
+    """Returns the request's selectors as the ObjectStore's keyword arguments. Raises: BadRequest."""
     resource = call.resource
     text = call.query.text("fieldSelector")
-    # Every request about a collection has these, whether or not its verb uses them.
+    # Every request about a collection has these parameters validated, even if its verb does not use them.
     for name in ("limit", "timeoutSeconds"):
         if call.query.number(name) is None and name in call.query:
             raise BadRequest(f"the parameter {name} has to be a whole number, and is empty")
     if call.target.name:
-        # The old form of a watch names its object in the path.
-        text = f"metadata.name={call.target.name}{',' * bool(text)}{text}"
+        # A legacy watch (/api/v1/watch/...) may name its object in the path.
+        by_name = f"metadata.name={call.target.name}"
+        text = f"{by_name},{text}" if text else by_name
     if text:
         text = resource.stored_selector(text)
         check_selectable(resource, parse_field_selector(text))
     labels, fields = parse_selectors(resource.stored, call.query.text("labelSelector"), text)
-    part, after, up_to = (call.query.text(name) for name in ("nameContains", "keyAfter", "keyUpTo"))
-    if part or after or up_to:
-        window = NameRangeRequirement(value=part, after=after, up_to=up_to)
-        fields = FieldSelector((*(fields.requirements if fields else ()), window))
+    # These parameters are Orchestra's own: they select by a part of the name, and by a range of
+    # NAMESPACE/NAME keys.
+    name_part = call.query.text("nameContains")
+    after = call.query.text("keyAfter")
+    up_to = call.query.text("keyUpTo")
+    if name_part or after or up_to:
+        name_range = NameRangeRequirement(value=name_part, after=after, up_to=up_to)
+        fields = FieldSelector((*(fields.requirements if fields else ()), name_range))
     return {"labels": labels, "fields": fields}
 
 
@@ -49,33 +59,36 @@ def forbidden_option(field: str, why: str) -> Invalid:
     return invalid_options("ListOptions", field, f"Forbidden: {why}", "FieldValueForbidden")
 
 
-class Reading:
-    """Answers gets and lists from the stored bytes."""
+class ReadHandlers:
+    """The handlers of get and list."""
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
 
-    async def get(self, call: Call) -> HttpResponse:
-        """Answers with the newest state of one object, which is never older than a version that is named."""
-        showing = Showing(call, self._objects.clock)
+    async def get(self, call: RestCall) -> HttpResponse:
+        """Answers with the newest state of one object, which is at least as new as `resourceVersion`."""
+        renderer = ObjectRenderer(call, self._objects.clock)
         target = call.target
         kind = call.resource.stored
-        if (
-            revision := parse_resource_version(call.query.text("resourceVersion"))
-        ) > self._objects.store.revision:
+        revision = parse_resource_version(call.query.text("resourceVersion"))
+        if revision > self._objects.store.revision:
+            # This master has not reached that revision. The list is only made to wait for it, or to fail.
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
-        encoded = await self._objects.get_encoded(kind, target.namespace, target.name, showing.version)
-        return await showing.one(encoded)
+        encoded = await self._objects.get_encoded(
+            kind, target.namespace, target.name, renderer.conversion_target
+        )
+        return await renderer.object_response(encoded)
 
-    async def list(self, call: Call) -> HttpResponse | None:
-        """Answers with a page, or without a `limit` with all objects."""
-        showing = Showing(call, self._objects.clock, is_list=True)
+    async def list(self, call: RestCall) -> HttpResponse | None:
+        """Answers with one page of objects, or with all objects if the request has no `limit`."""
+        renderer = ObjectRenderer(call, self._objects.clock, is_list=True)
         query = call.query
         limit = max(query.number("limit") or 0, 0)
         token = query.text("continue")
         revision, exact = list_revision(call, limit, token)
         if query.text("resourceVersion") == "0" and not token:
-            # Kubernetes answers this from its cache, whole. Informers ask so, and are spared the pages.
+            # Kubernetes serves this from its watch cache, and ignores the limit. Informers list this way, and
+            # so need only one request.
             limit = 0
         await check_continue_token(self._objects, call.resource.stored, call.target.namespace, token)
         if exact:
@@ -90,16 +103,16 @@ class Reading:
             revision=revision,
             exact=exact,
             expiring=True,
-            form=showing.version,
-            **selection(call),
+            form=renderer.conversion_target,
+            **selector_arguments(call),
         )
         metadata = meta.ListMeta(resourceVersion=str(page.revision), remainingItemCount=page.remaining)
         if page.continue_:
             setattr(metadata, "continue", page.continue_)
-        return await showing.many(metadata, page.items)
+        return await renderer.send_list(metadata, page.items)
 
 
-def list_revision(call: Call, limit: int, token: str) -> tuple[int, bool]:
+def list_revision(call: RestCall, limit: int, token: str) -> tuple[int, bool]:
     """Returns the revision that a list asks for, and whether it must be exactly that. Raises: ApiError."""
     version = call.query.text("resourceVersion")
     match = call.query.text("resourceVersionMatch")
@@ -108,8 +121,8 @@ def list_revision(call: Call, limit: int, token: str) -> tuple[int, bool]:
         raise forbidden_option(field, f"{field} is forbidden unless resourceVersion is provided")
     if match and token:
         raise forbidden_option(field, f"{field} is forbidden when continue is provided")
-    if match not in ("", _EXACT, NOT_OLDER):
-        why = f'Unsupported value: "{match[:32]}": supported values: "{_EXACT}", "{NOT_OLDER}", ""'
+    if match not in ("", _EXACT, NOT_OLDER_THAN):
+        why = f'Unsupported value: "{match[:32]}": supported values: "{_EXACT}", "{NOT_OLDER_THAN}", ""'
         raise invalid_options("ListOptions", field, why, "FieldValueNotSupported")
     if match == _EXACT and version == "0":
         raise forbidden_option(field, f'{field} "exact" is forbidden for resourceVersion "0"')
@@ -118,5 +131,5 @@ def list_revision(call: Call, limit: int, token: str) -> tuple[int, bool]:
     revision = parse_resource_version(version)
     if revision and token:
         raise BadRequest("specifying resource version is not allowed when using continue")
-    # Clients older than resourceVersionMatch ask for an exact version by giving it with a limit.
+    # Clients that predate resourceVersionMatch ask for an exact version by passing it together with a limit.
     return revision, bool(revision) and (match == _EXACT or (not match and limit > 0))

@@ -1,18 +1,30 @@
-"""Shows stored objects as a client asks: whole, in a view, as their metadata alone, or as a Table."""
+"""Renders stored objects for a REST response: in full, as PartialObjectMetadata, or as a Table for kubectl.
+
+The handlers in `reading.py`, `writing.py` and `watching.py` create one `ObjectRenderer` for each request.
+`encoded` always is an object as serialized protobuf. A view is a second API version of a built-in kind that
+has its own message type, such as `autoscaling/v1`; objects are converted to it here. Custom objects (those of
+CustomResourceDefinitions) are converted between versions by the store.
+"""
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from google.protobuf.message import Message
 
 from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest import formats
-from orchestra.api.rest.calls import Call
-from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Format, Type
-from orchestra.api.rest.terraform import as_seen_by
+from orchestra.api.rest.calls import RestCall
+from orchestra.api.rest.formats import (
+    PARTIAL_METADATA,
+    PARTIAL_METADATA_LIST,
+    TABLE,
+    ObjectType,
+    ResponseFormat,
+)
+from orchestra.api.rest.terraform import without_hidden_annotations
 from orchestra.base import large_json
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
@@ -25,20 +37,28 @@ from orchestra.pb import meta
 from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.lists.lister import max_encoded_length
 
-_INCLUDED: Final = ("Metadata", "Object", "None")
-# A list or a watch shows a longer object in a thread.
-LONG_ITEM_BYTES: Final = 16 << 10
+if TYPE_CHECKING:
+    from orchestra.objects.custom import CustomVersion
+
+# The values of the parameter includeObject: how much of its object each row of a Table contains.
+_INCLUDE_OBJECT_VALUES: Final = ("Metadata", "Object", "None")
+# A list or a watch renders a larger object in a thread.
+LARGE_OBJECT_BYTES: Final = 16 << 10
 
 
-def small_table(
-    call: Call, form: Format, headers: Sequence[str], rows: Iterable[tuple[Message, Sequence[Any]]]
+def simple_table(
+    call: RestCall,
+    response_format: ResponseFormat,
+    headers: Sequence[str],
+    rows: Iterable[tuple[Message, Sequence[object]]],
 ) -> HttpResponse:
-    """Returns a Table for a kind that is not stored. Each row is an object and its cells."""
-    listed = [
+    """Returns a Table for a kind that is not stored, such as Scale. Each row is an object and its cells."""
+    table_rows = [
         {"cells": row, "object": json.loads(formats.typed_json(call.route.type, obj.SerializeToString()))}
         for obj, row in rows
     ]
-    cells_of_first = listed[0]["cells"] if listed else headers
+    # The cells of the first row determine the types of the columns.
+    cells_of_first = table_rows[0]["cells"] if table_rows else headers
     columns = [
         {
             "name": header,
@@ -49,119 +69,149 @@ def small_table(
         }
         for header, cell in zip(headers, cells_of_first, strict=True)
     ]
-    head = {"kind": TABLE, "apiVersion": form.as_version, "metadata": {}}
-    return call.document({**head, "columnDefinitions": columns, "rows": listed}, form)
+    head = {"kind": TABLE, "apiVersion": response_format.as_version, "metadata": {}}
+    return call.document_response({**head, "columnDefinitions": columns, "rows": table_rows}, response_format)
 
 
-class Showing:
-    """How one request wants the objects of its resource. Its methods take them in their stored kind."""
+class ObjectRenderer:
+    """Renders the objects of one request in the format that it asks for.
 
-    __slots__ = ("_call", "_clock", "_resource", "form", "included", "type")
+    Its methods take objects in the message type in which they are stored.
+    """
 
-    def __init__(self, call: Call, clock: Clock, *, is_list: bool = False) -> None:
-        """Reads the request's wishes. Raises: BadRequest, NotAcceptable."""
+    __slots__ = ("_call", "_clock", "_resource", "included", "response_format", "type")
+
+    def __init__(self, call: RestCall, clock: Clock, *, is_list: bool = False) -> None:
+        """Negotiates the format. Raises: BadRequest, NotAcceptable."""
         self._call = call
         self._clock = clock
         self._resource = resource = call.resource
-        self.form = form = call.format(TABLE, METADATA_LIST if is_list else METADATA)
-        self.included = "Metadata" if form.as_kind else "Object"
-        if form.as_kind == TABLE:
+        self.response_format = response_format = call.negotiate_format(
+            TABLE, PARTIAL_METADATA_LIST if is_list else PARTIAL_METADATA
+        )
+        # How much of each object the response contains: one of _INCLUDE_OBJECT_VALUES.
+        self.included = "Metadata" if response_format.as_kind else "Object"
+        if response_format.as_kind == TABLE:
             self.included = call.query.text("includeObject") or "Metadata"
-            if self.included not in _INCLUDED:
+            if self.included not in _INCLUDE_OBJECT_VALUES:
                 raise BadRequest(f'unrecognized includeObject value: "{self.included[:32]}"')
+        # `type` is the type of each object in the response.
         if self.included == "Metadata":
-            self.type = formats.metadata_type(form.as_version)
+            self.type = formats.metadata_type(response_format.as_version)
         else:
             custom_list = "" if resource.stored.is_built_in else resource.list_kind
-            self.type = Type(resource.api_version, resource.kind, resource.message, custom_list)
+            self.type = ObjectType(resource.api_version, resource.kind, resource.message, custom_list)
 
     @property
-    def version(self) -> Resource | None:
-        """The version in which the store is to read custom objects. Their metadata needs no conversion."""
-        is_metadata = self.form.as_kind in (METADATA, METADATA_LIST)
+    def conversion_target(self) -> Resource | None:
+        """The API version to which the store must convert custom objects, or None if it need not.
+
+        Metadata is the same in all versions, so no conversion is needed if only metadata is sent and
+        selected.
+        """
+        is_metadata = self.response_format.as_kind in (PARTIAL_METADATA, PARTIAL_METADATA_LIST)
         terms = self._call.query.text("fieldSelector").split(",")
         selects_content = any(term and not term.startswith("metadata.") for term in terms)
         return self._resource if selects_content or not is_metadata else None
 
-    def converted(self, encoded: bytes) -> bytes:
-        """Returns an encoded object as `type`."""
+    def convert(self, encoded: bytes) -> bytes:
+        """Converts a stored object to `self.type`. Both are serialized protobuf."""
         resource = self._resource
         if resource.is_view:
             encoded = resource.from_stored(resource.stored.message.FromString(encoded)).SerializeToString()
         return formats.only_metadata(encoded) if self.included == "Metadata" else encoded
 
     @property
-    def has_long_items(self) -> bool:
-        """Whether one object may take long to show. A custom object's JSON is stored ready to send."""
-        form = self.form
+    def is_slow_to_render(self) -> bool:
+        """Whether rendering one object may take long, whatever its size in protobuf.
+
+        That is not so for a custom object as compact JSON, because its JSON is stored ready to send.
+        """
+        response_format = self.response_format
         kind = self._resource.stored
         if kind is CUSTOM_RESOURCE_DEFINITION:
-            return form.media != formats.PROTOBUF and self.included == "Object"
-        return form.pretty or form.media == formats.YAML or (form.as_kind == TABLE and not kind.is_built_in)
+            return response_format.media_type != formats.PROTOBUF and self.included == "Object"
+        return (
+            response_format.pretty
+            or response_format.media_type == formats.YAML
+            or (response_format.as_kind == TABLE and not kind.is_built_in)
+        )
 
-    async def one(self, encoded: bytes, status: int = 200) -> HttpResponse:
+    async def object_response(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
         if estimate_work_bytes(encoded) > OFFLOAD_THRESHOLD_BYTES and (
-            self.form.media != formats.PROTOBUF or self._resource.is_view
+            self.response_format.media_type != formats.PROTOBUF or self._resource.is_view
         ):
-            return await compute_in_thread(partial(self._one, encoded, status), "encoding")
-        return self._one(encoded, status)
+            return await compute_in_thread(partial(self._render_response, encoded, status), "encoding")
+        return self._render_response(encoded, status)
 
-    def _one(self, encoded: bytes, status: int) -> HttpResponse:
-        encoded = as_seen_by(self._call.request.header("user-agent"), self._resource.stored, encoded)
-        if self.form.as_kind == TABLE:
+    def _render_response(self, encoded: bytes, status: int) -> HttpResponse:
+        # Terraform does not get to see the annotations that Orchestra adds.
+        encoded = without_hidden_annotations(
+            self._call.request.header("user-agent"), self._resource.stored, encoded
+        )
+        if self.response_format.as_kind == TABLE:
             body = self.table(encoded)
-            if self.form.pretty or self.form.media == formats.YAML:
-                body = formats.document(self.form, large_json.loads(body))
+            if self.response_format.pretty or self.response_format.media_type == formats.YAML:
+                body = formats.encode_document(self.response_format, large_json.loads(body))
         else:
-            body = formats.one(self.form, self.type, self.converted(encoded))
-        return HttpResponse(status, (("content-type", self.form.media),), body)
+            body = formats.encode_object(self.response_format, self.type, self.convert(encoded))
+        return HttpResponse(status, (("content-type", self.response_format.media_type),), body)
 
-    async def written(self, obj: ApiObject, status: int = 200) -> HttpResponse:
+    async def write_response(self, obj: ApiObject, status: int = 200) -> HttpResponse:
         """Returns the response with an object that a write has returned."""
-        return await self.one(with_expanded_fields(obj).SerializeToString(), status)
+        # `public` expands the store's packed managedFields into Kubernetes' form.
+        return await self.object_response(with_expanded_fields(obj).SerializeToString(), status)
 
-    async def many(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> HttpResponse | None:
+    async def send_list(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> HttpResponse | None:
         """Answers with a list of encoded objects."""
-        if self.form.as_kind == TABLE:
-            head = self._head(to_json(metadata), has_columns=True)
-            pieces = formats.with_items(self.form, head, "rows", self._rows(items))
+        if self.response_format.as_kind == TABLE:
+            head = self._table_head(to_json(metadata), has_columns=True)
+            pieces = formats.encode_document_with_items(self.response_format, head, "rows", self._rows(items))
         else:
-            pieces = formats.many(self.form, self.type, metadata, lambda: map(self.converted, items))
-        is_long = self.has_long_items or max_encoded_length(items) > LONG_ITEM_BYTES
-        return await self._call.send(self.form.media, pieces, is_long=is_long)
+            pieces = formats.encode_list(
+                self.response_format, self.type, metadata, lambda: map(self.convert, items)
+            )
+        is_slow = self.is_slow_to_render or max_encoded_length(items) > LARGE_OBJECT_BYTES
+        return await self._call.send_body(self.response_format.media_type, pieces, is_slow=is_slow)
 
     def table(self, encoded: bytes, *, has_columns: bool = True, has_row: bool = True) -> bytes:
-        """Returns a Table of one object as compact JSON. A watch sends the columns only once."""
-        version = self._resource.stored.message.FromString(encoded).metadata.resourceVersion
-        head = self._head({"resourceVersion": version}, has_columns)
-        return b"".join(formats.with_items(formats.Format(), head, "rows", self._rows([encoded] * has_row)))[
-            :-1
-        ]
+        """Returns a Table of one object as compact JSON, without a final line break.
 
-    def _head(self, metadata: dict[str, Any], has_columns: bool) -> dict[str, Any]:
+        A watch sends the columns only with its first event, and no row with a bookmark.
+        """
+        version = self._resource.stored.message.FromString(encoded).metadata.resourceVersion
+        head = self._table_head({"resourceVersion": version}, has_columns)
+        rows = self._rows([encoded] if has_row else [])
+        return b"".join(formats.encode_document_with_items(formats.ResponseFormat(), head, "rows", rows))[:-1]
+
+    def _table_head(self, metadata: dict[str, Any], has_columns: bool) -> dict[str, Any]:
+        """Returns all fields of a Table except its rows."""
         return {
             "kind": TABLE,
-            "apiVersion": self.form.as_version,
+            "apiVersion": self.response_format.as_version,
             "metadata": metadata,
             "columnDefinitions": self._columns() if has_columns else None,
         }
 
     def _columns(self) -> list[dict[str, Any]]:
-        resource: Any = self._resource
-        return (
-            column_definitions(resource.stored)
-            if resource.stored.is_built_in
-            else list(resource.columns.definitions)
-        )
+        resource = self._resource
+        if resource.stored.is_built_in:
+            return column_definitions(resource.stored)
+        return list(cast("CustomVersion", resource).columns.definitions)
 
     def _rows(self, items: Iterable[bytes]) -> Iterator[bytes]:
         kind = self._resource.stored
         now_ns = self._clock.wall_ns()
-        cells_of = partial(cells, kind) if kind.is_built_in else cast("Any", self._resource).columns.cells
+        # Takes an object of this kind and the time, and returns the cells of its row.
+        cells_of: Callable[..., Sequence[object]]
+        if kind.is_built_in:
+            cells_of = partial(cells, kind)
+        else:
+            cells_of = cast("CustomVersion", self._resource).columns.cells
         for encoded in items:
             row = json.dumps(cells_of(kind.message.FromString(encoded), now_ns), separators=(",", ":"))
             included = (
-                b"null" if self.included == "None" else formats.typed_json(self.type, self.converted(encoded))
+                b"null" if self.included == "None" else formats.typed_json(self.type, self.convert(encoded))
             )
             yield b'{"cells":%b,"object":%b}' % (row.encode(), included)

@@ -1,4 +1,7 @@
-"""Reads the path and the query of a request as Kubernetes does. Pure."""
+"""Parses the path and the query of a REST request, like kube-apiserver's RequestInfoFactory.
+
+`server.py` calls `parse_target` for every request, before routing and authorization. It does no I/O.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -12,9 +15,10 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import parse_duration_ns
 
 _PARAMETERS_MAX: Final = 10_000
+# A longer query is not cached, and a longer duration is invalid.
 _CACHED_CHARS_MAX: Final = 512
-# After a namespace's name, these are parts of the Namespace, and no resources within it.
-_OF_NAMESPACES: Final = ("status", "finalize")
+# In /namespaces/NAME/X, these values of X are subresources of the Namespace, not resources within it.
+_NAMESPACE_SUBRESOURCES: Final = ("status", "finalize")
 _VERBS: Final = {
     "GET": "get",
     "HEAD": "get",
@@ -26,7 +30,7 @@ _VERBS: Final = {
 
 
 class Query:
-    """The parameters of a request."""
+    """The query parameters of a request. It is immutable, so requests with the same query may share it."""
 
     __slots__ = ("_values", "raw")
 
@@ -53,7 +57,7 @@ class Query:
         return values[0] if values else ""
 
     def flag(self, name: str) -> bool:
-        """Whether a parameter is there with any value but 0 and false."""
+        """Whether a parameter is present with any value except 0 and false."""
         return name in self._values and self.text(name).lower() not in ("0", "false")
 
     def number(self, name: str) -> int | None:
@@ -77,66 +81,77 @@ class Query:
         )
 
 
-_usual_query = lru_cache(256)(Query)
+_cached_query = lru_cache(256)(Query)
 
 
-class Target(NamedTuple):
-    """What a request is about. Without a `plural`, it is about its path alone, such as /version."""
+class RequestTarget(NamedTuple):
+    """What a request is about. If `plural` is empty, it is a non-resource request, such as for /version."""
 
-    # Kubernetes' verb: get, list, watch, create and so on. For a path alone, the method in lower case.
+    # Kubernetes' verb: get, list, watch, create and so on. For a non-resource request, the HTTP method in
+    # lower case.
     verb: str
+    # Percent-decoded for a non-resource request, and otherwise as the client sent it.
     path: str
     query: Query
     group: str = ""
     version: str = ""
     namespace: str = ""
+    # The resource, such as `pods`.
     plural: str = ""
     name: str = ""
     subresource: str = ""
-    # What follows the subresource, still percent-encoded and with its first slash: the path of a proxy.
-    rest: str = ""
+    # What follows the subresource, still percent-encoded and with its leading slash: the path behind a proxy.
+    path_suffix: str = ""
 
 
-def parse_target(method: str, target: str) -> Target:
-    """Finds what a request is about. Raises: BadRequest."""
+def parse_target(method: str, target: str) -> RequestTarget:
+    """Parses an HTTP method and a request target (the path with its query). Raises: BadRequest."""
     path, _, text = target.partition("?")
-    query = _usual_query(text) if len(text) <= _CACHED_CHARS_MAX else Query(text)
+    query = _cached_query(text) if len(text) <= _CACHED_CHARS_MAX else Query(text)
     parts = path.split("/")
+    # `index` advances through the segments of /api/VERSION/... or /apis/GROUP/VERSION/..., to the resource.
     root = parts[1] if len(parts) > 3 and not parts[0] else ""
     if root == "api":
         group = ""
-        at = 3
+        index = 3
     elif root == "apis" and parts[2]:
         group = parts[2]
-        at = 4
+        index = 4
     else:
         group = ""
-        at = len(parts)
-    if at >= len(parts) or not parts[at]:
-        return Target("get" if method == "HEAD" else method.lower(), unquote(path), query)
-    version = parts[at - 1]
+        index = len(parts)
+    if index >= len(parts) or not parts[index]:
+        return RequestTarget("get" if method == "HEAD" else method.lower(), unquote(path), query)
+    version = parts[index - 1]
     verb = _VERBS.get(method) or method.lower()
-    if is_old_watch := parts[at] == "watch" and verb == "get" and len(parts) > at + 1:
-        at += 1
+    is_legacy_watch = parts[index] == "watch" and verb == "get" and len(parts) > index + 1
+    if is_legacy_watch:
+        index += 1
     namespace = ""
-    if parts[at] == "namespaces" and len(parts) > at + 2 and parts[at + 2] not in ("", *_OF_NAMESPACES):
-        namespace, at = _name(parts[at + 1]), at + 2
-    plural, name, subresource = (*parts[at : at + 3], "", "")[:3]
-    rest = "/" + "/".join(parts[at + 3 :]) if len(parts) > at + 3 else ""
+    if (
+        parts[index] == "namespaces"
+        and len(parts) > index + 2
+        and parts[index + 2] not in ("", *_NAMESPACE_SUBRESOURCES)
+    ):
+        namespace = _decode_name(parts[index + 1])
+        index += 2
+    plural, name, subresource = (*parts[index : index + 3], "", "")[:3]
+    path_suffix = "/" + "/".join(parts[index + 3 :]) if len(parts) > index + 3 else ""
     if name or subresource:
-        name = _name(name)
+        name = _decode_name(name)
     elif verb == "get":
         verb = "watch" if query.flag("watch") else "list"
     elif verb == "delete":
         verb = "deletecollection"
-    verb = "watch" if is_old_watch else verb
-    return Target(verb, path, query, group, version, namespace, plural, name, subresource, rest)
+    verb = "watch" if is_legacy_watch else verb
+    return RequestTarget(verb, path, query, group, version, namespace, plural, name, subresource, path_suffix)
 
 
-def _name(segment: str) -> str:
+def _decode_name(segment: str) -> str:
+    """Decodes the path segment that names an object or a namespace. Raises: BadRequest."""
     name = unquote(segment)
     if name in ("", ".", "..") or "/" in name or "%" in name:
         raise BadRequest(
-            f'"{name[:253]}" is no name: it may not be empty, "." or "..", nor contain "/" or "%"'
+            f'"{name[:253]}" is not a valid name: it may not be empty, "." or "..", or contain "/" or "%"'
         )
     return name

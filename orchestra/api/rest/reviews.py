@@ -1,12 +1,18 @@
-"""The reviews: requests that ask who a caller is and what a user may do. Nothing of them is stored."""
+"""The review resources of Kubernetes' REST API, such as TokenReview and SubjectAccessReview.
+
+A client creates a review to ask who a token or the caller is, or what a user may do. The answer is in the
+status of the response, and nothing is stored. The answers come from the `Gate`, which authenticates and
+authorizes every request of a master. `assembly.py` calls `add_reviews`.
+"""
 
 from collections.abc import Iterator, Sequence
 from functools import partial
+from types import ModuleType
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.reviews import caller_rules, reviewed_user
-from orchestra.api.rest.calls import Call, Handler, Route
+from orchestra.api.rest.calls import Handler, RestCall, RestRoute
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.writing import is_dry_run
 from orchestra.base.errors import BadRequest, Forbidden, Unauthorized, Violation, invalid
@@ -21,49 +27,55 @@ _AUDIENCES_MAX: Final = 256
 def add_reviews(routes: Routes, gate: Gate) -> None:
     """Adds the resources of authentication.k8s.io and authorization.k8s.io."""
     reviews = _Reviews(gate)
-    served: tuple[tuple[Any, str, Handler], ...] = (
+    served: tuple[tuple[ModuleType, str, Handler], ...] = (
         (authentication, "TokenReview", reviews.token),
-        (authentication, "SelfSubjectReview", reviews.own_user),
+        (authentication, "SelfSubjectReview", reviews.self_subject),
         (authorization, "SubjectAccessReview", reviews.access),
         (authorization, "LocalSubjectAccessReview", reviews.access),
         (authorization, "SelfSubjectAccessReview", reviews.access),
-        (authorization, "SelfSubjectRulesReview", reviews.own_rules),
+        (authorization, "SelfSubjectRulesReview", reviews.self_rules),
     )
     for module, kind, handler in served:
         routes.add(
-            Route(
+            RestRoute(
                 f"{module.__name__.rpartition('.')[2]}.k8s.io/v1",
                 f"{kind.lower()}s",
                 kind,
                 partial(getattr, module, kind),
-                kind.startswith("Local"),
-                {"create": handler},
-                rights=_about_itself if kind.startswith("Self") else None,
+                namespaced=kind.startswith("Local"),
+                handlers={"create": handler},
+                required_rights=_self_review_rights if kind.startswith("Self") else None,
             )
         )
 
 
-def _about_itself(call: Call, asked: Attributes) -> Sequence[Attributes]:
-    """Every user may ask about itself, as over gRPC. Such questions would crowd the audit log's changes."""
-    return () if AUTHENTICATED in CALLER.get().user.groups else (asked,)
+def _self_review_rights(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
+    """Returns the permissions that a Self* review needs: none for an authenticated user, as over gRPC.
+
+    This also keeps these frequent requests from being recorded as changes in the audit log.
+    """
+    return () if AUTHENTICATED in CALLER.get().user.groups else (attributes,)
 
 
-async def _question(call: Call) -> Any:
-    """Reads a review, without any answer that the client has put into it. Raises: ApiError."""
+async def _read_review(call: RestCall) -> Any:
+    """Decodes the body as the route's kind of review, and drops any status in it. Raises: ApiError."""
+    # Only validates the parameter: a review changes nothing anyway.
     is_dry_run(call.query.all("dryRun"), "CreateOptions")
     review = await call.read_object()
-    call.place(review)
+    call.apply_url_to(review)
     review.ClearField("status")
     return review
 
 
 class _Reviews:
+    """The handlers of the reviews."""
+
     def __init__(self, gate: Gate) -> None:
         self._gate = gate
 
-    async def token(self, call: Call) -> HttpResponse:
-        """Says whose a token is. A wrong token is an answer, and no failure."""
-        review: authentication.TokenReview = await _question(call)
+    async def token(self, call: RestCall) -> HttpResponse:
+        """Answers a TokenReview. An invalid token is reported in the status, not as an error."""
+        review: authentication.TokenReview = await _read_review(call)
         spec = review.spec
         status = review.status
         if not spec.token:
@@ -77,43 +89,45 @@ class _Reviews:
         else:
             status.authenticated = True
             status.audiences[:] = identity.audiences
-            _describe(status.user, identity.user)
-        return call.reply(review, 201)
+            _fill_user_info(status.user, identity.user)
+        return call.object_response(review, 201)
 
-    async def own_user(self, call: Call) -> HttpResponse:
-        """Says who the caller is."""
-        review: authentication.SelfSubjectReview = await _question(call)
+    async def self_subject(self, call: RestCall) -> HttpResponse:
+        """Answers a SelfSubjectReview with the caller's identity."""
+        review: authentication.SelfSubjectReview = await _read_review(call)
         review.metadata.Clear()
         review.metadata.creationTimestamp.seconds = self._gate.credential_cache.now_seconds()
-        _describe(review.status.userInfo, CALLER.get().user)
-        return call.reply(review, 201)
+        _fill_user_info(review.status.userInfo, CALLER.get().user)
+        return call.object_response(review, 201)
 
-    async def access(self, call: Call) -> HttpResponse:
-        """Says whether the named user, or the caller, may do something."""
-        review = await _question(call)
+    async def access(self, call: RestCall) -> HttpResponse:
+        """Answers an access review: whether the named user, or the caller, may perform an action."""
+        review = await _read_review(call)
         kind = call.route.kind
-        if wrong := list(_mistakes(review, kind)):
-            raise invalid(f"{kind}.{call.target.group}", "", wrong)
+        if violations := list(_access_review_violations(review, kind)):
+            raise invalid(f"{kind}.{call.target.group}", "", violations)
         spec = review.spec
         status = review.status
         user = CALLER.get().user if kind.startswith("Self") else reviewed_user(spec.user, spec.groups)
-        asked = _attributes(spec)
+        attributes = _attributes(spec)
         try:
-            status.allowed = await self._gate.allows(user, asked)
-            if status.allowed and (reason := self._gate.authorizer.reason(user, asked)):
-                status.reason = reason
+            status.allowed = await self._gate.allows(user, attributes)
+            if status.allowed:
+                reason = self._gate.authorizer.reason(user, attributes)
+                if reason:
+                    status.reason = reason
         except Forbidden as error:
             status.allowed = False
             status.evaluationError = error.message
-        return call.reply(review, 201)
+        return call.object_response(review, 201)
 
-    async def own_rules(self, call: Call) -> HttpResponse:
-        """Lists what the caller's roles allow in a namespace."""
-        review: authorization.SelfSubjectRulesReview = await _question(call)
+    async def self_rules(self, call: RestCall) -> HttpResponse:
+        """Answers a SelfSubjectRulesReview with what the caller's roles allow in a namespace."""
+        review: authorization.SelfSubjectRulesReview = await _read_review(call)
         if not review.spec.namespace:
             raise BadRequest("no namespace on request")
         status = review.status
-        # What a node may do follows from its pods, and from no rule.
+        # A node's permissions follow from the pods that run on it, so RBAC rules cannot list them.
         status.incomplete = bool(CALLER.get().user.node)
         for rule in await caller_rules(self._gate, review.spec.namespace):
             if rule.resources:
@@ -125,10 +139,10 @@ class _Reviews:
                 )
             if rule.nonResourceURLs:
                 status.nonResourceRules.add(verbs=rule.verbs, nonResourceURLs=rule.nonResourceURLs)
-        return call.reply(review, 201)
+        return call.object_response(review, 201)
 
 
-def _describe(info: authentication.UserInfo, user: User) -> None:
+def _fill_user_info(info: authentication.UserInfo, user: User) -> None:
     info.username = user.name
     info.groups[:] = user.groups
     if user.uid:
@@ -140,52 +154,61 @@ def _describe(info: authentication.UserInfo, user: User) -> None:
 def _attributes(
     spec: authorization.SubjectAccessReviewSpec | authorization.SelfSubjectAccessReviewSpec,
 ) -> Attributes:
+    """Converts the spec of an access review to the authorizer's description of an action."""
     if spec.HasField("nonResourceAttributes"):
-        # An empty path would be taken for a resource.
+        # Attributes with an empty path would describe a resource request.
         return Attributes(spec.nonResourceAttributes.verb, path=spec.nonResourceAttributes.path or "/")
-    each = spec.resourceAttributes
+    action = spec.resourceAttributes
     nodes = [
-        wanted.values[0]
-        for wanted in each.fieldSelector.requirements
-        if (wanted.key, wanted.operator, len(wanted.values)) == ("spec.nodeName", "In", 1)
+        requirement.values[0]
+        for requirement in action.fieldSelector.requirements
+        if requirement.key == "spec.nodeName"
+        and requirement.operator == "In"
+        and len(requirement.values) == 1
     ]
+    node = nodes[0] if nodes else ""
     return Attributes(
-        each.verb, each.group, each.resource, each.namespace, each.name, each.subresource, "".join(nodes[:1])
+        action.verb, action.group, action.resource, action.namespace, action.name, action.subresource, node
     )
 
 
-def _mistakes(review: Any, kind: str) -> Iterator[Violation]:
-    """Finds what is wrong with an access review, in Kubernetes' words."""
+def _access_review_violations(review: Any, kind: str) -> Iterator[Violation]:
+    """Validates an access review of any of the three kinds, with Kubernetes' messages."""
     spec = review.spec
     metadata = review.metadata
     is_local = kind.startswith("Local")
     has_resource = spec.HasField("resourceAttributes")
     has_path = spec.HasField("nonResourceAttributes")
 
-    def wrong(path: str, value: str, why: str) -> Violation:
+    def invalid_value(path: str, value: str, why: str) -> Violation:
         return Violation(path, f"Invalid value: {value}: {why}", "FieldValueInvalid")
 
     if has_resource and has_path:
-        yield wrong(
+        yield invalid_value(
             "spec.nonResourceAttributes", "{…}", "cannot be specified in combination with resourceAttributes"
         )
     if not has_resource and not has_path:
         why = "exactly one of nonResourceAttributes or resourceAttributes must be specified"
-        yield wrong("spec.resourceAttributes", "null", why)
+        yield invalid_value("spec.resourceAttributes", "null", why)
     if not kind.startswith("Self") and not spec.user and not spec.groups:
-        yield wrong("spec.user", '""', "at least one of user or group must be specified")
+        yield invalid_value("spec.user", '""', "at least one of user or group must be specified")
     for field in filter(spec.resourceAttributes.HasField, ("fieldSelector", "labelSelector")):
         selector = getattr(spec.resourceAttributes, field)
         path = f"spec.resourceAttributes.{field}"
         if selector.rawSelector and selector.requirements:
             why = "may not specified at the same time as requirements"
-            yield wrong(f"{path}.rawSelector", f'"{selector.rawSelector:.100}"', why)
+            yield invalid_value(f"{path}.rawSelector", f'"{selector.rawSelector:.100}"', why)
         elif not selector.rawSelector and not selector.requirements:
             why = f"Required value: when {path} is specified, requirements or rawSelector is required"
             yield Violation(f"{path}.requirements", why, "FieldValueRequired")
     if metadata.name or metadata.generateName or metadata.labels or metadata.annotations:
-        yield wrong("metadata", "{…}", "must be empty" + " except for namespace" * is_local)
-    if is_local and has_resource and (named := spec.resourceAttributes.namespace) != metadata.namespace:
-        yield wrong("spec.resourceAttributes.namespace", f'"{named:.100}"', "must match metadata.namespace")
+        yield invalid_value(
+            "metadata", "{…}", "must be empty except for namespace" if is_local else "must be empty"
+        )
+    namespace = spec.resourceAttributes.namespace
+    if is_local and has_resource and namespace != metadata.namespace:
+        yield invalid_value(
+            "spec.resourceAttributes.namespace", f'"{namespace:.100}"', "must match metadata.namespace"
+        )
     if is_local and has_path:
-        yield wrong("spec.nonResourceAttributes", "{…}", "disallowed on this kind of request")
+        yield invalid_value("spec.nonResourceAttributes", "{…}", "disallowed on this kind of request")

@@ -1,4 +1,10 @@
-"""The table of the REST API: a route for each resource and subresource, and a handler for each other path."""
+"""The routing table of Kubernetes' REST API: resources, subresources, and non-resource paths.
+
+`server.py` looks up each request here, and discovery and OpenAPI list the routes. The routes of stored kinds
+are derived from the store's registry of kinds, which changes with the CustomResourceDefinitions.
+`assembly.py` adds all others. A `Resource` is a kind as it is served in one API group and version, and its
+`stored` attribute is the kind under which the objects are stored.
+"""
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
@@ -8,10 +14,10 @@ from typing import NamedTuple
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.objects import Watches
 from orchestra.api.rest.aggregation.services import Aggregator
-from orchestra.api.rest.calls import Call, Handler, Route
-from orchestra.api.rest.reading import Reading
-from orchestra.api.rest.watching import Watching
-from orchestra.api.rest.writing import Writing
+from orchestra.api.rest.calls import Handler, RestCall, RestRoute
+from orchestra.api.rest.reading import ReadHandlers
+from orchestra.api.rest.watching import WatchHandler
+from orchestra.api.rest.writing import WriteHandlers
 from orchestra.base.errors import BadRequest, Invalid
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.kinds.resources import Resource
@@ -20,89 +26,111 @@ from orchestra.pb import autoscaling, core, policy
 from orchestra.store.objects import ObjectStore
 
 
-class Page(NamedTuple):
-    """What answers a GET of a path that is no resource. A public one needs no credentials."""
+class NonResourceRoute(NamedTuple):
+    """The route for GET requests to a non-resource path, such as /version."""
 
     handler: Handler
+    # Whether the path is served without credentials.
     is_public: bool = False
-    # Every user may ask for it, because its handler checks the rights itself.
+    # Whether the handler does its own authorization, so that every authenticated user may call it.
     checks_rights: bool = False
+    # Whether requests are long-running, and so have no deadline.
     is_stream: bool = False
 
 
 class Routes:
-    """Finds the route of a request. The routes of stored kinds follow the registry; others are added.
+    """Finds the route of a request.
 
-    A kind's routes are made when they are first needed, because that loads the kind's modules.
+    A kind's routes are built when they are first needed, because that imports the kind's modules.
     """
 
     def __init__(self, objects: ObjectStore, watches: Watches, aggregator: Aggregator) -> None:
+        # Proxies the APIs that APIServices delegate to extension API servers.
         self.aggregator = aggregator
+        # The registry of all kinds that are served now.
         self.kinds = objects.kinds
+        # Keeps the registry in step with the CustomResourceDefinitions.
         self.defined = objects.defined
-        self._reading = Reading(objects)
-        self._writing = Writing(objects)
-        self._watching = Watching(watches, objects.clock)
-        self._added: dict[tuple[str, str], Route] = {}
-        self._made: dict[Kind, dict[Resource, Mapping[str, Route]]] = {}
+        self._reading = ReadHandlers(objects)
+        self._writing = WriteHandlers(objects)
+        self._watching = WatchHandler(watches, objects.clock)
+        # The routes passed to `add`, by (apiVersion, route name).
+        self._added: dict[tuple[str, str], RestRoute] = {}
+        # The routes built so far, by stored kind, then by served version, then by subresource ("" for none).
+        self._built: dict[Kind, dict[Resource, Mapping[str, RestRoute]]] = {}
         self.kinds.follow(self._forget)
-        self._pages: dict[str, Page] = {}
+        # By path. A key that ends with "/*" matches every path below it.
+        self._non_resource_routes: dict[str, NonResourceRoute] = {}
         binding = {"create": self._writing.bind}
         self.add(
-            Route("v1", "bindings", "Binding", lambda: core.Binding, True, binding),
-            Route("v1", "pods/binding", "Binding", lambda: core.Binding, True, binding),
+            RestRoute("v1", "bindings", "Binding", lambda: core.Binding, namespaced=True, handlers=binding),
+            RestRoute(
+                "v1", "pods/binding", "Binding", lambda: core.Binding, namespaced=True, handlers=binding
+            ),
         )
 
-    def add(self, *routes: Route) -> None:
-        """Adds routes that do not follow from a stored kind, such as `pods/log` or `tokenreviews`."""
+    def add(self, *routes: RestRoute) -> None:
+        """Adds routes that are not derived from a stored kind, such as `pods/log` or `tokenreviews`."""
         self._added.update(((route.api_version, route.name), route) for route in routes)
 
-    def add_page(self, path: str, handler: Handler, **traits: bool) -> None:
-        """Adds a Page. If the path ends with "/*", it answers everything below it."""
-        self._pages[path] = Page(handler, **traits)
+    def add_non_resource(self, path: str, handler: Handler, **flags: bool) -> None:
+        """Adds a non-resource path. If it ends with "/*", the handler gets all paths below it.
 
-    def find(self, group: str, version: str, plural: str, subresource: str) -> Route | None:
+        `flags` are the boolean fields of NonResourceRoute.
+        """
+        self._non_resource_routes[path] = NonResourceRoute(handler, **flags)
+
+    def find(self, group: str, version: str, plural: str, subresource: str) -> RestRoute | None:
         """Returns the route of a resource or a subresource, or None if the server has none."""
         resource = self.kinds.find(group, version, plural)
-        route = None if resource is None else self._of(resource).get(subresource)
+        route = None if resource is None else self._routes_of(resource).get(subresource)
         name = f"{plural}/{subresource}" if subresource else plural
         return route or self._added.get((f"{group}/{version}" if group else version, name))
 
-    def page(self, path: str) -> Page | None:
-        """Returns what answers a path, or None if nothing does."""
+    def find_non_resource(self, path: str) -> NonResourceRoute | None:
+        """Returns the route of a non-resource path, or None if the server has none."""
         path = path.rstrip("/") or "/"
-        below = (
-            page for start, page in self._pages.items() if start[-1] == "*" and path.startswith(start[:-1])
+        wildcard_matches = (
+            route
+            for pattern, route in self._non_resource_routes.items()
+            if pattern[-1] == "*" and path.startswith(pattern[:-1])
         )
-        return self._pages.get(path) or next(below, None)
+        return self._non_resource_routes.get(path) or next(wildcard_matches, None)
 
     def paths(self) -> list[str]:
-        """Returns the paths that have a handler of their own."""
-        return [path for path in self._pages if path != "/" and path[-1] != "*"]
+        """Returns the non-resource paths, except for the root and for wildcards."""
+        return [path for path in self._non_resource_routes if path != "/" and path[-1] != "*"]
 
-    async def all(self, group: str | None = None) -> Sequence[Route]:
-        """Returns every route, or those of a group. Other tasks run between the kinds that have to load."""
-        made: list[Route] = []
+    async def all(self, group: str | None = None) -> Sequence[RestRoute]:
+        """Returns every route, or those of one group. Yields to the event loop before it loads a kind."""
+        built: list[RestRoute] = []
         for resource in self.kinds.resources(group):
-            if resource.stored not in self._made:
+            if resource.stored not in self._built:
                 await asyncio.sleep(0)
+            # A custom kind may have been deleted meanwhile.
             if resource.stored in self.kinds:
-                made += self._of(resource).values()
+                built += self._routes_of(resource).values()
         added = self._added.values()
-        return (*made, *(each for each in added if group in (None, each.api_version.rpartition("/")[0])))
+        return (*built, *(each for each in added if group in (None, each.api_version.rpartition("/")[0])))
 
     def _forget(self, kind: Kind) -> None:
-        self._made.pop(kind, None)
+        """Drops the routes of a kind whose definition has changed or is gone."""
+        self._built.pop(kind, None)
 
-    def _of(self, resource: Resource) -> Mapping[str, Route]:
-        forms = self._made.setdefault(resource.stored, {})
-        found = forms.get(resource)
-        if found is None:
-            found = forms[resource] = {route.name.partition("/")[2]: route for route in self._make(resource)}
-        return found
+    def _routes_of(self, resource: Resource) -> Mapping[str, RestRoute]:
+        """Returns the routes of a resource by subresource, and builds them if necessary."""
+        by_resource = self._built.setdefault(resource.stored, {})
+        routes = by_resource.get(resource)
+        if routes is None:
+            routes = {route.name.partition("/")[2]: route for route in self._build_routes(resource)}
+            by_resource[resource] = routes
+        return routes
 
-    async def _by_newest(self, write: Handler, call: Call) -> HttpResponse | None:
-        """Runs a write of a custom object, and again if it was refused by a schema that is outdated."""
+    async def _write_with_newest_schema(self, write: Handler, call: RestCall) -> HttpResponse | None:
+        """Runs the write of a custom object, and retries it once if an outdated schema has rejected it.
+
+        This master may not yet have seen a change that another master made to the CustomResourceDefinition.
+        """
         try:
             return await write(call)
         except (BadRequest, Invalid):
@@ -114,16 +142,23 @@ class Routes:
         call.route = route
         return await write(call)
 
-    def _make(self, resource: Resource) -> Iterator[Route]:
+    def _build_routes(self, resource: Resource) -> Iterator[RestRoute]:
         reading = self._reading
         writing = self._writing
         kind = resource.stored
         version = resource.api_version
         namespaced = resource.namespaced
 
-        def whole(name: str, handlers: Mapping[str, Handler]) -> Route:
-            return Route(
-                version, name, resource.kind, lambda: resource.message, namespaced, handlers, "", resource
+        def object_route(name: str, handlers: Mapping[str, Handler]) -> RestRoute:
+            """Returns a route whose requests and responses carry the whole object."""
+            return RestRoute(
+                version,
+                name,
+                resource.kind,
+                lambda: resource.message,
+                namespaced,
+                handlers,
+                resource=resource,
             )
 
         verbs: dict[str, Handler] = {
@@ -137,34 +172,39 @@ class Routes:
             "watch": self._watching.watch,
         }
         if not kind.is_built_in:
-            verbs |= {verb: partial(self._by_newest, verbs[verb]) for verb in ("create", "patch", "update")}
+            verbs |= {
+                verb: partial(self._write_with_newest_schema, verbs[verb])
+                for verb in ("create", "patch", "update")
+            }
         served = [verb for verb in resource.verbs if (kind, verb) != (NAMESPACE, "deletecollection")]
-        yield whole(resource.plural, {verb: verbs[verb] for verb in served})
-        for part in (*["status"] * resource.has_status, *strategy_of(kind).subresources):
-            served = ["update"] if part == "finalize" else ["get", "patch", "update"]
-            yield whole(f"{resource.plural}/{part}", {verb: verbs[verb] for verb in served})
+        yield object_route(resource.plural, {verb: verbs[verb] for verb in served})
+        subresources = ["status"] if resource.has_status else []
+        subresources += strategy_of(kind).subresources
+        for subresource in subresources:
+            served = ["update"] if subresource == "finalize" else ["get", "patch", "update"]
+            yield object_route(f"{resource.plural}/{subresource}", {verb: verbs[verb] for verb in served})
         if resource.scalable:
             scale = {"get": writing.get_scale, "patch": writing.patch_scale, "update": writing.update_scale}
             name = f"{resource.plural}/scale"
-            yield Route(
+            yield RestRoute(
                 version,
                 name,
                 "Scale",
                 lambda: autoscaling.Scale,
-                namespaced,
-                scale,
-                "autoscaling/v1",
-                resource,
+                namespaced=namespaced,
+                handlers=scale,
+                kind_api_version="autoscaling/v1",
+                resource=resource,
             )
         if kind is POD:
             evict = {"create": writing.evict}
-            yield Route(
+            yield RestRoute(
                 version,
                 "pods/eviction",
                 "Eviction",
                 lambda: policy.Eviction,
-                True,
-                evict,
-                "policy/v1",
-                resource,
+                namespaced=True,
+                handlers=evict,
+                kind_api_version="policy/v1",
+                resource=resource,
             )

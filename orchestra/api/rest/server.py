@@ -1,4 +1,13 @@
-"""RestApi: finds the handler of each request, takes it through the Gate, and answers errors with a Status."""
+"""The request pipeline of Kubernetes' REST API on a master (a control plane server).
+
+`orchestra.master.web` passes each HTTP request to `RestApi.answer`. That finds the handler, has the request
+authenticated and authorized, runs the handler under a deadline, and turns an error into a Status response.
+
+The `Gate` is the master's access control: authentication, API Priority and Fairness, authorization and audit.
+A right is an action for which the caller must be authorized, described by `Attributes`. A stream is a
+long-running request, such as a watch or an exec. An open cluster accepts requests without credentials; the
+opposite is a secure cluster.
+"""
 
 import asyncio
 from collections import Counter
@@ -12,10 +21,10 @@ from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, HttpRequest, HttpResponse
 from orchestra.api.requests.rights import object_attributes, selection_attributes
 from orchestra.api.rest import formats
-from orchestra.api.rest.calls import ANY_VERB, Bodies, Call, Handler
-from orchestra.api.rest.request_info import Target, parse_target
+from orchestra.api.rest.calls import ANY_VERB, BodyBudget, Handler, RestCall
+from orchestra.api.rest.request_info import RequestTarget, parse_target
 from orchestra.api.rest.routes import Routes
-from orchestra.api.rest.status import NotAcceptable, failure, no_such_path
+from orchestra.api.rest.status import NotAcceptable, failure_status, no_such_path
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
@@ -44,62 +53,71 @@ _NO_CREDENTIALS: Final = (
     "the request has no token and no certificate: `orchestra config kubeconfig` writes a file with them"
 )
 _COLLECTION_VERBS: Final = ("list", "watch", "deletecollection")
-# Every request about one of these resources gets its warning.
+# Every request for one of these resources gets a deprecation warning. The keys are (group, plural).
 _DEPRECATED: Final = {
     ("", "componentstatuses"): "v1 ComponentStatus is deprecated in v1.19+",
     ("", "endpoints"): "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
 }
-# A stream that the server ends is cancelled with this argument.
+# The message with which the server cancels the task of a stream, to tell this from other cancellations.
 _ENDED: Final = "ended by the server"
 
 
 class RestApi:
-    """The REST door of one master.
+    """The REST API of one master.
 
-    Without a gate it lets every caller in. `problem` returns why the master is out of touch with the others,
-    or "" if it is not.
+    If `gate` is None, every request is allowed. `contact_problem` returns why this master has lost contact
+    with the other masters, or "" if it has not. The default, `str`, always returns "".
     """
 
-    def __init__(self, routes: Routes, gate: Gate | None, problem: Callable[[], str] = str) -> None:
+    def __init__(self, routes: Routes, gate: Gate | None, contact_problem: Callable[[], str] = str) -> None:
         self._routes = routes
         self._gate = gate
-        self._problem = problem
-        self._bodies = Bodies()
+        self._contact_problem = contact_problem
+        self._body_budget = BodyBudget()
         self._deadlines = SharedTimeout(UNARY_SECONDS_MAX)
-        self._streams: dict[asyncio.Task[Any], Call] = {}
+        # The running streams, by the task that serves each.
+        self._streams: dict[asyncio.Task[Any], RestCall] = {}
         self.is_stopping = False
-        # Requests by verb, group, version, resource, subresource and code. Bound: routes times codes.
-        self._handled: Counter[tuple[str, str, str, str, str, int]] = Counter()
+        # The number of finished requests by (verb, group, version, resource, subresource, HTTP status).
+        # Requests without a route share one key for each status, so clients cannot make this grow.
+        self._request_counts: Counter[tuple[str, str, str, str, str, int]] = Counter()
         routes.kinds.follow(self._forget_counts)
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
-        """Answers a request, also one that fails."""
+        """Returns the response to a request, or None if it has been streamed. Errors become a Status."""
         context = WebContext(request)
         call = None
         try:
-            call = Call(
-                request, parse_target(request.method, request.target), self._bodies, lambda: context.warnings
+            call = RestCall(
+                request,
+                parse_target(request.method, request.target),
+                self._body_budget,
+                lambda: context.warnings,
             )
-            reply = await self._admitted(call, context)
-        except Exception as error:  # noqa: BLE001 - the outermost frame of a request answers everything
-            reply = self._failed(request, call, error)
+            reply = await self._dispatch(call, context)
+        except Exception as error:  # noqa: BLE001 - every error must become a response
+            reply = self._error_response(request, call, error)
         finally:
             if call is not None:
                 call.close()
         if call is not None:
-            self._count(call, 200 if reply is None else reply.status)
+            self._count_request(call, 200 if reply is None else reply.status)
+            # If the request has warnings, the context has them as its trailing metadata.
             if reply is not None and (call.flow_headers or context.trailing_metadata()):
-                return reply._replace(headers=(*reply.headers, *call.own_headers()))
+                return reply._replace(headers=(*reply.headers, *call.extra_headers()))
         return reply
 
     def end_watches(self) -> None:
-        """Ends the watches of a master that is out of touch, because they would miss changes."""
+        """Ends the watches when the master loses contact with the others, because they would miss changes.
+
+        That includes streams of non-resource paths, such as the dashboard's overview.
+        """
         for task, call in self._streams.items():
             if call.target.verb == "watch" or not call.target.plural:
                 task.cancel(_ENDED)
 
     def stop(self) -> None:
-        """Ends all streams and refuses new ones, because they would hold up the master's stop."""
+        """Ends all streams and refuses new ones, because they would delay the master's shutdown."""
         self.is_stopping = True
         self._routes.aggregator.stop()
         for task in self._streams:
@@ -107,7 +125,9 @@ class RestApi:
 
     def add_metrics(self, metrics: Metrics) -> None:
         """Adds the counts of requests, under kube-apiserver's names."""
-        for (verb, group, version, resource, subresource, code), count in sorted(self._handled.items()):
+        for (verb, group, version, resource, subresource, code), count in sorted(
+            self._request_counts.items()
+        ):
             metrics.counter(
                 "apiserver_request_total", "Requests of the REST API that have ended, by outcome.", count,
                 verb=verb.upper(), group=group, version=version, resource=resource, subresource=subresource,
@@ -119,50 +139,62 @@ class RestApi:
         if self._gate is not None:
             self._gate.flows.add_metrics(metrics)
 
-    async def _admitted(self, call: Call, context: WebContext) -> HttpResponse | None:
-        """Runs the request's handler, if its caller may."""
+    async def _dispatch(self, call: RestCall, context: WebContext) -> HttpResponse | None:
+        """Finds the request's handler, and runs it if the caller is authenticated and authorized."""
         target = call.target
         gate = self._gate
-        rights: AccessRule = _rights
+        rights: AccessRule = _required_rights
         if target.plural:
-            handler, is_stream = self._route(call)
+            handler, is_stream = self._find_handler(call)
         else:
-            page = self._routes.page(target.path)
-            is_stream = page is not None and page.is_stream
-            if page is not None and page.checks_rights and target.verb == "get":
+            non_resource = self._routes.find_non_resource(target.path)
+            is_stream = non_resource is not None and non_resource.is_stream
+            if non_resource is not None and non_resource.checks_rights and target.verb == "get":
                 rights = any_user
-            handler = _not_found if page is None else page.handler if target.verb == "get" else _not_allowed
-            if page is not None and page.is_public:
-                # These pages answer at once, but a malformed timeout is an error on every path.
+            if non_resource is None:
+                handler = _not_found
+            elif target.verb == "get":
+                handler = non_resource.handler
+            else:
+                handler = _not_allowed
+            if non_resource is not None and non_resource.is_public:
+                # Public paths need no deadline, but a malformed `timeout` is an error on every path.
                 call.query.seconds("timeout")
                 if gate is not None:
-                    _classify(gate, call, await context.public_user(gate), _named_right(target))
+                    _classify(gate, call, await context.public_user(gate), _right_from_url(target))
                 return await handler(call)
-        # An open cluster does not look at a token that comes without TLS, so any web page could make one up.
+        # An open cluster does not verify a token that arrives without TLS, so any web page could make one up.
+        # Such a request is treated as one without credentials.
         if gate is not None and not (
             context.has_credentials and (gate.keys.is_secure or call.request.origin.has_tls)
         ):
-            await _check_stranger(gate, call.request, context.token)
-        if problem := self._problem() or ("the master is stopping" if is_stream and self.is_stopping else ""):
-            return _elsewhere(call, problem)
+            await _check_unauthenticated(gate, call.request, context.token)
+        refusal = self._contact_problem()
+        if not refusal and is_stream and self.is_stopping:
+            refusal = "the master is stopping"
+        if refusal:
+            return _retry_elsewhere(call, refusal)
         aggregator = self._routes.aggregator
-        is_served = handler is not _not_found
-        if target.plural and (
-            service := await aggregator.find(target.group, target.version, is_served=is_served)
-        ):
+        is_served_locally = handler is not _not_found
+        service = None
+        if target.plural:
+            service = await aggregator.find(target.group, target.version, is_served_locally=is_served_locally)
+        if service is not None:
+            # An APIService delegates this group and version to an extension API server.
             call.route = aggregator.route(call, service, handler)
             handler = call.route.handlers[ANY_VERB]
             is_stream = call.route.is_stream
-        elif not is_served and target.plural and "." in target.group:
-            # Another master may have established the kind a moment ago.
+        elif not is_served_locally and target.plural and "." in target.group:
+            # The group may be a custom one, whose CustomResourceDefinition another master has just
+            # established.
             await self._routes.defined.catch_up()
-            handler, is_stream = self._route(call)
+            handler, is_stream = self._find_handler(call)
 
-        async def run(call: Call, _: object = None) -> HttpResponse | None:
-            if warning := _DEPRECATED.get((target.group, target.plural)) or _warning_of(call):
+        async def run(call: RestCall, _: object = None) -> HttpResponse | None:
+            if warning := _DEPRECATED.get((target.group, target.plural)) or _deprecation_warning(call):
                 call.warn(warning)
             if is_stream:
-                return await self._stream(call, handler)
+                return await self._run_stream(call, handler)
             with self._deadlines.start():
                 seconds = call.query.seconds("timeout")
                 if seconds <= 0:
@@ -175,26 +207,27 @@ class RestApi:
         classify = partial(_classify, gate, call)
         return await context.run_guarded(gate, rights, run, call, is_stream=is_stream, classify=classify)
 
-    def _route(self, call: Call) -> tuple[Handler, bool]:
-        """Finds the handler of a request about a resource, and whether it is a stream."""
+    def _find_handler(self, call: RestCall) -> tuple[Handler, bool]:
+        """Sets `call.route` for a resource request. Returns its handler, and whether it is a stream."""
         target = call.target
         route = self._routes.find(target.group, target.version, target.plural, target.subresource)
-        if route is None or (target.rest.strip("/") and not route.takes_rest):
+        if route is None or (target.path_suffix.strip("/") and not route.allows_path_suffix):
             return _not_found, False
         if route.namespaced != bool(target.namespace) and (target.namespace or target.name):
             return _not_found, False
         call.route = route
         handler = route.handlers.get(target.verb) or route.handlers.get(ANY_VERB)
-        # Only a list and a watch span namespaces. A create names no object, and an update or a patch does.
+        # Only a list and a watch may span all namespaces.
         lacks_namespace = route.namespaced and not target.namespace and target.verb not in ("list", "watch")
-        is_misnamed = not target.subresource and target.verb in (
-            ("create",) if target.name else ("update", "patch")
-        )
+        # The path of a create must not name an object, and that of an update or a patch must.
+        forbidden_verbs = ("create",) if target.name else ("update", "patch")
+        is_misnamed = not target.subresource and target.verb in forbidden_verbs
         if handler is None or lacks_namespace or is_misnamed:
             return _not_allowed, False
         return handler, route.is_stream or target.verb == "watch"
 
-    async def _stream(self, call: Call, handler: Handler) -> HttpResponse | None:
+    async def _run_stream(self, call: RestCall, handler: Handler) -> HttpResponse | None:
+        """Runs the handler of a stream, so that `end_watches` and `stop` can end it."""
         task = asyncio.current_task()
         assert task is not None
         self._streams[task] = call
@@ -208,47 +241,55 @@ class RestApi:
         finally:
             del self._streams[task]
 
-    def _failed(self, request: HttpRequest, call: Call | None, error: Exception) -> HttpResponse | None:
-        known = (
-            None if isinstance(error, ConnectionError) and request.has_begun else _api_error(request, error)
-        )
-        if known is not None and not request.has_begun:
-            return error_reply(request, known, call.target.group if call else "")
-        # A watch may end anywhere: its client begins another. Nothing else may pass for a whole response.
+    def _error_response(
+        self, request: HttpRequest, call: RestCall | None, error: Exception
+    ) -> HttpResponse | None:
+        """Returns the Status response for an error, or None if the response has already begun."""
+        is_disconnected = isinstance(error, ConnectionError) and request.has_begun
+        converted = None if is_disconnected else _api_error(request, error)
+        if converted is not None and not request.has_begun:
+            return error_reply(request, converted, call.target.group if call else "")
+        # A watch may end at any point, since its client starts another. Any other response is aborted, so
+        # that the client does not take it for complete.
         if call is None or call.target.verb != "watch":
             request.abort()
         return None
 
     def _forget_counts(self, kind: Kind) -> None:
         """Drops the counts of a custom kind's versions that are no longer served."""
-        for key in [key for key in self._handled if (key[1], key[3]) == (kind.group, kind.plural)]:
-            if self._routes.kinds.find(*key[1:4]) is None:
-                del self._handled[key]
+        for key in list(self._request_counts):
+            _, group, version, plural, _, _ = key
+            if (group, plural) != (kind.group, kind.plural):
+                continue
+            if self._routes.kinds.find(group, version, plural) is None:
+                del self._request_counts[key]
 
-    def _count(self, call: Call, code: int) -> None:
+    def _count_request(self, call: RestCall, code: int) -> None:
         target = call.target
-        # A watch outlasts the definition of its kind.
+        # A watch may end after its CustomResourceDefinition was deleted. It must not recreate the kind's
+        # counts.
         is_gone = (
             hasattr(call, "route") and call.route.is_custom and call.resource.stored not in self._routes.kinds
         )
         if hasattr(call, "route") and target.verb in call.route.handlers and not is_gone:
-            self._handled[
+            self._request_counts[
                 target.verb, target.group, target.version, target.plural, target.subresource, code
             ] += 1
         else:
-            self._handled["other", "", "", "", "", code] += 1
+            self._request_counts["other", "", "", "", "", code] += 1
 
 
-def _warning_of(call: Call) -> str:
-    """Returns the warning of a custom kind's deprecated version."""
+def _deprecation_warning(call: RestCall) -> str:
+    """Returns the deprecation warning of the requested version of a custom kind, or ""."""
     return call.resource.warning if hasattr(call, "route") and call.route.resource else ""
 
 
-async def _check_stranger(gate: Gate, request: HttpRequest, token: str) -> None:
-    """Refuses a request without credentials, unless the cluster is open.
+async def _check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -> None:
+    """Rejects a request without credentials, unless the cluster is open.
 
-    Coming from the master's own machine counts for nothing here: any program that fetches a URL for others
-    would hand out the owner's rights.
+    Requests from the master's own machine get no exception: any local program that fetches URLs for others
+    would then pass on the administrator's rights. An open cluster accepts a browser's request only with the
+    token of a dashboard session.
     """
     if gate.keys.is_secure:
         error = Unauthorized(_NO_CREDENTIALS)
@@ -260,23 +301,29 @@ async def _check_stranger(gate: Gate, request: HttpRequest, token: str) -> None:
         raise Forbidden("an open cluster takes no requests from web browsers: any web page could send them")
 
 
-def _rights(call: Call) -> Sequence[Attributes]:
-    """Returns the rights that a request needs. They follow from its path, whether or not that exists."""
+def _required_rights(call: RestCall) -> Sequence[Attributes]:
+    """Returns the rights that a request needs. They follow from its path, even if nothing exists there."""
     target = call.target
     route = getattr(call, "route", None)
-    asked = _named_right(target) if route is None or route.resource is None else _stored_right(call)
-    return (asked,) if route is None or route.rights is None else route.rights(call, asked)
+    right = (
+        _right_from_url(target)
+        if route is None or route.resource is None
+        else _right_for_stored_objects(call)
+    )
+    return (right,) if route is None or route.required_rights is None else route.required_rights(call, right)
 
 
-def _classify(gate: Gate, call: Call, user: User, asked: Attributes) -> FlowClass:
-    """Finds the class of a request, and has its response name it."""
-    # A request that needs no right, such as a review of one's own rights, is classified by its path.
-    found = gate.flows.classify(user, _named_right(call.target) if asked.path else asked)
-    call.flow_headers = found.headers
-    return found
+def _classify(gate: Gate, call: RestCall, user: User, right: Attributes) -> FlowClass:
+    """Finds a request's FlowSchema and priority level, and records the response headers that name them."""
+    # A request that needs no right, such as a SelfSubjectAccessReview, arrives here as a non-resource one.
+    # Classify it by the resource in its URL instead.
+    flow_class = gate.flows.classify(user, _right_from_url(call.target) if right.path else right)
+    call.flow_headers = flow_class.headers
+    return flow_class
 
 
-def _named_right(target: Target) -> Attributes:
+def _right_from_url(target: RequestTarget) -> Attributes:
+    """Returns the right that the request's verb and URL path name."""
     if not target.plural:
         return Attributes(target.verb, path=target.path)
     return Attributes(
@@ -284,36 +331,39 @@ def _named_right(target: Target) -> Attributes:
     )
 
 
-def _stored_right(call: Call) -> Attributes:
+def _right_for_stored_objects(call: RestCall) -> Attributes:
+    """Returns the right for a request about stored objects. A collection's reflects the field selector."""
     target = call.target
     resource = call.resource
     if target.verb in _COLLECTION_VERBS and not target.name:
-        asked = selection_attributes(
+        right = selection_attributes(
             target.verb, resource.stored, target.namespace, call.query.text("fieldSelector")
         )
     else:
-        asked = object_attributes(
+        right = object_attributes(
             target.verb, resource.stored, target.namespace, target.name, target.subresource
         )
-    return asked._replace(group=resource.group) if resource.is_view else asked
+    # A view serves a kind in a second group, such as events.k8s.io. RBAC rules apply to the group in the URL.
+    return right._replace(group=resource.group) if resource.is_view else right
 
 
-async def _not_found(call: Call) -> HttpResponse:
+async def _not_found(call: RestCall) -> HttpResponse:
     raise no_such_path()
 
 
-async def _not_allowed(call: Call) -> HttpResponse:
+async def _not_allowed(call: RestCall) -> HttpResponse:
     raise NotSupported("the server does not allow this method on the requested resource")
 
 
-def _elsewhere(call: Call, problem: str) -> HttpResponse:
-    """Refuses a request. Its client tries again on a new connection, which may reach another master."""
-    error = Unavailable(f"nothing was done: {problem}", retry_after_ms=1000, not_done=True)
+def _retry_elsewhere(call: RestCall, contact_problem: str) -> HttpResponse:
+    """Returns a 503 that closes the connection, so that the client's retry may reach another master."""
+    error = Unavailable(f"nothing was done: {contact_problem}", retry_after_ms=1000, not_done=True)
     reply = error_reply(call.request, error)
     return reply._replace(headers=(*reply.headers, CLOSE))
 
 
 def _api_error(request: HttpRequest, error: Exception) -> ApiError:
+    """Converts any exception to the error that the client gets. An unexpected exception is logged."""
     if isinstance(error, ApiError):
         return error
     if isinstance(error, StoreUnavailable):
@@ -331,14 +381,20 @@ def _api_error(request: HttpRequest, error: Exception) -> ApiError:
 
 
 def error_reply(request: HttpRequest, error: ApiError, group: str = "") -> HttpResponse:
-    """Returns the response with an error as a Status, in the form that the client prefers."""
-    status = failure(error, group)
+    """Returns the response with an error as a Status, in the format that the client prefers."""
+    status = failure_status(error, group)
     try:
-        form = formats.negotiate(request.header("accept"))
+        response_format = formats.negotiate(request.header("accept"))
     except NotAcceptable:
-        form = formats.Format()
-    form = form._replace(pretty=request.header("user-agent").startswith(formats.PRETTY_AGENTS))
-    headers = [("content-type", form.media)]
+        response_format = formats.ResponseFormat()
+    response_format = response_format._replace(
+        pretty=request.header("user-agent").startswith(formats.PRETTY_USER_AGENTS)
+    )
+    headers = [("content-type", response_format.media_type)]
     if seconds := status.details.retryAfterSeconds:
         headers.append(("retry-after", str(seconds)))
-    return HttpResponse(status.code, headers, formats.one(form, formats.STATUS, status.SerializeToString()))
+    return HttpResponse(
+        status.code,
+        headers,
+        formats.encode_object(response_format, formats.STATUS, status.SerializeToString()),
+    )

@@ -1,4 +1,7 @@
-"""Errors as Kubernetes' Status objects, with their HTTP codes. Pure."""
+"""Converts Orchestra's API errors to Kubernetes' Status objects, with their HTTP status codes.
+
+The REST API uses it for error responses and for the ERROR events of watches. It does no I/O.
+"""
 
 import math
 from collections.abc import Mapping
@@ -19,6 +22,7 @@ from orchestra.objects.validation.causes import CombinatorViolation
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import Status
 
+# The HTTP status for each reason of a Status. Any other reason is a 500.
 _CODES: Final = {
     "BadRequest": 400,
     "Unauthorized": 401,
@@ -41,14 +45,14 @@ _TEXT_CHARS_MAX: Final = 64 << 10
 
 
 class NotAcceptable(BadRequest):
-    """The response exists in none of the forms that the client accepts."""
+    """The response is not available in any format that the client accepts."""
 
 
 class UnsupportedMediaType(BadRequest):
-    """The request's body is of a type that this path does not take."""
+    """The request's body has a media type that this path does not accept."""
 
 
-# These have another reason over REST than over gRPC.
+# Errors whose Status has another reason than their `reason` attribute, which the gRPC API sends.
 _REASONS: Final[Mapping[type[ApiError], str]] = {
     PreconditionFailed: "Conflict",
     TooLarge: "RequestEntityTooLarge",
@@ -63,57 +67,66 @@ def no_such_path() -> NotFound:
 
 
 def invalid_options(kind: str, field: str, message: str, reason: str) -> Invalid:
-    """Returns the error for a parameter of a request. `kind` is Kubernetes' name for those of its verb."""
+    """Returns the error for an invalid query parameter. `kind` is ListOptions, CreateOptions or the like."""
     return invalid(f"{kind}.meta.k8s.io", "", [Violation(field, message, reason)])
 
 
-def failure(error: ApiError, group: str = "") -> Status:
-    """Returns the Status of an error. `group` is that of the request's path, for an error that names none."""
+def failure_status(error: ApiError, group: str = "") -> Status:
+    """Returns the Status of an error. `group` is the URL path's API group, for an error that names none."""
     if error.given_status is not None:
+        # The error carries a ready-made Status, such as an admission webhook's denial.
         return Status(metadata=meta.ListMeta(), status="Failure", **cast("Any", error.given_status))
     error = _with_nil_paths(error)
     reason = _REASONS.get(type(error), error.reason)
     status = Status(
-        status="Failure", message=_text(error.message), reason=reason, code=_CODES.get(reason, 500)
+        status="Failure", message=_sanitize(error.message), reason=reason, code=_CODES.get(reason, 500)
     )
     status.metadata.SetInParent()
     if isinstance(error, Expired) and error.continue_:
         setattr(status.metadata, "continue", error.continue_)
     details = status.details
+    # `error.kind` is a resource (`deployments`) or a kind (`Deployment`), perhaps followed by `.GROUP`. If it
+    # lacks the group, add it to the details, and to a message that begins with a kind, as Kubernetes does.
     kind, _, own_group = error.kind.partition(".")
     if not own_group and group and error.message.startswith(f"{kind}.{group} "):
         own_group = group
     elif not own_group and kind[:1].isupper():
         own_group = "autoscaling" if kind == "Scale" else group
         if own_group and error.message.startswith(f'{kind} "'):
-            status.message = _text(f"{kind}.{own_group}{error.message.removeprefix(kind)}")
+            status.message = _sanitize(f"{kind}.{own_group}{error.message.removeprefix(kind)}")
     for field, value in (("name", error.name), ("group", own_group), ("kind", kind)):
         if value:
-            setattr(details, field, _text(value))
+            setattr(details, field, _sanitize(value))
     for each in error.violations[:_CAUSES_MAX]:
-        details.causes.add(reason=each.reason, message=_text(each.message), field=_text(each.path) or None)
-    # Clients repeat a request that has this, also a write.
+        details.causes.add(
+            reason=each.reason, message=_sanitize(each.message), field=_sanitize(each.path) or None
+        )
+    # Clients retry any request that gets a Retry-After, even a write. So it is sent only if the request
+    # certainly had no effect.
     if error.retry_after_ms and (error.not_done or status.code == 429):
         details.retryAfterSeconds = math.ceil(error.retry_after_ms / 1000)
     return status
 
 
 def _with_nil_paths(error: ApiError) -> ApiError:
-    """Names the field `<nil>` where Kubernetes does. The tests of operators compare such messages."""
-    worded = [
+    """Sets a violation's field to `<nil>` where Kubernetes does. Tests of operators compare such messages.
+
+    That is the case for a violation without a path, and for one of a schema's allOf, anyOf, oneOf or not.
+    """
+    violations = [
         each._replace(path="<nil>") if not each.path or isinstance(each, CombinatorViolation) else each
         for each in error.violations
     ]
-    if worded == list(error.violations) or not error.message_lists_violations:
+    if violations == list(error.violations) or not error.message_lists_violations:
         return error
-    return invalid(error.kind, error.name, worded)
+    return invalid(error.kind, error.name, violations)
 
 
-def success(code: int | None = None) -> Status:
-    """Returns the Status of a request that has succeeded and has no object to show."""
+def success_status(code: int | None = None) -> Status:
+    """Returns the Status of a request that has succeeded and has no object to return."""
     return Status(metadata=meta.ListMeta(), status="Success", code=code)
 
 
-def _text(text: str) -> str:
-    """Bounds a text, and replaces what has no UTF-8 form: it may quote the request."""
+def _sanitize(text: str) -> str:
+    """Truncates a text, and replaces characters that UTF-8 cannot encode. The text may quote the request."""
     return text[:_TEXT_CHARS_MAX].encode(errors="replace").decode()

@@ -1,10 +1,12 @@
 """Keeps the annotations that Orchestra adds to users' objects out of the plans of Terraform and OpenTofu.
 
-Their Kubernetes provider ignores annotations in the domain `kubernetes.io`, and plans to remove each other
-one that the configuration lacks. Ours cannot move: agents of earlier releases and users' programs read them.
-So `rendering.py` leaves them out of the single objects that it sends to this provider, which it knows by its
-User-Agent. The provider sometimes replaces all annotations of an object, so `writing.py` has the store keep
-the hidden ones. Argo CD, Flux and kubectl compare only what a manifest sets, and see all annotations.
+Their Kubernetes provider ignores annotations in the domain `kubernetes.io`, and plans to remove any other
+annotation that the user's configuration lacks. Orchestra's annotations cannot be renamed into that domain,
+because node agents of earlier releases and users' programs read them.
+
+So `rendering.py` omits them when it sends a single object to this provider, which it recognizes by its
+User-Agent. The provider sometimes replaces all annotations of an object, so `writing.py` tells the store to
+keep the hidden ones. Argo CD, Flux and kubectl compare only what a manifest sets, and get all annotations.
 """
 
 from typing import Final
@@ -13,11 +15,13 @@ from orchestra.objects.kinds import ApiObject, Kind
 
 # The provider's User-Agent is "HashiCorp/1.0 Terraform/VERSION", also under OpenTofu. Its first word is the
 # field manager of the provider's writes.
-_MANAGER: Final = "HashiCorp"
-_WORKLOAD: Final = ("asleep",)
-_NAMES: Final = {
+_FIELD_MANAGER: Final = "HashiCorp"
+# The annotation of a workload that has been scaled to zero while idle.
+_WORKLOAD_ANNOTATIONS: Final = ("asleep",)
+# By kind, the names of the annotations, without their prefix `orchestra.dev/`.
+_ANNOTATION_NAMES: Final = {
     "APIService": ("namespaced-resources",),
-    "Deployment": _WORKLOAD,
+    "Deployment": _WORKLOAD_ANNOTATIONS,
     "Gateway": ("certificate-status",),
     "Ingress": ("certificate-status",),
     "PersistentVolume": (
@@ -36,31 +40,31 @@ _NAMES: Final = {
         "version",
     ),
     "Pod": ("own-toleration", "pod-security"),
-    "ReplicaSet": _WORKLOAD,
-    "ReplicationController": _WORKLOAD,
+    "ReplicaSet": _WORKLOAD_ANNOTATIONS,
+    "ReplicationController": _WORKLOAD_ANNOTATIONS,
     "Secret": ("certificate-sha256", "issuer", "token"),
-    "StatefulSet": _WORKLOAD,
+    "StatefulSet": _WORKLOAD_ANNOTATIONS,
 }
 # By kind, the annotations that controllers, admission and Orchestra's commands write.
 ADDED_ANNOTATIONS: Final = {
-    kind: tuple(f"orchestra.dev/{name}" for name in names) for kind, names in _NAMES.items()
+    kind: tuple(f"orchestra.dev/{name}" for name in names) for kind, names in _ANNOTATION_NAMES.items()
 }
 
 
 def hidden_annotations(user_agent: str, kind_name: str) -> tuple[str, ...]:
-    """Returns the annotations that a client does not see, unless it has written them itself."""
-    return ADDED_ANNOTATIONS.get(kind_name, ()) if user_agent.startswith(f"{_MANAGER}/") else ()
+    """Returns the annotations that are hidden from a client, unless it has written them itself."""
+    return ADDED_ANNOTATIONS.get(kind_name, ()) if user_agent.startswith(f"{_FIELD_MANAGER}/") else ()
 
 
-def as_seen_by(user_agent: str, kind: Kind, encoded: bytes) -> bytes:
-    """Returns an encoded object as it is sent to the client with this User-Agent."""
+def without_hidden_annotations(user_agent: str, kind: Kind, encoded: bytes) -> bytes:
+    """Removes the hidden annotations from a serialized object, if the User-Agent is Terraform's."""
     keys = hidden_annotations(user_agent, kind.kind)
     if not keys:
         return encoded
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     obj: ApiObject = kind.message.FromString(encoded)
-    for key in hidden_from(_MANAGER, keys, obj):
+    for key in hidden_from(_FIELD_MANAGER, keys, obj):
         del obj.metadata.annotations[key]
-    shown: bytes = obj.SerializeToString()
-    return shown
+    filtered: bytes = obj.SerializeToString()
+    return filtered

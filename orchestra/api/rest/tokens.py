@@ -1,4 +1,7 @@
-"""The subresource `token` of ServiceAccounts, and the documents by which others verify such tokens.
+"""The TokenRequest API (`serviceaccounts/token`), and OIDC discovery for ServiceAccount tokens.
+
+Other systems verify these tokens with the issuer's discovery document and key set (JWKS). The signing keys
+come from the `Gate`, the master's access control. `assembly.py` calls `add_tokens`.
 
 Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
 """
@@ -15,9 +18,9 @@ from orchestra.api.requests.tokens import (
     check_node_token,
     signed_token,
 )
-from orchestra.api.rest.calls import Call, Route
+from orchestra.api.rest.calls import RestCall, RestRoute
 from orchestra.api.rest.routes import Routes
-from orchestra.api.rest.writing import is_dry_run, write_options
+from orchestra.api.rest.writing import is_dry_run, parse_write_options
 from orchestra.base.errors import BadRequest, Conflict, NotFound, NotSupported, Violation, invalid
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS, TOKEN_SECONDS_MIN, account_of
@@ -38,58 +41,76 @@ def add_tokens(routes: Routes, objects: ObjectStore, gate: Gate) -> None:
     """Adds `serviceaccounts/token` and the issuer's paths."""
     tokens = _Tokens(objects, gate)
     routes.add(
-        Route(
+        RestRoute(
             "v1",
             "serviceaccounts/token",
             "TokenRequest",
             lambda: authentication.TokenRequest,
-            True,
-            {"create": tokens.create},
-            "authentication.k8s.io/v1",
+            namespaced=True,
+            handlers={"create": tokens.create},
+            kind_api_version="authentication.k8s.io/v1",
         )
     )
     for path in ISSUER_PATHS:
-        routes.add_page(path, tokens.issuer)
+        routes.add_non_resource(path, tokens.issuer)
 
 
 class _Tokens:
+    """The handlers of token requests and of the issuer's paths."""
+
     def __init__(self, objects: ObjectStore, gate: Gate) -> None:
         self._objects = objects
         self._gate = gate
 
-    async def create(self, call: Call) -> HttpResponse:
+    async def create(self, call: RestCall) -> HttpResponse:
         """Answers a TokenRequest. A dry run gets no token."""
         target = call.target
         dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
         request: authentication.TokenRequest = await call.read_object()
         if not request.spec.HasField("expirationSeconds"):
             request.spec.expirationSeconds = TOKEN_SECONDS
-        how = write_options(call, "CreateOptions")
+        write_options = parse_write_options(call, "CreateOptions")
         request = await admit_token_request(
-            self._objects, target.namespace, target.name, request, dry_run=dry_run, write_options=how
+            self._objects,
+            target.namespace,
+            target.name,
+            request,
+            dry_run=dry_run,
+            write_options=write_options,
         )
         metadata = request.metadata
         spec = request.spec
-        _check(request, target.name)
+        _validate_token_request(request, target.name)
         metadata.name = target.name
-        call.place(request)
+        call.apply_url_to(request)
         check_audiences_and_lifetime(spec.audiences, spec.expirationSeconds)
         account = await self._objects.get(SERVICE_ACCOUNT, target.namespace, target.name)
         if metadata.uid not in ("", account.metadata.uid):
-            raise _replaced("TokenRequest", target.name, "token request", metadata.uid)
-        bound = await self._bound(spec.boundObjectRef, account) if spec.HasField("boundObjectRef") else None
+            raise _uid_conflict("TokenRequest", target.name, "token request", metadata.uid)
+        bound = (
+            await self._bound_object(spec.boundObjectRef, account)
+            if spec.HasField("boundObjectRef")
+            else None
+        )
         caller = CALLER.get()
         if caller.user.node:
             check_node_token(caller.user.node, bound, spec)
-        # A token that a node has asked for ends when that node is revoked.
-        holder = caller.credential if caller.user.node else ""
+        # A token that a node requests is tied to the node's credential, and becomes invalid if that is
+        # revoked.
+        node_credential = caller.credential if caller.user.node else ""
         node = None
         if isinstance(bound, POD.message) and bound.spec.nodeName:
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", bound.spec.nodeName)
         await self._gate.keys.wait_ready()
         token, claims = signed_token(
-            self._gate, account, spec.audiences, spec.expirationSeconds, bound=bound, node=node, holder=holder
+            self._gate,
+            account,
+            spec.audiences,
+            spec.expirationSeconds,
+            bound=bound,
+            node=node,
+            holder=node_credential,
         )
         metadata.uid = account.metadata.uid
         metadata.creationTimestamp.seconds = claims.issued_seconds
@@ -98,49 +119,53 @@ class _Tokens:
         if not dry_run:
             request.status.token = token
             request.status.expirationTimestamp.seconds = claims.expires_seconds
-        return call.reply(request, 201)
+        return call.object_response(request, 201)
 
-    async def _bound(
+    async def _bound_object(
         self, reference: authentication.BoundObjectReference, account: "core.ServiceAccount"
     ) -> ApiObject:
-        """Finds the object with which a token is to end. Raises: BadRequest, NotFound, Conflict."""
+        """Reads the object to which a token is to be bound. Raises: BadRequest, NotFound, Conflict."""
         group, _, version = reference.apiVersion.rpartition("/")
         kind = next((each for each in BOUND_KINDS if each.kind == reference.kind and not group), None)
         if kind is None:
             named = f"{group:.100}/{version:.100}, Kind={reference.kind:.100}"
             raise BadRequest(f"cannot bind token to object of type {named}")
-        own = account.metadata
-        bound = await self._objects.get(kind, own.namespace * kind.namespaced, reference.name)
-        if isinstance(bound, POD.message) and account_of(bound) != own.name:
+        namespace = account.metadata.namespace if kind.namespaced else ""
+        account_name = account.metadata.name
+        bound = await self._objects.get(kind, namespace, reference.name)
+        if isinstance(bound, POD.message) and account_of(bound) != account_name:
             raise BadRequest(
-                f'cannot bind token for serviceaccount "{own.name}" to pod running with different '
+                f'cannot bind token for serviceaccount "{account_name}" to pod running with different '
                 "serviceaccount name."
             )
         if reference.uid not in ("", bound.metadata.uid):
-            raise _replaced(kind.kind, reference.name, "bound object reference", reference.uid)
+            raise _uid_conflict(kind.kind, reference.name, "bound object reference", reference.uid)
         return bound
 
-    async def issuer(self, call: Call) -> HttpResponse:
-        """Answers with the discovery document or with the key set. An open cluster has neither."""
+    async def issuer(self, call: RestCall) -> HttpResponse:
+        """Answers with the discovery document or the key set. Without authentication, neither exists."""
         keys = self._gate.keys
         try:
             await self._gate.credential_cache.wait_ready()
         except NotSupported as error:
             raise NotFound(error.message) from None
         if call.target.path.startswith(KEY_SET_PATH):
+            # Each signing key belongs to one of the cluster's certificate authorities, and is retired with
+            # it.
             valid = {
                 id_: key
                 for id_, key in keys.keyring.token_keys.items()
                 if id_ in keys.unretired_authority_ids
             }
             return json_reply(key_set(valid), _CACHING, media_type="application/jwk-set+json")
-        # Only pods resolve the issuer's name, so the keys are named by the host that the caller has used.
+        # Only pods can resolve the issuer's host name, so the key set's URL has the host that the caller
+        # used.
         url = f"https://{call.request.header('host')}{KEY_SET_PATH}"
         return json_reply(issuer_configuration(url), _CACHING)
 
 
-def _check(request: authentication.TokenRequest, account: str) -> None:
-    """Raises Invalid, in Kubernetes' words, for a request with another name or an impossible duration."""
+def _validate_token_request(request: authentication.TokenRequest, account: str) -> None:
+    """Raises Invalid, as Kubernetes does, if the name is not the account's or the lifetime is invalid."""
     name = request.metadata.name
     seconds = request.spec.expirationSeconds
     if name not in ("", account):
@@ -158,7 +183,8 @@ def _check(request: authentication.TokenRequest, account: str) -> None:
     )
 
 
-def _replaced(kind: str, name: str, where: str, uid: str) -> Conflict:
+def _uid_conflict(kind: str, name: str, where: str, uid: str) -> Conflict:
+    """Returns the error for a UID in the request that is not the stored object's."""
     return Conflict(
         f'Operation cannot be fulfilled on {kind} "{name}": the UID in the {where} ({uid:.64}) does not '
         "match the UID in record. The object might have been deleted and then recreated",

@@ -1,4 +1,10 @@
-"""The verb watch: a stream of events, over plain HTTP or a WebSocket."""
+"""The REST handler for watches: a stream of events, over plain HTTP or a WebSocket.
+
+`routes.py` registers it for every stored kind. The store delivers events in batches, and a batch without
+events is an opportunity for a bookmark. All watchers of a change share one `ObjectEvent`, whose dictionary
+`forms` caches the encoded event, so that it is encoded once for each format. A revision is a resourceVersion
+as a number.
+"""
 
 import asyncio
 import contextlib
@@ -13,197 +19,225 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.objects import Watches, parse_resource_version
 from orchestra.api.rest import formats
-from orchestra.api.rest.calls import SILENCE_SECONDS, Call
-from orchestra.api.rest.formats import PROTOBUF, STATUS, TABLE, YAML, Format
-from orchestra.api.rest.reading import NOT_OLDER, forbidden_option, selection
-from orchestra.api.rest.rendering import LONG_ITEM_BYTES, Showing
-from orchestra.api.rest.status import NotAcceptable, failure, invalid_options
+from orchestra.api.rest.calls import WRITE_TIMEOUT_SECONDS, RestCall
+from orchestra.api.rest.formats import PROTOBUF, STATUS, TABLE, YAML, ResponseFormat
+from orchestra.api.rest.reading import NOT_OLDER_THAN, forbidden_option, selector_arguments
+from orchestra.api.rest.rendering import LARGE_OBJECT_BYTES, ObjectRenderer
+from orchestra.api.rest.status import NotAcceptable, failure_status, invalid_options
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Expired, Unavailable
 from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
 from orchestra.store.objects import ObjectBatch, ObjectEvent, ObjectWatch
 
+# How often a watch asks the store for a bookmark.
 BOOKMARK_SECONDS: Final = 60.0
-# The store offers bookmarks sooner while much is written. They are passed on at most this often.
-_BOOKMARKS_APART_SECONDS: Final = 4.0
-_SECONDS_MAX: Final = 10 * 365 * 86_400
-_INITIAL_END: Final = "k8s.io/initial-events-end"
+# The store offers bookmarks more often while there are many writes. They are sent at most once in this time.
+_BOOKMARK_INTERVAL_SECONDS_MIN: Final = 4.0
+# A larger `timeoutSeconds` is reduced to this, which is ten years.
+_TIMEOUT_SECONDS_MAX: Final = 10 * 365 * 86_400
+# The annotation of the bookmark that follows the initial events of a streaming list.
+_INITIAL_EVENTS_END: Final = "k8s.io/initial-events-end"
+# Other tasks may run after this many bytes or events have been written.
 _CHUNK_BYTES: Final = 256 << 10
 _CHUNK_EVENTS: Final = 128
 
+# Sends encoded events to the client.
 Send = Callable[[Iterable[bytes]], Awaitable[None]]
 
 
-class Watching:
-    """Serves watches. An event is encoded once for all watchers that want the same form."""
+class WatchHandler:
+    """The handler of the verb watch."""
 
     def __init__(self, watches: Watches, clock: Clock) -> None:
         self._watches = watches
         self._clock = clock
 
-    async def watch(self, call: Call) -> None:
-        """Sends events until the client leaves or its time is up. A later error is the last event."""
-        showing = Showing(call, self._clock)
+    async def watch(self, call: RestCall) -> None:
+        """Sends events until the client disconnects or `timeoutSeconds` has passed.
+
+        An error after the response has begun is sent as the last event.
+        """
+        renderer = ObjectRenderer(call, self._clock)
         query = call.query
-        if showing.form.media == YAML:
+        if renderer.response_format.media_type == YAML:
             raise NotAcceptable(f"a watch is sent only as {formats.JSON} or {PROTOBUF}")
-        initial = _initial(call)
+        initial = _send_initial_events(call)
         seconds = max(query.number("timeoutSeconds") or 0, 0) or None
-        events = _Events(call, showing, marks_initial_end=bool(initial))
+        events = _EventSender(call, renderer, marks_initial_end=bool(initial))
         revision = parse_resource_version(query.text("resourceVersion"))
         if not initial:
             try:
                 await self._watches.check_start(call.resource.stored, call.target.namespace, revision)
             except Expired as error:
-                # As in Kubernetes, this is an event. After an HTTP error, clients retry the same version.
-                last = events.failure(error)
-                await _stream(call, showing.form, lambda send: send([last]))
+                # As in Kubernetes, this is an ERROR event. After an HTTP error, clients would retry with the
+                # same resourceVersion.
+                error_event = events.error_event(error)
+                await _stream(call, renderer.response_format, lambda send: send([error_event]))
                 return
         with self._watches.open(
             call.resource.stored,
             call.target.namespace,
             revision=revision,
             initial=initial,
-            form=showing.version,
-            **selection(call),
+            form=renderer.conversion_target,
+            **selector_arguments(call),
         ) as watch:
-            await _stream(call, showing.form, lambda send: events.send(watch, send, seconds))
+            await _stream(call, renderer.response_format, lambda send: events.send(watch, send, seconds))
 
 
-async def _stream(call: Call, form: Format, run: Callable[[Send], Awaitable[None]]) -> None:
+async def _stream(
+    call: RestCall, response_format: ResponseFormat, run: Callable[[Send], Awaitable[None]]
+) -> None:
     """Begins the response as a WebSocket or as plain HTTP, and has `run` send the events."""
     if "websocket" in call.request.header("upgrade").lower():
-        await over_websocket(call.request, form, run)
+        await over_websocket(call.request, response_format, run)
         return
-    media = f"{PROTOBUF};stream=watch" if form.media == PROTOBUF else form.media
-    await call.request.begin(200, (("content-type", media), *call.own_headers()))
+    media_type = (
+        f"{PROTOBUF};stream=watch" if response_format.media_type == PROTOBUF else response_format.media_type
+    )
+    await call.request.begin(200, (("content-type", media_type), *call.extra_headers()))
     await run(lambda pieces: _write(call.request, pieces))
 
 
 def _ask_for_bookmark(watch: ObjectWatch, timers: dict[str, asyncio.TimerHandle]) -> None:
-    """A repeating timer's callback. As a nested function it would hold the watch in a reference cycle."""
-    timers["ask"] = asyncio.get_running_loop().call_later(BOOKMARK_SECONDS, _ask_for_bookmark, watch, timers)
+    """Asks the store for a bookmark, and schedules itself again.
+
+    It is not a nested function, because that would refer to itself and keep the watch in a reference cycle.
+    """
+    loop = asyncio.get_running_loop()
+    timers["bookmark"] = loop.call_later(BOOKMARK_SECONDS, _ask_for_bookmark, watch, timers)
     watch.request_progress()
 
 
-class _Events:
-    """The events of one watch, in the form that its client wants."""
+class _EventSender:
+    """Encodes and sends the events of one watch, in the format that its client wants."""
 
-    def __init__(self, call: Call, showing: Showing, *, marks_initial_end: bool) -> None:
-        self._showing = showing
+    def __init__(self, call: RestCall, renderer: ObjectRenderer, *, marks_initial_end: bool) -> None:
+        self._renderer = renderer
         self._kind = call.resource.stored
-        self._form = showing.form._replace(pretty=False)
-        # A string, whose hash is computed once.
-        self._key = sys.intern(
-            repr((*self._form, call.resource.api_version, call.resource.serial, showing.included))
+        self._format = renderer.response_format._replace(pretty=False)
+        # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash.
+        self._cache_key = sys.intern(
+            repr((*self._format, call.resource.api_version, call.resource.serial, renderer.included))
         )
         self._has_bookmarks = call.query.flag("allowWatchBookmarks")
         self._marks_initial_end = marks_initial_end and self._has_bookmarks
         self._has_sent_columns = False
 
     async def send(self, watch: ObjectWatch, send: Send, seconds: float | None) -> None:
-        """Sends the watch's events for this many seconds, or without end, and a bookmark now and then."""
+        """Sends events and periodic bookmarks for `seconds`, or indefinitely if that is None."""
         loop = asyncio.get_running_loop()
 
-        # Timers, because a deadline around each read would cost more than sending its events.
+        # Timers are used because a timeout around each read would cost more than sending its events.
         timers: dict[str, asyncio.TimerHandle] = {}
         if self._has_bookmarks:
-            timers["ask"] = loop.call_later(BOOKMARK_SECONDS, _ask_for_bookmark, watch, timers)
+            timers["bookmark"] = loop.call_later(BOOKMARK_SECONDS, _ask_for_bookmark, watch, timers)
         if seconds:
-            timers["end"] = loop.call_later(min(seconds, _SECONDS_MAX), watch.close)
-        marked_at = loop.time()
+            timers["end"] = loop.call_later(min(seconds, _TIMEOUT_SECONDS_MAX), watch.close)
+        last_bookmark_at = loop.time()
         try:
             async for batch in watch:
                 if batch.events or batch.initial_end:
-                    is_long = any(len(event.value) > LONG_ITEM_BYTES for event in batch.events)
-                    await send(await self._encode_aside(batch) if is_long else self._of(batch))
-                elif self._has_bookmarks and loop.time() - marked_at >= _BOOKMARKS_APART_SECONDS:
-                    marked_at = loop.time()
+                    has_large_object = any(len(event.value) > LARGE_OBJECT_BYTES for event in batch.events)
+                    await send(
+                        await self._encode_batch_in_thread(batch)
+                        if has_large_object
+                        else self._encode_batch(batch)
+                    )
+                elif self._has_bookmarks and loop.time() - last_bookmark_at >= _BOOKMARK_INTERVAL_SECONDS_MIN:
+                    last_bookmark_at = loop.time()
                     await send([self._bookmark(batch.revision)])
             if self._has_bookmarks and watch.revision:
                 await send([self._bookmark(watch.revision)])
         except Unavailable:
-            # The client watches again from where it is. After an error it would list everything anew.
+            # End without an ERROR event, so that the client resumes its watch instead of listing again.
             return
         except ApiError as error:
-            await send([self.failure(error)])
+            await send([self.error_event(error)])
         finally:
             for timer in timers.values():
                 timer.cancel()
 
-    def failure(self, error: ApiError) -> bytes:
+    def error_event(self, error: ApiError) -> bytes:
         """Returns the event with which an error ends the watch."""
-        return formats.event(self._form, "ERROR", STATUS, failure(error).SerializeToString())
+        return formats.encode_watch_event(
+            self._format, "ERROR", STATUS, failure_status(error).SerializeToString()
+        )
 
-    async def _encode_aside(self, batch: ObjectBatch) -> Iterable[bytes]:
-        """Does what `_of` does, and encodes the large objects in a thread."""
-        if self._form.as_kind == TABLE:
-            return await compute_in_thread(lambda: list(self._of(batch)), "encoding")
+    async def _encode_batch_in_thread(self, batch: ObjectBatch) -> Iterable[bytes]:
+        """Like `_encode_batch`, but encodes large objects in a thread."""
+        if self._format.as_kind == TABLE:
+            return await compute_in_thread(lambda: list(self._encode_batch(batch)), "encoding")
         for event in batch.events:
-            if len(event.value) > LONG_ITEM_BYTES and self._key not in event.forms:
-                await compute_in_thread(partial(self._shared, event), "encoding")
-        return self._of(batch)
+            if len(event.value) > LARGE_OBJECT_BYTES and self._cache_key not in event.forms:
+                await compute_in_thread(partial(self._encode_cached, event), "encoding")
+        return self._encode_batch(batch)
 
-    def _shared(self, event: ObjectEvent) -> bytes:
-        """Returns an event in the watch's form, which another watcher may have made."""
-        encoded: bytes | None = event.forms.get(self._key)
+    def _encode_cached(self, event: ObjectEvent) -> bytes:
+        """Returns an event in this watch's format, from the cache that watchers share if possible."""
+        encoded: bytes | None = event.forms.get(self._cache_key)
         if encoded is None:
-            encoded = event.forms[self._key] = self._event(event.type, event.encoded())
+            encoded = event.forms[self._cache_key] = self._encode_event(event.type, event.encoded())
         return encoded
 
-    def _of(self, batch: ObjectBatch) -> Iterator[bytes]:
-        key = self._key
-        is_table = self._form.as_kind == TABLE
+    def _encode_batch(self, batch: ObjectBatch) -> Iterator[bytes]:
+        key = self._cache_key
+        is_table = self._format.as_kind == TABLE
         for event in batch.events:
             if is_table:
-                yield self._row(event)
+                yield self._encode_table_cached(event)
             elif (encoded := event.forms.get(key)) is not None:
                 yield encoded
             else:
-                yield self._shared(event)
+                yield self._encode_cached(event)
         if batch.initial_end and self._marks_initial_end:
             yield self._bookmark(batch.revision, ends_initial=True)
 
-    def _row(self, event: ObjectEvent) -> bytes:
-        """Returns an event as a Table. A row shows ages, so watchers share it only within one second."""
+    def _encode_table_cached(self, event: ObjectEvent) -> bytes:
+        """Returns an event as a Table. A row shows ages, so a cached one is valid only within one second."""
         if not self._has_sent_columns:
-            return self._table(event.type, event.encoded())
+            return self._encode_table(event.type, event.encoded())
         forms = event.forms
-        key = self._key
+        key = self._cache_key
         second = b"%d" % asyncio.get_running_loop().time()
         if forms.get((key, "second")) != second:
-            forms[key] = self._table(event.type, event.encoded())
+            forms[key] = self._encode_table(event.type, event.encoded())
             forms[key, "second"] = second
         return forms[key]
 
-    def _event(self, change: str, encoded: bytes) -> bytes:
-        return formats.event(self._form, change, self._showing.type, self._showing.converted(encoded))
+    def _encode_event(self, event_type: str, encoded: bytes) -> bytes:
+        return formats.encode_watch_event(
+            self._format, event_type, self._renderer.type, self._renderer.convert(encoded)
+        )
 
-    def _table(self, change: str, encoded: bytes) -> bytes:
-        text = self._showing.table(
-            encoded, has_columns=not self._has_sent_columns, has_row=change != "BOOKMARK"
+    def _encode_table(self, event_type: str, encoded: bytes) -> bytes:
+        text = self._renderer.table(
+            encoded, has_columns=not self._has_sent_columns, has_row=event_type != "BOOKMARK"
         )
         self._has_sent_columns = True
-        return formats.json_event(change, text)
+        return formats.json_watch_event(event_type, text)
 
     def _bookmark(self, revision: int, *, ends_initial: bool = False) -> bytes:
-        mark = self._kind.new()
-        mark.metadata.resourceVersion = str(revision)
+        bookmark = self._kind.new()
+        bookmark.metadata.resourceVersion = str(revision)
         if ends_initial:
-            mark.metadata.annotations[_INITIAL_END] = "true"
-        encode = self._table if self._form.as_kind == TABLE else self._event
-        return encode("BOOKMARK", mark.SerializeToString())
+            bookmark.metadata.annotations[_INITIAL_EVENTS_END] = "true"
+        encode = self._encode_table if self._format.as_kind == TABLE else self._encode_event
+        return encode("BOOKMARK", bookmark.SerializeToString())
 
 
 async def _write(request: HttpRequest, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
             await yield_if_due(for_response=True)
-        await request.write(chunk, SILENCE_SECONDS)
+        await request.write(chunk, WRITE_TIMEOUT_SECONDS)
 
 
-async def over_websocket(request: HttpRequest, form: Format, run: Callable[[Send], Awaitable[None]]) -> None:
-    """Accepts a WebSocket, and has `run` send on it until either side ends."""
+async def over_websocket(
+    request: HttpRequest, response_format: ResponseFormat, run: Callable[[Send], Awaitable[None]]
+) -> None:
+    """Accepts a WebSocket, and has `run` send on it until `run` returns or the client closes."""
+    # A browser passes its bearer token as a subprotocol, which must not be echoed.
     offered = [
         each for each in request.values("sec-websocket-protocol") if not each.startswith(TOKEN_PROTOCOL)
     ]
@@ -211,8 +245,8 @@ async def over_websocket(request: HttpRequest, form: Format, run: Callable[[Send
 
     async def send(pieces: Iterable[bytes]) -> None:
         for count, piece in enumerate(pieces, 1):
-            async with asyncio.timeout(SILENCE_SECONDS):
-                await socket.send(formats.as_message(form, piece))
+            async with asyncio.timeout(WRITE_TIMEOUT_SECONDS):
+                await socket.send(formats.websocket_message(response_format, piece))
             if not count % _CHUNK_EVENTS:
                 await asyncio.sleep(0)
 
@@ -225,8 +259,8 @@ async def over_websocket(request: HttpRequest, form: Format, run: Callable[[Send
         await socket.close()
 
 
-def _initial(call: Call) -> bool | None:
-    """Returns `sendInitialEvents`, or None if the request does not say. Raises: Invalid."""
+def _send_initial_events(call: RestCall) -> bool | None:
+    """Returns the parameter `sendInitialEvents`, or None if the request lacks it. Raises: Invalid."""
     query = call.query
     field = "resourceVersionMatch"
     match = query.text(field)
@@ -237,8 +271,8 @@ def _initial(call: Call) -> bool | None:
             )
         return None
     if not match:
-        raise forbidden_option(field, f"sendInitialEvents requires setting {field} to {NOT_OLDER}")
-    if match != NOT_OLDER:
-        why = f'Unsupported value: "{match[:32]}": supported values: "{NOT_OLDER}"'
+        raise forbidden_option(field, f"sendInitialEvents requires setting {field} to {NOT_OLDER_THAN}")
+    if match != NOT_OLDER_THAN:
+        why = f'Unsupported value: "{match[:32]}": supported values: "{NOT_OLDER_THAN}"'
         raise invalid_options("ListOptions", field, why, "FieldValueNotSupported")
     return query.flag("sendInitialEvents")

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 
 import aiohttp
 
-from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF
+from orchestra.api.rest.formats import JSON, PROTOBUF, PROTOBUF_MAGIC
 from orchestra.pb import apps, meta
 from orchestra.pb.rest_v1_pb2 import Unknown
 from scripts.benchmarks.scale.progress import say
@@ -106,7 +106,9 @@ class Api:
                             break
                         # After its type an event has one more field, with the number of `Unknown.raw`.
                         carried = meta.RawExtension.FromString(Unknown.FromString(event[2 + event[1] :]).raw)
-                        yield apps.Deployment.FromString(Unknown.FromString(carried.raw[len(MAGIC) :]).raw)
+                        yield apps.Deployment.FromString(
+                            Unknown.FromString(carried.raw[len(PROTOBUF_MAGIC) :]).raw
+                        )
             except CallFailed as error:
                 say(f"the watch of Deployments has ended: {error}")
             await asyncio.sleep(_RETRY_SECONDS)

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from urllib.parse import quote, urlencode
 
-from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF
+from orchestra.api.rest.formats import JSON, PROTOBUF, PROTOBUF_MAGIC
 from orchestra.api.rest.writing import PATCH_TYPES
 from orchestra.base.errors import API_ERRORS, ApiError, PreconditionFailed, Violation
 from orchestra.base.varint import read_varint
@@ -67,7 +67,7 @@ class _RestApi:
             value = json.loads(body)
             del value["apiVersion"]
             return value.pop("kind"), value
-        assert body.startswith(MAGIC)
+        assert body.startswith(PROTOBUF_MAGIC)
         envelope = Unknown.FromString(body[4:])
         return envelope.typeMeta.kind, envelope.raw
 
@@ -82,7 +82,9 @@ class _RestApi:
         if not isinstance(body, bytes):
             is_json = self._media == JSON
             raw = Unknown(raw=body.SerializeToString()).SerializeToString()
-            body = json.dumps(to_json(body, fill_required=False)).encode() if is_json else MAGIC + raw
+            body = (
+                json.dumps(to_json(body, fill_required=False)).encode() if is_json else PROTOBUF_MAGIC + raw
+            )
         answer = await self._rest.ask(
             method, path, body, accept=self._media, content_type=media or self._media
         )

@@ -5,7 +5,7 @@ import tomllib
 
 import pytest
 
-from orchestra.api.rest.dashboard.files import PAGE, file_named, names
+from orchestra.api.rest.dashboard.files import PAGE_FOLDER, file_names, load_file
 from scripts.page import MODULES, problems, vendored
 from scripts.programs import ROOT
 
@@ -21,7 +21,7 @@ def test_the_checkers_are_content():
 
 @needs_tools
 def test_the_bundled_libraries_are_what_the_lock_file_gives():
-    kept = {path.name: path.read_text(encoding="utf-8") for path in (PAGE / "vendor").iterdir()}
+    kept = {path.name: path.read_text(encoding="utf-8") for path in (PAGE_FOLDER / "vendor").iterdir()}
     assert [name for name, text in vendored().items() if kept.pop(name, None) != text] == []
     assert not kept
 
@@ -29,15 +29,17 @@ def test_the_bundled_libraries_are_what_the_lock_file_gives():
 def test_the_wheel_takes_every_file_that_is_served():
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
     patterns = settings["package-data"]["orchestra.api.rest.dashboard"]
-    assert {path for each in patterns for path in PAGE.parent.glob(each)} == {PAGE / name for name in names()}
+    assert {path for each in patterns for path in PAGE_FOLDER.parent.glob(each)} == {
+        PAGE_FOLDER / name for name in file_names()
+    }
 
 
 def test_the_page_is_small():
-    assert sum(len(file_named(name).compressed) for name in names()) < 400_000
+    assert sum(len(load_file(name).compressed) for name in file_names()) < 400_000
 
 
 def test_the_modules_of_the_first_view_are_all_preloaded():
-    needed, waiting = set(), [PAGE / "main.js"]
+    needed, waiting = set(), [PAGE_FOLDER / "main.js"]
     while waiting:
         module = waiting.pop()
         imported = {
@@ -45,5 +47,5 @@ def test_the_modules_of_the_first_view_are_all_preloaded():
         }
         waiting += imported - needed
         needed |= imported
-    preloaded = re.findall(r'modulepreload" href="([^"]+)"', (PAGE / "index.html").read_text())
-    assert {PAGE / each for each in preloaded} == needed
+    preloaded = re.findall(r'modulepreload" href="([^"]+)"', (PAGE_FOLDER / "index.html").read_text())
+    assert {PAGE_FOLDER / each for each in preloaded} == needed

@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 
 from orchestra.api.rest.calls import BODY_BYTES_MAX
-from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF, YAML
+from orchestra.api.rest.formats import JSON, PROTOBUF, PROTOBUF_MAGIC, YAML
 from orchestra.base.varint import varint
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.objects.strategies.strategy import Strategy
@@ -94,7 +94,7 @@ async def test_no_form_of_request_brings_an_object_over_the_limit_of_values(admi
         return json.dumps({"metadata": {"name": "a"}, "data": data}).encode()
 
     spec = b"\x12\x00" * 1_000_000
-    pod = MAGIC + Unknown(raw=b"\x12" + varint(len(spec)) + spec).SerializeToString()
+    pod = PROTOBUF_MAGIC + Unknown(raw=b"\x12" + varint(len(spec)) + spec).SerializeToString()
     assert await status("POST", "/api/v1/namespaces/default/pods", PROTOBUF, pod) == (413, True)
     assert await status("POST", MAPS, YAML, b"a: [" + b"0," * 26_000 + b"]") == (413, True)
     assert await status("POST", MAPS, JSON, keys(0, 24_000)) == (201, False)

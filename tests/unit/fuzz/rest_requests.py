@@ -6,12 +6,12 @@ from contextlib import suppress
 from orchestra.api.rest import formats
 from orchestra.api.rest.decoding import decode_object
 from orchestra.api.rest.request_info import parse_target
-from orchestra.api.rest.status import failure
+from orchestra.api.rest.status import failure_status
 from orchestra.base.errors import BadRequest
 from orchestra.objects.kinds import DEPLOYMENT
 from tests.unit.store import samples
 
-_TYPE = formats.Type("apps/v1", "Deployment", DEPLOYMENT.message)
+_TYPE = formats.ObjectType("apps/v1", "Deployment", DEPLOYMENT.message)
 _SAMPLE = samples.deployment("web").SerializeToString(deterministic=True)
 
 HEADS = [
@@ -20,7 +20,7 @@ HEADS = [
     b"application/json;as=Table;v=v1;g=meta.k8s.io;q=0.9, */*;q=0.1",
 ]
 BODIES = [
-    formats.one(formats.Format(media), _TYPE, _SAMPLE)
+    formats.encode_object(formats.ResponseFormat(media), _TYPE, _SAMPLE)
     for media in (formats.JSON, formats.YAML, formats.PROTOBUF)
 ]
 
@@ -41,6 +41,6 @@ def rest_bodies(data: bytes) -> None:
         try:
             obj, _ = decode_object(media, data, _TYPE, values_max=40)
         except BadRequest as error:
-            failure(error).SerializeToString()
+            failure_status(error).SerializeToString()
         else:
             assert json.loads(formats.typed_json(_TYPE, obj.SerializeToString()))["kind"] == "Deployment"

@@ -1,5 +1,6 @@
-"""Aggregation: the parts of the REST API that other servers answer, as APIServices say.
+"""Kubernetes' aggregation layer: the APIs that an APIService delegates to an extension API server.
 
-`services.py` knows the APIServices, `proxy.py` passes requests on, `documents.py` fetches what each
-server says of itself, and `discovery.py` puts that into discovery.
+Start with `services.py`, which finds the APIService of a request. `proxy.py` forwards the request,
+`documents.py` fetches each server's discovery and OpenAPI documents, and `discovery.py` merges the servers'
+resources into the master's discovery.
 """

@@ -1,49 +1,62 @@
-"""Puts aggregated APIs into discovery, beside the masters' own. Pure."""
+"""Merges aggregated APIs into the master's API discovery. It does no I/O.
+
+An aggregated API is a version of a group that an APIService delegates to an extension API server.
+`orchestra.api.rest.discovery` calls `merge_groups`, and `documents.py` calls `version_discovery`.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from orchestra.api.rest.calls import Route
+from orchestra.api.rest.calls import RestRoute
 from orchestra.objects.aggregation import DiscoveredResource, is_proxied, priorities
 from orchestra.objects.kinds.registry import GROUP_ORDER, version_rank
 
 if TYPE_CHECKING:
     from orchestra.pb import apiregistration
 
-# The routes of each version of each group. A version that another server has is None.
-Merged = Mapping[str, Mapping[str, Sequence[Route] | None]]
+# Routes by group name and then by version. The value is None for a version that an extension server serves.
+MergedGroups = Mapping[str, Mapping[str, Sequence[RestRoute] | None]]
 
 
-def merged(
-    own: Merged, services: "Mapping[str, apiregistration.APIService]", only: str | None = None
-) -> Merged:
-    """Returns all groups or only one, in the order of the APIServices' priorities."""
-    groups = {name: dict(versions) for name, versions in own.items()}
+def merge_groups(
+    local_groups: MergedGroups,
+    services: "Mapping[str, apiregistration.APIService]",
+    only_group: str | None = None,
+) -> MergedGroups:
+    """Adds the aggregated APIs to the master's own groups, and sorts groups and versions by priority.
+
+    `services` are all APIServices by name. If `only_group` is set, aggregated APIs of other groups are
+    omitted.
+    """
+    groups = {name: dict(versions) for name, versions in local_groups.items()}
     for spec in (each.spec for each in services.values() if is_proxied(each)):
-        if only in (None, spec.group):
+        if only_group in (None, spec.group):
             groups.setdefault(spec.group, {})[spec.version] = None
 
     def group_rank(name: str) -> tuple[int, int, str]:
+        """Sorts by highest priority first, then by GROUP_ORDER (unlisted groups last), then by name."""
         highest = max(priorities(f"{version}.{name}", services)[0] for version in groups[name])
         return -highest, (*GROUP_ORDER, name).index(name), name
 
-    def versions(name: str) -> list[str]:
-        return sorted(
-            groups[name],
-            key=lambda each: (-priorities(f"{each}.{name}", services)[1], version_rank(each), each),
-        )
+    def sorted_versions(name: str) -> list[str]:
+        def version_key(version: str) -> tuple[object, ...]:
+            _, version_priority = priorities(f"{version}.{name}", services)
+            return -version_priority, version_rank(version), version
+
+        return sorted(groups[name], key=version_key)
 
     return {
-        name: {each: groups[name][each] for each in versions(name)} for name in sorted(groups, key=group_rank)
+        name: {version: groups[name][version] for version in sorted_versions(name)}
+        for name in sorted(groups, key=group_rank)
     }
 
 
-def listed_version(version: str, listed: Sequence[DiscoveredResource]) -> dict[str, Any]:
-    """Returns the APIVersionDiscovery of a server's resources."""
+def version_discovery(version: str, discovered: Sequence[DiscoveredResource]) -> dict[str, Any]:
+    """Converts the resources of a server's APIResourceList to an APIVersionDiscovery."""
     resources: dict[str, dict[str, Any]] = {}
-    for each in listed:
+    for each in discovered:
         plural, _, subresource = each.name.partition("/")
-        # A server may list a subresource without its resource. Clients pass over one that has no kind.
+        # A server may list a subresource without its resource. Clients skip a resource that has no kind.
         resource = resources.setdefault(
             plural,
             {
@@ -54,14 +67,14 @@ def listed_version(version: str, listed: Sequence[DiscoveredResource]) -> dict[s
                 "verbs": [],
             },
         )
-        shared = {
+        common_fields = {
             "responseKind": {"group": each.group, "version": each.version, "kind": each.kind},
             "verbs": list(each.verbs),
         }
         if subresource:
-            resource.setdefault("subresources", []).append({"subresource": subresource, **shared})
+            resource.setdefault("subresources", []).append({"subresource": subresource, **common_fields})
         else:
             aliases = {"shortNames": each.short_names, "categories": each.categories}
-            resource |= {"singularResource": each.singular, **shared}
+            resource |= {"singularResource": each.singular, **common_fields}
             resource |= {key: list(names) for key, names in aliases.items() if names}
     return {"version": version, "resources": list(resources.values()), "freshness": "Current"}

@@ -1,4 +1,9 @@
-"""Fetches what an aggregated server says of itself, in the background, so that no request waits for it."""
+"""Fetches the discovery and OpenAPI documents of an APIService's extension API server.
+
+They are fetched periodically in the background, so that a slow server does not delay the master's own
+discovery and OpenAPI responses, which include them. The `Aggregator` in `services.py` keeps one
+`ApiServiceDocuments` for each available APIService.
+"""
 
 import asyncio
 import contextvars
@@ -8,7 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.api.rest.aggregation.discovery import listed_version
+from orchestra.api.rest.aggregation.discovery import version_discovery
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.aggregation import parse_json_object, parse_resources
@@ -27,121 +32,152 @@ from orchestra.store.objects.extension_client import (
 )
 
 if TYPE_CHECKING:
-    from orchestra.api.rest.openapi.aggregated import Foreign
+    from orchestra.api.rest.openapi.aggregated import AggregatedOpenApi
     from orchestra.pb import apiregistration
 
 log = get_logger("aggregation")
 
 # Requests wait for a new server's first documents until this long after the fetch has begun.
-FIRST_SECONDS: Final = 1.0
+FIRST_FETCH_SECONDS: Final = 1.0
+# The interval between two fetches, after a success and after a failure.
 _REFRESH_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 2.0
 _FETCH_SECONDS: Final = 5.0
 _OPENAPI_BYTES_MAX: Final = 8 << 20
 
 
-class Documents:
-    """The documents of one APIService. They are fetched until it changes."""
+class ApiServiceDocuments:
+    """The documents of one APIService. A background task refreshes them until the APIService changes."""
 
     def __init__(self, objects: ObjectStore, service: "apiregistration.APIService") -> None:
         self.service = service
+        # The API's URL path, without the leading slash.
         self.root = f"apis/{service.spec.group}/{service.spec.version}"
-        # Its APIVersionDiscovery. None while the server does not list its resources.
+        # The APIVersionDiscovery of the API. None until a fetch succeeds, and after one fails.
         self.discovered: dict[str, Any] | None = None
+        # Whether the server has an OpenAPI v3 document for this API.
         self.has_v3 = False
-        self.v2: Foreign | None = None
+        # This API's part of the server's OpenAPI v2 document, and the SHA-256 of that whole document.
+        self.v2: AggregatedOpenApi | None = None
         self.v2_digest = b""
-        self.has_resources = asyncio.Event()
-        self.has_openapi = asyncio.Event()
+        # These are set after the first attempt to fetch, whether or not it has succeeded.
+        self.discovery_fetched = asyncio.Event()
+        self.openapi_fetched = asyncio.Event()
         self._objects = objects
-        self._v2_tag = ""
+        self._v2_etag = ""
         self._has_warned = False
-        self.due = asyncio.get_running_loop().time() + FIRST_SECONDS
-        self._task = asyncio.create_task(self._follow(), name="aggregated", context=contextvars.Context())
+        # Until this time of the event loop, requests wait for the first fetch.
+        self.wait_deadline = asyncio.get_running_loop().time() + FIRST_FETCH_SECONDS
+        # The empty context keeps the task from inheriting the identity and limits of the current request.
+        self._task = asyncio.create_task(
+            self._refresh_loop(), name="aggregated", context=contextvars.Context()
+        )
 
-    def is_of(self, service: "apiregistration.APIService") -> bool:
-        """Whether it is still being fetched, and for this state of the APIService or a later one."""
-        asked, own = (int(each.metadata.resourceVersion) for each in (service, self.service))
-        return not self._task.done() and asked <= own
+    def is_current_for(self, service: "apiregistration.APIService") -> bool:
+        """Whether the task still runs, and was started for this revision of the APIService or a later one."""
+        revision = int(service.metadata.resourceVersion)
+        own_revision = int(self.service.metadata.resourceVersion)
+        return not self._task.done() and revision <= own_revision
 
     def stop(self) -> None:
         """Stops fetching."""
         self._task.cancel()
 
-    async def _follow(self) -> None:
-        while await self._is_wanted():
-            # A server that sleeps is woken only for its first documents, which stay valid while it sleeps.
+    async def _refresh_loop(self) -> None:
+        while await self._is_service_unchanged():
+            # The server may be scaled to zero while idle ("asleep"). A routine call does not scale it up, so
+            # it is woken only for its first documents, which stay valid while it sleeps.
             with routine_calls(self.discovered is not None):
                 await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)
 
     async def _fetch(self) -> None:
         try:
-            answer = await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)
-            self.discovered = await parse_response(answer, self._discovered)
+            response = await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)
+            self.discovered = await parse_response(response, self._parse_discovery)
         except (RemoteError, ValueError) as error:
             if isinstance(error, RemoteError) and error.why is FailureCause.ASLEEP:
                 return
             self.discovered = None
-            self._note(error)
-        self.has_resources.set()
-        for fetch in (self._fetch_v3, self._fetch_v2) if self.discovered is not None else ():
-            try:
-                await fetch()
-            except (RemoteError, ValueError) as error:
-                self._note(error)
-        self.has_openapi.set()
+            self._warn_once(error)
+        self.discovery_fetched.set()
+        if self.discovered is not None:
+            for fetch in (self._fetch_v3, self._fetch_v2):
+                try:
+                    await fetch()
+                except (RemoteError, ValueError) as error:
+                    self._warn_once(error)
+        self.openapi_fetched.set()
 
-    def _discovered(self, text: bytes) -> dict[str, Any]:
-        return listed_version(self.service.spec.version, parse_resources(text))
+    def _parse_discovery(self, text: bytes) -> dict[str, Any]:
+        return version_discovery(self.service.spec.version, parse_resources(text))
 
-    async def _is_wanted(self) -> bool:
+    async def _is_service_unchanged(self) -> bool:
+        """Whether the APIService still exists unchanged. If it cannot be read, assumes that it does."""
         try:
-            now = await self._objects.get(API_SERVICE, "", self.service.metadata.name)
+            current = await self._objects.get(API_SERVICE, "", self.service.metadata.name)
         except ApiError as error:
             return not isinstance(error, NotFound)
-        return self.is_of(now)
+        return self.is_current_for(current)
 
-    def _note(self, error: Exception) -> None:
+    def _warn_once(self, error: Exception) -> None:
         if not self._has_warned:
             log.warning("a document of an aggregated server cannot be read", api=self.root, why=error)
         self._has_warned = True
 
     async def _get(
-        self, path: str, limit: int, tag: str = "", *, also: Sequence[int] = ()
+        self, path: str, bytes_max: int, etag: str = "", *, other_statuses: Sequence[int] = ()
     ) -> ExtensionResponse:
-        """Fetches a document. Raises: RemoteError; ValueError for a status that is not 200 or in `also`."""
-        headers = [*AS_AGGREGATOR, ("accept", "application/json"), *[("if-none-match", tag)] * bool(tag)]
-        answer = await self._objects.remote.send(
-            aggregated_server(self.service), "GET", path, headers, seconds=_FETCH_SECONDS, limit=limit
+        """Fetches a document.
+
+        Raises: RemoteError; ValueError unless the status is 200 or in `other_statuses`.
+        """
+        headers = [*AS_AGGREGATOR, ("accept", "application/json")]
+        if etag:
+            headers.append(("if-none-match", etag))
+        response = await self._objects.remote.send(
+            aggregated_server(self.service), "GET", path, headers, seconds=_FETCH_SECONDS, limit=bytes_max
         )
-        if answer.status not in (200, *also):
-            raise ValueError(f"{path}: {failure_message(answer)}")
-        return answer
+        if response.status not in (200, *other_statuses):
+            raise ValueError(f"{path}: {failure_message(response)}")
+        return response
 
     async def _fetch_v3(self) -> None:
-        answer = await self._get("/openapi/v3", DISCOVERY_BYTES_MAX, also=(404,))
+        response = await self._get("/openapi/v3", DISCOVERY_BYTES_MAX, other_statuses=(404,))
         paths = (
-            (await parse_response(answer, parse_json_object)).get("paths") if answer.status == 200 else None
+            (await parse_response(response, parse_json_object)).get("paths")
+            if response.status == 200
+            else None
         )
         self.has_v3 = isinstance(paths, dict) and self.root in paths
 
     async def _fetch_v2(self) -> None:
-        answer = await self._get("/openapi/v2", _OPENAPI_BYTES_MAX, self._v2_tag, also=(304, 404))
-        if answer.status == 404:
+        response = await self._get(
+            "/openapi/v2", _OPENAPI_BYTES_MAX, self._v2_etag, other_statuses=(304, 404)
+        )
+        if response.status == 404:
             self.v2 = None
             self.v2_digest = b""
-            self._v2_tag = ""
-        elif answer.status == 200 and (digest := hashlib.sha256(answer.body).digest()) != self.v2_digest:
+            self._v2_etag = ""
+        elif response.status == 200:
+            digest = hashlib.sha256(response.body).digest()
+            if digest == self.v2_digest:
+                return
             spec = self.service.spec
-            foreign = await import_in_thread("orchestra.api.rest.openapi.aggregated")
-            self.v2 = await asyncio.to_thread(foreign.read_foreign, answer.body, spec.group, spec.version)
-            self.v2_digest, self._v2_tag = digest, dict(answer.headers).get("etag", "")
+            aggregated = await import_in_thread("orchestra.api.rest.openapi.aggregated")
+            self.v2 = await asyncio.to_thread(aggregated.extract_api, response.body, spec.group, spec.version)
+            self.v2_digest = digest
+            self._v2_etag = dict(response.headers).get("etag", "")
 
 
-async def first_fetch(all_: Iterable[Documents], *, of_openapi: bool = False) -> None:
-    """Waits for the first documents of new servers. Bound: FIRST_SECONDS, once for each server."""
-    for documents in tuple(all_):
+async def wait_for_first_fetch(
+    all_documents: Iterable[ApiServiceDocuments], *, for_openapi: bool = False
+) -> None:
+    """Waits until new servers' discovery documents, or their OpenAPI documents, have been fetched once.
+
+    The wait for a server ends FIRST_FETCH_SECONDS after its first fetch has begun.
+    """
+    for documents in tuple(all_documents):
         with suppress(TimeoutError):
-            async with asyncio.timeout_at(documents.due):
-                await (documents.has_openapi if of_openapi else documents.has_resources).wait()
+            async with asyncio.timeout_at(documents.wait_deadline):
+                await (documents.openapi_fetched if for_openapi else documents.discovery_fetched).wait()

@@ -1,4 +1,9 @@
-"""Finds the APIService that answers a request, and the ones that discovery and OpenAPI show."""
+"""The aggregation layer's view of APIServices, which delegate an API to an extension API server.
+
+The REST server asks the `Aggregator` whether a request belongs to such an aggregated API, and has it forward
+the request. Discovery and OpenAPI get the servers' documents from it. An APIService may also take over an API
+that the master serves locally, such as metrics.k8s.io or a custom kind.
+"""
 
 import asyncio
 import re
@@ -9,8 +14,8 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.rights import selected_name
-from orchestra.api.rest.aggregation.documents import Documents
-from orchestra.api.rest.calls import ANY_VERB, Call, Handler, Route
+from orchestra.api.rest.aggregation.documents import ApiServiceDocuments
+from orchestra.api.rest.calls import ANY_VERB, Handler, RestCall, RestRoute
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.objects.aggregation import (
     METRICS_API_SERVICE,
@@ -27,46 +32,49 @@ from orchestra.store.objects import ObjectStore
 if TYPE_CHECKING:
     from orchestra.pb import apiregistration
 
-_NAME: Final = re.compile(r"[-a-z0-9.]{1,320}")
+_API_SERVICE_NAME: Final = re.compile(r"[-a-z0-9.]{1,320}")
 # Kubernetes sets no time limit for these subresources.
 _LONG_RUNNING: Final = ("attach", "exec", "log", "portforward", "proxy")
-# An APIService takes over what the masters serve themselves within this time.
-_RECENT_SECONDS: Final = 1.0
+# How long the names of the aggregated APIServices are cached. A new APIService takes over a locally served
+# API within this time.
+_NAMES_CACHE_SECONDS: Final = 1.0
 
 
 class Aggregator:
-    """The APIServices as one master sees them. It reads them when it needs them, and watches nothing."""
+    """Finds and proxies aggregated APIs. It reads APIServices from the store on demand, without a watch."""
 
     def __init__(self, objects: ObjectStore, outbound: Outbound) -> None:
         self._objects = objects
         self._outbound = outbound
-        self._documents: dict[str, Documents] = {}
-        # The names of the aggregated ones, and when they were read.
-        self._recent: frozenset[str] = frozenset()
-        self._recent_at = -_RECENT_SECONDS
+        # By the name of the APIService.
+        self._documents: dict[str, ApiServiceDocuments] = {}
+        # The names of the aggregated APIServices, and the event loop's time when `find` last refreshed them.
+        self._cached_names: frozenset[str] = frozenset()
+        self._cached_at = -_NAMES_CACHE_SECONDS
 
     async def services(self) -> "Mapping[str, apiregistration.APIService]":
         """Reads all APIServices, by name. Raises: ApiError."""
-        found = {each.metadata.name: each for each in (await self._objects.list(API_SERVICE)).items}
-        self._recent = frozenset(name for name, each in found.items() if is_aggregated(each))
-        return found
+        by_name = {each.metadata.name: each for each in (await self._objects.list(API_SERVICE)).items}
+        self._cached_names = frozenset(name for name, each in by_name.items() if is_aggregated(each))
+        return by_name
 
     async def find(
-        self, group: str, version: str, *, is_served: bool = False
+        self, group: str, version: str, *, is_served_locally: bool = False
     ) -> "apiregistration.APIService | None":
-        """Returns the APIService to whose server a version of a group belongs, or None. Raises: ApiError.
+        """Returns the APIService to which requests for this API must be proxied, or None. Raises: ApiError.
 
-        `is_served` says that the master has it too, so that a request should not cost another read.
+        Set `is_served_locally` if the master has a route for the request too. The cached names are then
+        checked first, so that the usual request costs no extra read of the store.
         """
         name = f"{version}.{group}"
-        if is_built_in(name) or "." in version or not _NAME.fullmatch(name):
+        if is_built_in(name) or "." in version or not _API_SERVICE_NAME.fullmatch(name):
             return None
-        if is_served:
+        if is_served_locally:
             now = asyncio.get_running_loop().time()
-            if now - self._recent_at >= _RECENT_SECONDS:
-                self._recent_at = now
+            if now - self._cached_at >= _NAMES_CACHE_SECONDS:
+                self._cached_at = now
                 await self.services()
-            if name not in self._recent:
+            if name not in self._cached_names:
                 return None
         try:
             service = await self._objects.get(API_SERVICE, "", name)
@@ -74,58 +82,84 @@ class Aggregator:
             return None
         return service if is_proxied(service) else None
 
-    def route(self, call: Call, service: "apiregistration.APIService", own: Handler) -> Route:
-        """Returns the route of a request that is passed on. `own` is what the master would answer it with."""
+    def route(
+        self, call: RestCall, service: "apiregistration.APIService", local_handler: Handler
+    ) -> RestRoute:
+        """Returns a route that proxies the request. `local_handler` is the master's own handler for it."""
         target = call.target
-        own_route = getattr(call, "route", None)
+        local_route = getattr(call, "route", None)
 
-        async def answer(call: Call) -> HttpResponse | None:
-            if own_route is not None:
-                call.route = own_route
-            return await self.pass_on(call, service, own, is_stream=is_stream)
+        async def answer(call: RestCall) -> HttpResponse | None:
+            if local_route is not None:
+                # The local handler needs its own route, in case `forward` falls back to it.
+                call.route = local_route
+            return await self.forward(call, service, local_handler, is_stream=is_stream)
 
         is_stream = target.verb == "watch" or target.subresource in _LONG_RUNNING
         is_stream = is_stream or bool(call.request.header("upgrade"))
-        path = f"{target.group}/{target.version}", target.plural
-        handlers = {ANY_VERB: answer}
-        return Route(*path, "", None, bool(target.namespace), handlers, is_stream=is_stream, rights=_selected)
+        return RestRoute(
+            api_version=f"{target.group}/{target.version}",
+            name=target.plural,
+            kind="",
+            message=None,
+            namespaced=bool(target.namespace),
+            handlers={ANY_VERB: answer},
+            is_stream=is_stream,
+            required_rights=_proxied_rights,
+        )
 
-    async def pass_on(
-        self, call: Call, service: "apiregistration.APIService", own: Handler, *, is_stream: bool = False
+    async def forward(
+        self,
+        call: RestCall,
+        service: "apiregistration.APIService",
+        local_handler: Handler,
+        *,
+        is_stream: bool = False,
     ) -> HttpResponse | None:
-        """Lets the server of an APIService answer a request that has passed the gate. Raises: ApiError.
+        """Proxies an authorized request to the server of an APIService. Raises: ApiError.
 
-        `own` answers in the place of a metrics server that cannot be reached.
+        If that is the metrics server and it cannot be reached, `local_handler` answers instead.
         """
         if not is_available(service):
             raise Unavailable(f"service unavailable: {why_unavailable(service)}")
         proxy = await import_in_thread("orchestra.api.rest.aggregation.proxy")
         try:
-            await proxy.pass_on(call, await self._outbound.pools(), service, is_stream=is_stream)
+            await proxy.forward(call, await self._outbound.pools(), service, is_stream=is_stream)
         except Unavailable:
             if service.metadata.name != METRICS_API_SERVICE or call.request.has_begun:
                 raise
-            return await own(call)
+            return await local_handler(call)
         return None
 
-    def documents(self, services: "Mapping[str, apiregistration.APIService]") -> Mapping[str, Documents]:
-        """Takes all APIServices, and returns the documents of the available ones, which it keeps current."""
-        before, self._documents = self._documents, {}
+    def documents(
+        self, services: "Mapping[str, apiregistration.APIService]"
+    ) -> Mapping[str, ApiServiceDocuments]:
+        """Returns the documents of the available aggregated APIs, given all APIServices by name.
+
+        It starts fetching for new or changed APIServices, and stops fetching for all that are outdated.
+        """
+        before = self._documents
+        self._documents = {}
         for name, service in services.items():
             if is_aggregated(service) and is_available(service):
-                is_known = name in before and before[name].is_of(service)
-                self._documents[name] = before.pop(name) if is_known else Documents(self._objects, service)
+                is_known = name in before and before[name].is_current_for(service)
+                self._documents[name] = (
+                    before.pop(name) if is_known else ApiServiceDocuments(self._objects, service)
+                )
         for outdated in before.values():
             outdated.stop()
         return self._documents
 
     def stop(self) -> None:
-        """Stops fetching."""
+        """Stops fetching documents."""
         self.documents({})
 
 
-def _selected(call: Call, asked: Attributes) -> Sequence[Attributes]:
-    """A list or a watch that selects one name needs the right to that name only."""
-    if asked.verb not in ("list", "watch") or asked.name:
-        return (asked,)
-    return (asked._replace(name=selected_name(call.query.text("fieldSelector"))),)
+def _proxied_rights(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
+    """Returns the permissions for a proxied request.
+
+    A list or a watch whose field selector names one object needs the permission for that object only.
+    """
+    if attributes.verb not in ("list", "watch") or attributes.name:
+        return (attributes,)
+    return (attributes._replace(name=selected_name(call.query.text("fieldSelector"))),)

@@ -1,1 +1,5 @@
-"""The dashboard: its door, and in `page/` the files that the browser runs."""
+"""The web dashboard that every master serves below /dashboard/.
+
+`handler.py` answers its requests, `files.py` loads its static files, and `page/` has these files: the HTML,
+CSS and JavaScript that the browser runs.
+"""

@@ -1,4 +1,7 @@
-"""The files of the dashboard's page, with the headers that confine it."""
+"""The static files of the web dashboard, with their security and caching headers.
+
+`handler.py` serves them. Each file is read from the folder `page` once, and kept in memory compressed.
+"""
 
 import gzip
 import hashlib
@@ -8,53 +11,60 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.rpc.web import Headers
 
-PAGE: Final = Path(__file__).with_name("page")
-_TYPES: Final = {
+PAGE_FOLDER: Final = Path(__file__).with_name("page")
+_MEDIA_TYPES: Final = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
     ".css": "text/css; charset=utf-8",
     ".svg": "image/svg+xml",
     ".txt": "text/plain; charset=utf-8",
 }
-# The page runs only its own files, calls only its own origin, and cannot turn text into markup.
-_POLICY: Final = (
+# The Content-Security-Policy: the page runs only its own files, connects only to its own origin, and cannot
+# turn a string into markup (Trusted Types).
+_BASE_POLICY: Final = (
     "default-src 'none'; script-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; "
     "form-action 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
-_STRICT: Final = f"{_POLICY}; style-src 'self'; frame-src 'self'; frame-ancestors 'none'"
-# xterm.js writes styles of its own, so the terminal has a frame in which that is allowed.
-_TERMINAL: Final = f"{_POLICY}; style-src 'self' 'unsafe-inline'; frame-ancestors 'self'"
+_STRICT_POLICY: Final = f"{_BASE_POLICY}; style-src 'self'; frame-src 'self'; frame-ancestors 'none'"
+# xterm.js writes inline styles, so the terminal runs in a frame of its own that allows them.
+_TERMINAL_POLICY: Final = f"{_BASE_POLICY}; style-src 'self' 'unsafe-inline'; frame-ancestors 'self'"
 
 
-class File(NamedTuple):
-    """A file as it is sent."""
+class StaticFile(NamedTuple):
+    """A file, ready to be sent."""
 
     headers: Headers
-    tag: str
+    # Quoted, and without the prefix `W/` that it has in the header.
+    etag: str
+    # The content, compressed with gzip.
     compressed: bytes
 
 
 @cache
-def names() -> frozenset[str]:
-    """Returns the paths of all files. No other path is ever opened."""
-    return frozenset(each.relative_to(PAGE).as_posix() for each in PAGE.rglob("*") if each.suffix in _TYPES)
+def file_names() -> frozenset[str]:
+    """Returns the relative paths of all files. No other path is ever opened."""
+    return frozenset(
+        each.relative_to(PAGE_FOLDER).as_posix()
+        for each in PAGE_FOLDER.rglob("*")
+        if each.suffix in _MEDIA_TYPES
+    )
 
 
 @cache
-def file_named(name: str) -> File:
-    """Reads one of `names`. Bound: all of them together take 300 KB here."""
-    content = (PAGE / name).read_bytes()
-    tag = f'"{hashlib.sha256(content).hexdigest()[:32]}"'
+def load_file(name: str) -> StaticFile:
+    """Reads one of `file_names`. The cache has no limit, because all files together take about 300 KB."""
+    content = (PAGE_FOLDER / name).read_bytes()
+    etag = f'"{hashlib.sha256(content).hexdigest()[:32]}"'
     headers = (
-        ("content-type", _TYPES[Path(name).suffix]),
-        ("content-security-policy", _TERMINAL if name == "terminal.html" else _STRICT),
+        ("content-type", _MEDIA_TYPES[Path(name).suffix]),
+        ("content-security-policy", _TERMINAL_POLICY if name == "terminal.html" else _STRICT_POLICY),
         ("x-content-type-options", "nosniff"),
         ("referrer-policy", "no-referrer"),
         ("cross-origin-opener-policy", "same-origin"),
         ("cross-origin-resource-policy", "same-origin"),
-        # The browser asks each time, so that an upgrade of the masters never mixes two versions.
+        # The browser revalidates each time, so that it never mixes files of two versions after an upgrade.
         ("cache-control", "no-cache"),
         ("vary", "accept-encoding"),
-        ("etag", f"W/{tag}"),
+        ("etag", f"W/{etag}"),
     )
-    return File(headers, tag, gzip.compress(content, mtime=0))
+    return StaticFile(headers, etag, gzip.compress(content, mtime=0))

@@ -1,7 +1,8 @@
-"""Everything below /dashboard/: the page, its sign-in, and the REST API under that prefix.
+"""Serves everything below /dashboard/: the web dashboard's files, its sign-in, and the REST API.
 
-So a reverse proxy needs to pass one path only. The page's files are public. It sends its token in a header,
-never in a cookie, so that no other site can make a browser act with it.
+The REST API is repeated under this prefix so that a reverse proxy needs to forward only one path. The files
+are public. The page sends its session token in a header, never in a cookie, so that no other site can make a
+browser use the token. `orchestra.master.web` loads this module with the first such request.
 """
 
 import asyncio
@@ -9,7 +10,7 @@ import gzip
 from typing import Final
 
 from orchestra.aio.rpc.web import HttpHandler, HttpRequest, HttpResponse, json_reply
-from orchestra.api.rest.dashboard.files import file_named, names
+from orchestra.api.rest.dashboard.files import file_names, load_file
 from orchestra.api.rest.server import error_reply
 from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import ApiError, BadRequest, NotSupported, Unauthorized, Unavailable
@@ -20,12 +21,17 @@ from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
 
 PREFIX: Final = "/dashboard"
-_OF_THE_API: Final = frozenset(("api", "apis", "insight", "version"))
-_SESSION_SECONDS: Final = 5.0
+# The first path segments that belong to the REST API.
+_API_ROOTS: Final = frozenset(("api", "apis", "insight", "version"))
+# The time limit for beginning or ending a session.
+_SESSION_TIMEOUT_SECONDS: Final = 5.0
 
 
 class Dashboard:
-    """`api` answers the requests of the REST API."""
+    """The HTTP handler of the dashboard.
+
+    `api` is the handler of the REST API, and `gate` is the master's access control.
+    """
 
     def __init__(self, api: HttpHandler, gate: Gate) -> None:
         self._api = api
@@ -33,50 +39,55 @@ class Dashboard:
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Answers a request whose path begins with PREFIX."""
-        below = request.target.removeprefix(PREFIX)
-        path = below.partition("?")[0]
+        relative_target = request.target.removeprefix(PREFIX)
+        path = relative_target.partition("?")[0]
         if not path:
-            # It is relative, because a proxy may serve the page below a path of its own.
+            # The location is relative, because a proxy may serve the dashboard below a path of its own.
             return HttpResponse(308, (("location", f"{PREFIX[1:]}/"),))
-        if path.startswith("/") and path.split("/")[1] in _OF_THE_API:
-            request.target = below
+        if path.startswith("/") and path.split("/")[1] in _API_ROOTS:
+            request.target = relative_target
             return await self._api(request)
         try:
-            return await (self._session(request) if path == "/session" else _file(request, path))
+            return await (self._session(request) if path == "/session" else _serve_file(request, path))
         except ApiError as error:
             if isinstance(error, Unauthorized):
                 self._gate.log_refusal(f"{request.method} {PREFIX}/session", request.peer(), error)
             return error_reply(request, error)
 
     async def _session(self, request: HttpRequest) -> HttpResponse:
-        """A POST trades the code in its Authorization header for a token, and a DELETE ends that one."""
+        """Signs a browser in or out.
+
+        A POST exchanges the sign-in code in its Authorization header for a session token. A DELETE ends the
+        session whose token is in that header.
+        """
         if request.method not in ("POST", "DELETE"):
             raise NotSupported("a session is begun with POST and ended with DELETE")
         origin = request.origin
-        shown = WebContext(request).token
+        credential = WebContext(request).token
+        # `is_secure` means that the cluster requires authentication.
         if self._gate.keys.is_secure and not (origin.has_tls or (origin.socket and is_local(origin.socket))):
             raise BadRequest(
                 "a browser on another machine signs in over TLS only: run `orchestra dashboard` there"
             )
         sessions = BrowserSessions(self._gate.credential_cache)
         try:
-            async with asyncio.timeout(_SESSION_SECONDS):
+            async with asyncio.timeout(_SESSION_TIMEOUT_SECONDS):
                 if request.method == "DELETE":
-                    await sessions.end_by_token(shown)
+                    await sessions.end_by_token(credential)
                     return HttpResponse(204)
-                return json_reply({"token": await sessions.begin(shown)}, ("cache-control", "no-store"))
+                return json_reply({"token": await sessions.begin(credential)}, ("cache-control", "no-store"))
         except (StoreUnavailable, TimeoutError):
             raise Unavailable("no majority of masters answers: try again", retry_after_ms=1000) from None
 
 
-async def _file(request: HttpRequest, path: str) -> HttpResponse:
+async def _serve_file(request: HttpRequest, path: str) -> HttpResponse:
     name = path.removeprefix("/") or "index.html"
-    if not path.startswith("/") or name not in names():
+    if not path.startswith("/") or name not in file_names():
         raise no_such_path()
     if request.method not in ("GET", "HEAD"):
         raise NotSupported("the files of the dashboard can only be read")
-    file = await asyncio.to_thread(file_named, name)
-    if any(each.removeprefix("W/") == file.tag for each in request.values("if-none-match")):
+    file = await asyncio.to_thread(load_file, name)
+    if any(each.removeprefix("W/") == file.etag for each in request.values("if-none-match")):
         return HttpResponse(304, file.headers)
     if any(each.partition(";")[0] == "gzip" for each in request.values("accept-encoding")):
         return HttpResponse(200, (*file.headers, ("content-encoding", "gzip")), file.compressed)

@@ -1,1 +1,5 @@
-"""What monitoring reads: the API metrics.k8s.io, and the pages of a kubelet below nodes/NAME/proxy."""
+"""The REST endpoints that monitoring tools read.
+
+`usage.py` serves the API metrics.k8s.io, and `kubelet.py` emulates a kubelet's endpoints below
+`nodes/NAME/proxy`. `assembly.py` adds the routes of both.
+"""

@@ -1,11 +1,14 @@
-"""The routes of metrics.k8s.io and of nodes/proxy."""
+"""Adds the REST routes for monitoring: the API metrics.k8s.io, and `nodes/proxy`.
+
+`orchestra.api.rest.assembly` calls it when it assembles a master's REST API.
+"""
 
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import MetricsService
-from orchestra.api.rest.calls import ANY_VERB, Route
-from orchestra.api.rest.monitoring.kubelet import Kubelet
+from orchestra.api.rest.calls import ANY_VERB, RestRoute
+from orchestra.api.rest.monitoring.kubelet import NodeProxy
 from orchestra.api.rest.monitoring.usage import UsageApi
-from orchestra.api.rest.pods.admission import reviewed
+from orchestra.api.rest.pods.admission import with_admission
 from orchestra.api.rest.routes import Routes
 from orchestra.pb.rest_v1_pb2 import NodeMetrics, PodMetrics
 from orchestra.store.objects import ObjectStore
@@ -14,14 +17,25 @@ from orchestra.store.objects import ObjectStore
 def add_monitoring(
     routes: Routes, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams
 ) -> None:
-    """Adds the routes that show the agents' measurements."""
+    """Adds the routes. `usage` has the agents' measurements, and `pod_streams` opens streams to nodes."""
     api = UsageApi(usage, objects.clock)
     version = "metrics.k8s.io/v1beta1"
-    kubelet = {ANY_VERB: reviewed(objects, Kubelet(objects, usage, pod_streams).answer)}
+    node_handlers = {"get": api.nodes, "list": api.nodes}
+    pod_handlers = {"get": api.pods, "list": api.pods}
+    proxy_handlers = {ANY_VERB: with_admission(objects, NodeProxy(objects, usage, pod_streams).answer)}
     routes.add(
-        Route(
-            version, "nodes", "NodeMetrics", lambda: NodeMetrics, False, {"get": api.nodes, "list": api.nodes}
+        RestRoute(
+            version, "nodes", "NodeMetrics", lambda: NodeMetrics, namespaced=False, handlers=node_handlers
         ),
-        Route(version, "pods", "PodMetrics", lambda: PodMetrics, True, {"get": api.pods, "list": api.pods}),
-        Route("v1", "nodes/proxy", "NodeProxyOptions", None, False, kubelet, is_stream=True, takes_rest=True),
+        RestRoute(version, "pods", "PodMetrics", lambda: PodMetrics, namespaced=True, handlers=pod_handlers),
+        RestRoute(
+            "v1",
+            "nodes/proxy",
+            "NodeProxyOptions",
+            message=None,
+            namespaced=False,
+            handlers=proxy_handlers,
+            is_stream=True,
+            allows_path_suffix=True,
+        ),
     )

@@ -1,4 +1,9 @@
-"""nodes/proxy: the pages that monitoring reads from a kubelet, and other ports of a node."""
+"""The REST handler of `nodes/proxy`: emulates a kubelet's endpoints, and proxies to a node's other ports.
+
+Orchestra's node agent replaces the kubelet, but listens on no port. So the master asks the agent for its
+measurements, and renders the kubelet's pages, such as /metrics/cadvisor and /stats/summary, itself.
+`assembly.py` registers the handler.
+"""
 
 from collections.abc import Sequence
 from typing import Final, cast
@@ -9,8 +14,8 @@ from orchestra.api.requests.objects import parse_selectors
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import MetricsService
 from orchestra.api.rest import formats
-from orchestra.api.rest.calls import Call
-from orchestra.api.rest.pods.proxy import Proxy
+from orchestra.api.rest.calls import RestCall
+from orchestra.api.rest.pods.proxy import ProxyHandlers
 from orchestra.base.errors import BadRequest, NotFound, NotSupported
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.network.proxy_targets import parse_target
@@ -20,8 +25,9 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
 
 _KUBELET_PORT: Final = "10250"
-# What the agent has to measure for each page.
-_DETAILS: Final = {
+# For each page, the level of detail that the agent is asked for. HEALTH only checks that the agent is
+# connected, and EXPOSITION gets the agent's own metrics as finished text in Prometheus' format.
+_DETAIL_BY_PAGE: Final = {
     "healthz": metrics.HEALTH,
     "metrics": metrics.EXPOSITION,
     "metrics/cadvisor": metrics.COUNTERS,
@@ -30,59 +36,67 @@ _DETAILS: Final = {
     "runningpods": metrics.TOTALS,
     "stats/summary": metrics.SUMMARY,
 }
-_EXPOSITION: Final = (("content-type", "text/plain; version=0.0.4; charset=utf-8"),)
+_PROMETHEUS_HEADERS: Final = (("content-type", "text/plain; version=0.0.4; charset=utf-8"),)
 
 
-class Kubelet:
-    """An agent listens on no port. So the master makes a kubelet's pages from what the agent measures."""
+class NodeProxy:
+    """The handler of `nodes/proxy`."""
 
     def __init__(self, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams) -> None:
         self._objects = objects
         self._usage = usage
         self._pod_streams = pod_streams
-        self._proxy = Proxy(objects, pod_streams)
+        self._proxy = ProxyHandlers(objects, pod_streams)
 
-    async def answer(self, call: Call) -> HttpResponse | None:
-        """Answers with a page, or passes the request on if it names another port than the kubelet's."""
+    async def answer(self, call: RestCall) -> HttpResponse | None:
+        """Answers with a kubelet's page, or proxies the request if it names a port other than 10250."""
+        # The name in the path has the form [SCHEME:]NODE[:PORT].
         target = parse_target(call.target.name)
-        page = call.target.rest.strip("/")
-        node = cast(core.Node, await self._objects.get(NODE, "", target.name))
+        page = call.target.path_suffix.strip("/")
+        node = await self._objects.get(NODE, "", target.name)
         if target.port not in ("", _KUBELET_PORT):
             if not target.number:
                 raise BadRequest(f'"{target.port[:32]}" is not the number of a port')
-            asked = streams.StreamRequest(port=streams.PortRequest(port=target.number, node=target.name))
+            stream_request = streams.StreamRequest(
+                port=streams.PortRequest(port=target.number, node=target.name)
+            )
             address = next((each.address for each in node.status.addresses), target.name)
-            return await self._proxy.pass_on(call, target.scheme, asked, address)
+            return await self._proxy.forward(call, target.scheme, stream_request, address)
         is_log = page.partition("/")[0] == "logs"
-        if page not in _DETAILS and not is_log:
-            raise NotFound(f"a node has no such page: it has /{', /'.join(_DETAILS)} and /logs/")
+        if page not in _DETAIL_BY_PAGE and not is_log:
+            raise NotFound(f"a node has no such page: it has /{', /'.join(_DETAIL_BY_PAGE)} and /logs/")
         if call.target.verb != "get":
             raise NotSupported("the pages of a node can only be read")
         if is_log:
             node_logs = await import_in_thread("orchestra.api.rest.monitoring.node_logs")
             return cast(HttpResponse | None, await node_logs.answer(call, self._pod_streams))
-        stats = await self._usage.Stats(metrics.StatsRequest(name=call.target.name, detail=_DETAILS[page]))
+        stats = await self._usage.Stats(
+            metrics.StatsRequest(name=call.target.name, detail=_DETAIL_BY_PAGE[page])
+        )
         if page == "healthz":
             return HttpResponse(200, (("content-type", "text/plain; charset=utf-8"),), b"ok")
         if stats.exposition:
-            return HttpResponse(200, _EXPOSITION, stats.exposition.encode())
+            return HttpResponse(200, _PROMETHEUS_HEADERS, stats.exposition.encode())
         _, fields = parse_selectors(POD, "", f"spec.nodeName={target.name}")
         encoded = (await self._objects.list_encoded(POD, "", fields=fields)).items
         if page == "pods":
             return await _send_pods(call, encoded)
-        pages = await import_in_thread("orchestra.api.rest.monitoring.kubelet_metrics")
-        shown = pages.Pages(
+        kubelet_metrics = await import_in_thread("orchestra.api.rest.monitoring.kubelet_metrics")
+        pages = kubelet_metrics.KubeletPages(
             target.name, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns()
         )
         if page == "runningpods":
-            return await _send_pods(call, [pod.SerializeToString() for pod in shown.running_pods()])
+            return await _send_pods(call, [pod.SerializeToString() for pod in pages.running_pods()])
         if page == "stats/summary":
-            return call.document(shown.summary(), formats.Format())
-        text = shown.cadvisor() if page == "metrics/cadvisor" else shown.resource()
-        return HttpResponse(200, _EXPOSITION, text.encode())
+            return call.document_response(pages.summary(), formats.ResponseFormat())
+        text = pages.cadvisor() if page == "metrics/cadvisor" else pages.resource()
+        return HttpResponse(200, _PROMETHEUS_HEADERS, text.encode())
 
 
-async def _send_pods(call: Call, encoded: Sequence[bytes]) -> HttpResponse | None:
-    form = call.format()
-    type_ = formats.Type("v1", "Pod", core.Pod)
-    return await call.send(form.media, formats.many(form, type_, meta.ListMeta(), lambda: encoded))
+async def _send_pods(call: RestCall, encoded: Sequence[bytes]) -> HttpResponse | None:
+    response_format = call.negotiate_format()
+    type_ = formats.ObjectType("v1", "Pod", core.Pod)
+    return await call.send_body(
+        response_format.media_type,
+        formats.encode_list(response_format, type_, meta.ListMeta(), lambda: encoded),
+    )

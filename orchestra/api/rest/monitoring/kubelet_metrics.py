@@ -1,4 +1,9 @@
-"""Writes a node's counters as a kubelet does. What was not measured is left out."""
+"""Renders a node agent's counters as a kubelet's pages, such as /metrics/cadvisor and /stats/summary.
+
+Orchestra's node agent replaces the kubelet, and reports named integer counters such as `cpu_ns` for the node,
+its pods, their containers and network interfaces. A value that the agent has not measured is omitted.
+`kubelet.py` loads this module with the first request for such a page. It does no I/O.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -10,17 +15,19 @@ from orchestra.objects.times import format_seconds, format_time
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
 
+# Values by the name of the agent's counter.
 Values = Mapping[str, int]
 
-# For each of the agent's counters: the end of its series' name, and its help.
-_RESOURCE: Final = {
+# The next four tables map an agent's counter to a Prometheus series: its name without the prefix (such as
+# `container_`), and its help text.
+_RESOURCE_SERIES: Final = {
     "cpu_ns": ("cpu_usage_seconds_total", "CPU time spent, in seconds."),
     "working_set_bytes": ("memory_working_set_bytes", "Memory in use that the kernel cannot drop."),
 }
-_STARTED: Final = {"started_ns": ("start_time_seconds", "The start, in Unix time.")}
-_CADVISOR: Final = {
-    **_RESOURCE,
-    **_STARTED,
+_START_TIME_SERIES: Final = {"started_ns": ("start_time_seconds", "The start, in Unix time.")}
+_CADVISOR_SERIES: Final = {
+    **_RESOURCE_SERIES,
+    **_START_TIME_SERIES,
     "user_ns": ("cpu_user_seconds_total", "CPU time spent in programs, in seconds."),
     "system_ns": ("cpu_system_seconds_total", "CPU time spent in the kernel, in seconds."),
     "periods": ("cpu_cfs_periods_total", "Periods in which the CPU limit applied."),
@@ -37,12 +44,12 @@ _CADVISOR: Final = {
     "fs_inodes": ("fs_inodes_total", "Inodes of the disk."),
     "fs_inodes_free": ("fs_inodes_free", "Free inodes of the disk."),
     **{
-        f"{way}_{name}": (
-            f"network_{word}_{series}_total",
-            f"{series.capitalize().replace('_', ' ')}, {word}.",
+        f"{counter_prefix}_{counter}": (
+            f"network_{direction}_{series}_total",
+            f"{series.capitalize().replace('_', ' ')}, {direction}.",
         )
-        for way, word in (("rx", "receive"), ("tx", "transmit"))
-        for name, series in (
+        for counter_prefix, direction in (("rx", "receive"), ("tx", "transmit"))
+        for counter, series in (
             ("bytes", "bytes"),
             ("packets", "packets"),
             ("errors", "errors"),
@@ -50,8 +57,9 @@ _CADVISOR: Final = {
         )
     },
 }
-_MACHINE: Final = {"cores": ("cpu_cores", "Processors."), "memory_bytes": ("memory_bytes", "Memory.")}
-# The fields of a summary's blocks, each with the agent's counter.
+_MACHINE_SERIES: Final = {"cores": ("cpu_cores", "Processors."), "memory_bytes": ("memory_bytes", "Memory.")}
+# A block is a JSON object in /stats/summary, such as `cpu`. For each block, this maps its fields to the
+# agent's counters.
 _BLOCKS: Final = {
     "cpu": {"usageNanoCores": "cpu_nanos", "usageCoreNanoSeconds": "cpu_ns"},
     "memory": {
@@ -64,20 +72,20 @@ _BLOCKS: Final = {
     },
     "rlimit": {"maxpid": "pids_max", "curproc": "threads"},
 }
-# The same for blocks about what something uses of the node's disk. They also have the fields of _DISK.
+# The same for the blocks about the use of the node's disk. Each also gets the fields of _NODE_DISK_FIELDS.
 _DISK_BLOCKS: Final = {
     "rootfs": {"usedBytes": "rootfs_bytes", "inodesUsed": "rootfs_inodes"},
     "logs": {"usedBytes": "logs_bytes", "inodesUsed": "logs_inodes"},
     "ephemeral-storage": {"usedBytes": "ephemeral_bytes", "inodesUsed": "ephemeral_inodes"},
     "fs": {"usedBytes": "fs_bytes", "inodesUsed": "fs_inodes_used"},
 }
-_DISK: Final = {
+_NODE_DISK_FIELDS: Final = {
     "availableBytes": "fs_available_bytes",
     "capacityBytes": "fs_capacity_bytes",
     "inodesFree": "fs_inodes_free",
     "inodes": "fs_inodes",
 }
-_INTERFACE: Final = {
+_INTERFACE_FIELDS: Final = {
     "rxBytes": "rx_bytes",
     "rxErrors": "rx_errors",
     "txBytes": "tx_bytes",
@@ -85,14 +93,15 @@ _INTERFACE: Final = {
 }
 
 
-class Pages:
-    """The pages of one node, at one time."""
+class KubeletPages:
+    """Renders the pages of one node from one set of measurements."""
 
     def __init__(self, node: str, pods: Iterable[core.Pod], stats: metrics.NodeStats, now_ns: int) -> None:
         self._node = node
         self._pods = {pod.metadata.uid: pod for pod in pods}
         self._now = format_seconds(now_ns // NS_PER_SECOND)
-        # By the pod's uid, and then by container or by interface. "" stands for the node or a whole pod.
+        # By the pod's UID, and then by the name of the container or the interface. The UID "" stands for the
+        # node, and the container "" for a pod or the node as a whole.
         self._values: dict[str, dict[str, dict[str, int]]] = defaultdict(lambda: defaultdict(dict))
         self._interfaces: dict[str, dict[str, Values]] = defaultdict(dict)
         for each in stats.counters:
@@ -101,8 +110,9 @@ class Pages:
             else:
                 self._values[each.uid][each.container].update(each.values)
         self._counters = stats.counters
-        # An agent before 0.5.0 sends rates alone. With a later one, a container that has a rate and no
-        # counters has ended between the two measurements.
+        # `stats.pods` has rates, such as the current CPU usage. An agent before Orchestra 0.5.0 sends only
+        # those. With a later agent, a container that has a rate but no counters has exited between the two
+        # measurements, and is skipped.
         has_counters = any("cpu_ns" in each.values for each in stats.counters)
         for pod in stats.pods:
             for name, usage in (("", pod.usage), *((each.name, each.usage) for each in pod.containers)):
@@ -113,62 +123,84 @@ class Pages:
 
     def running_pods(self) -> list[core.Pod]:
         """Returns /runningpods: the names of the pods and containers that have processes, with the images."""
-        found = []
+        result = []
         for each in self._counters:
-            known = self._pods.get(each.uid, core.Pod())
-            name = each.name or known.metadata.name
+            stored_pod = self._pods.get(each.uid, core.Pod())
+            name = each.name or stored_pod.metadata.name
             if not name or each.container or each.interface:
                 continue
             pod = core.Pod()
             pod.metadata.name = name
-            pod.metadata.namespace = each.namespace or known.metadata.namespace
+            pod.metadata.namespace = each.namespace or stored_pod.metadata.namespace
             pod.metadata.uid = each.uid
-            images = _images(known)
+            images = _images(stored_pod)
             for container in filter(None, self._values[each.uid]):
                 pod.spec.containers.add(name=container, image=images.get(container, ""))
-            found.append(pod)
-        return found
+            result.append(pod)
+        return result
 
     def resource(self) -> str:
         """Returns /metrics/resource."""
         page = Metrics()
-        _add(page, "node", _RESOURCE, self._values[""][""], {})
+        _add_samples(page, "node", _RESOURCE_SERIES, self._values[""][""], {})
         for uid, pod in self._pods.items():
             labels = {"namespace": pod.metadata.namespace, "pod": pod.metadata.name}
             for name, values in self._values[uid].items():
                 if name:
-                    _add(page, "container", _RESOURCE | _STARTED, values, {"container": name, **labels})
+                    _add_samples(
+                        page,
+                        "container",
+                        _RESOURCE_SERIES | _START_TIME_SERIES,
+                        values,
+                        {"container": name, **labels},
+                    )
                 else:
-                    _add(page, "pod", _RESOURCE, values, labels)
+                    _add_samples(page, "pod", _RESOURCE_SERIES, values, labels)
         return page.text()
 
     def cadvisor(self) -> str:
-        """Returns /metrics/cadvisor. Dashboards tell containers from pods by `image` and `name`."""
+        """Returns /metrics/cadvisor.
+
+        Dashboards distinguish a container's series from its pod's by the labels `image` and `name`.
+        """
         page = Metrics()
-        _add(page, "machine", _MACHINE, self._values[""][""], {})
+        _add_samples(page, "machine", _MACHINE_SERIES, self._values[""][""], {})
         for uid, pod in (("", core.Pod()), *self._pods.items()):
             images = _images(pod)
-            group = f"/kubepods/pod{uid}" if uid else "/"
+            cgroup = f"/kubepods/pod{uid}" if uid else "/"
             labels = {
                 "container": "",
-                "id": group,
+                "id": cgroup,
                 "image": "",
                 "name": "",
                 "namespace": pod.metadata.namespace,
                 "pod": pod.metadata.name,
             }
             for name, values in self._values[uid].items():
-                own = {
+                container_labels = {
                     "container": name,
-                    "id": f"{group}/{name}",
-                    # A container without an image runs a program of the node.
+                    "id": f"{cgroup}/{name}",
+                    # Orchestra allows a container without an image, which runs a program installed on the
+                    # node.
                     "image": images.get(name) or "node",
                     "name": f"{uid}/{name}",
                 }
-                _add(page, "container", _CADVISOR, values, labels | own if name else labels)
-            sandbox = {"id": f"{group}/sandbox", "image": "sandbox", "name": uid} if uid else {}
-            for name, counted in self._interfaces[uid].items():
-                _add(page, "container", _CADVISOR, counted, {**labels, **sandbox, "interface": name})
+                _add_samples(
+                    page,
+                    "container",
+                    _CADVISOR_SERIES,
+                    values,
+                    (labels | container_labels) if name else labels,
+                )
+            sandbox = {"id": f"{cgroup}/sandbox", "image": "sandbox", "name": uid} if uid else {}
+            for name, interface_values in self._interfaces[uid].items():
+                _add_samples(
+                    page,
+                    "container",
+                    _CADVISOR_SERIES,
+                    interface_values,
+                    {**labels, **sandbox, "interface": name},
+                )
         return page.text()
 
     def summary(self) -> dict[str, Any]:
@@ -178,12 +210,12 @@ class Pages:
                 "podRef": {"name": pod.metadata.name, "namespace": pod.metadata.namespace, "uid": uid},
                 "startTime": format_time(pod.status.startTime),
                 "containers": self._containers(uid),
-                **self._whole(uid),
+                **self._total_blocks(uid),
             }
             for uid, pod in self._pods.items()
             if self._values[uid]
         ]
-        node = {"nodeName": self._node, **self._whole("")}
+        node = {"nodeName": self._node, **self._total_blocks("")}
         if system := self._containers(""):
             node["systemContainers"] = system
         if "fs" in node:
@@ -194,32 +226,39 @@ class Pages:
     def _containers(self, uid: str) -> list[dict[str, Any]]:
         return [{"name": name, **self._blocks(values)} for name, values in self._values[uid].items() if name]
 
-    def _whole(self, uid: str) -> dict[str, Any]:
-        own = self._values[uid][""]
-        found = self._blocks(own)
-        if uid and "processes" in own:
-            found["process_stats"] = {"process_count": own["processes"]}
+    def _total_blocks(self, uid: str) -> dict[str, Any]:
+        """Returns the summary's blocks for a pod as a whole, or for the node if `uid` is ""."""
+        totals = self._values[uid][""]
+        result = self._blocks(totals)
+        if uid and "processes" in totals:
+            result["process_stats"] = {"process_count": totals["processes"]}
         interfaces = [
-            {"name": name, **_picked(_INTERFACE, values)} for name, values in self._interfaces[uid].items()
+            {"name": name, **_fields_from_counters(_INTERFACE_FIELDS, values)}
+            for name, values in self._interfaces[uid].items()
         ]
         if interfaces:
-            usual = next((each for each in interfaces if each["name"] == "eth0"), {"name": ""})
-            found["network"] = {"time": self._now, **usual, "interfaces": interfaces}
-        return found
+            default_interface = next((each for each in interfaces if each["name"] == "eth0"), {"name": ""})
+            result["network"] = {"time": self._now, **default_interface, "interfaces": interfaces}
+        return result
 
     def _blocks(self, values: Values) -> dict[str, Any]:
+        """Returns the summary's blocks for which at least one counter is present."""
         if "cpu_millis" in values:
             values = {**values, "cpu_nanos": values["cpu_millis"] * 1_000_000}
-        found: dict[str, Any] = {}
+        result: dict[str, Any] = {}
         if "started_ns" in values:
-            found["startTime"] = format_seconds(values["started_ns"] // NS_PER_SECOND)
+            result["startTime"] = format_seconds(values["started_ns"] // NS_PER_SECOND)
         for name, fields in _BLOCKS.items():
-            if picked := _picked(fields, values):
-                found[name] = {"time": self._now, **picked}
+            if picked := _fields_from_counters(fields, values):
+                result[name] = {"time": self._now, **picked}
         for name, fields in _DISK_BLOCKS.items():
-            if picked := _picked(fields, values):
-                found[name] = {"time": self._now, **_picked(_DISK, self._values[""][""]), **picked}
-        return found
+            if picked := _fields_from_counters(fields, values):
+                result[name] = {
+                    "time": self._now,
+                    **_fields_from_counters(_NODE_DISK_FIELDS, self._values[""][""]),
+                    **picked,
+                }
+        return result
 
 
 def _images(pod: core.Pod) -> dict[str, str]:
@@ -228,22 +267,25 @@ def _images(pod: core.Pod) -> dict[str, str]:
     return {each.name: each.image for each in statuses}
 
 
-def _picked(fields: Mapping[str, str], values: Values) -> dict[str, int]:
+def _fields_from_counters(fields: Mapping[str, str], values: Values) -> dict[str, int]:
+    """Returns each field whose counter is in `values`, with that counter's value."""
     return {field: values[key] for field, key in fields.items() if key in values}
 
 
-def _add(
+def _add_samples(
     page: Metrics,
-    start: str,
+    prefix: str,
     series: Mapping[str, tuple[str, str]],
     values: Values,
     labels: Mapping[str, str],
 ) -> None:
+    """Adds a sample for each counter of `series` that is in `values`. Nanoseconds become seconds."""
     for key, (name, help_) in series.items():
         if key in values:
+            # Despite its name, cAdvisor's `fs_inodes_total` is a gauge.
             add = page.counter if name.endswith("_total") and key != "fs_inodes" else page.gauge
             add(
-                f"{start}_{name}",
+                f"{prefix}_{name}",
                 help_,
                 values[key] / NS_PER_SECOND if key.endswith("_ns") else values[key],
                 **labels,

@@ -1,7 +1,7 @@
 """`nodes/NAME/proxy/logs/`: answers with a file or a directory of a node's log folder, as a kubelet does.
 
-`kubelet.py` loads this module with the first such request. The node's agent reads the folder, and keeps the
-path within it.
+`kubelet.py` loads this module with the first such request. The node's agent (Orchestra's kubelet) reads the
+folder, and rejects a path that leads out of it.
 """
 
 import asyncio
@@ -12,33 +12,34 @@ from urllib.parse import unquote_to_bytes
 
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.rest.calls import Call
-from orchestra.api.rest.pods.reverse_proxy import escaped
+from orchestra.api.rest.calls import RestCall
+from orchestra.api.rest.pods.reverse_proxy import escape_target
 from orchestra.base.errors import BadRequest, Forbidden, NotFound, Unavailable
 from orchestra.pb import streams_v1_pb2 as streams
 
 _PATH_BYTES_MAX: Final = 4096
-# Pods write these files. A browser must not take one for a page of the master, which has the dashboard.
+# Pods write these files. A browser must not interpret one as HTML, because it has the dashboard's origin.
 _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 
 
-async def answer(call: Call, pod_streams: PodStreams) -> HttpResponse | None:
+async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None:
     """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError."""
     request = call.request
-    rest = call.target.rest
-    path = unquote_to_bytes(rest.lstrip("/").removeprefix("logs").encode("latin-1", "replace"))
+    path_suffix = call.target.path_suffix
+    path = unquote_to_bytes(path_suffix.lstrip("/").removeprefix("logs").encode("latin-1", "replace"))
     if len(path) > _PATH_BYTES_MAX:
         raise BadRequest(f"the path of a node's log can have at most {_PATH_BYTES_MAX} bytes")
-    asked = streams.StreamRequest(node_log=streams.NodeLogRequest(node=call.target.name, path=path))
-    async with aclosing(pod_streams.open(asked, _no_input())) as messages:
+    stream_request = streams.StreamRequest(node_log=streams.NodeLogRequest(node=call.target.name, path=path))
+    async with aclosing(pod_streams.open(stream_request, _no_input())) as messages:
+        # The agent's first message tells what the path names. The following ones have the content.
         entry = streams.StreamOutput.FromString(await anext(messages, b"")).entry
         if entry == streams.FORBIDDEN:
             raise Forbidden("only readable files and directories within the node's log folder are served")
         if entry not in (streams.FILE, streams.DIRECTORY):
             raise NotFound("the node's log folder has no such file")
-        if entry == streams.DIRECTORY and not rest.endswith("/"):
+        if entry == streams.DIRECTORY and not path_suffix.endswith("/"):
             # The links in a listing are relative.
-            return HttpResponse(301, (("location", f"{escaped(call.target.path)}/"),))
+            return HttpResponse(301, (("location", f"{escape_target(call.target.path)}/"),))
         first = streams.StreamOutput.FromString(await anext(messages, b"")).data
         await request.begin(200, (("content-type", _media_type(entry, first)), _NO_SNIFFING))
         await request.write(first)
@@ -46,17 +47,18 @@ async def answer(call: Call, pod_streams: PodStreams) -> HttpResponse | None:
             async for message in messages:
                 await request.write(streams.StreamOutput.FromString(message).data)
         except (BadRequest, Unavailable) as error:
-            raise ConnectionAbortedError("the node's log has broken off") from error
+            raise ConnectionAbortedError("the node's log was cut off") from error
     return None
 
 
 def _media_type(entry: int, start: bytes) -> str:
+    """Guesses the media type from the first bytes. The agent sends the listing of a directory as HTML."""
     if entry == streams.DIRECTORY:
         return "text/html; charset=utf-8"
     return "application/octet-stream" if b"\0" in start[:512] else "text/plain; charset=utf-8"
 
 
 async def _no_input() -> AsyncIterator[bytes]:
-    """Sends one empty message, and then keeps the caller's side of the stream open."""
+    """Yields one empty message, and then keeps the master's side of the stream open."""
     yield b""
     await asyncio.Event().wait()

@@ -1,4 +1,8 @@
-"""metrics.k8s.io: what nodes and pods use now, for `kubectl top`, k9s and autoscalers."""
+"""Serves the API metrics.k8s.io: the current CPU and memory usage of nodes and pods.
+
+It replaces metrics-server for `kubectl top`, k9s and autoscalers. The node agents measure the usage, and
+`MetricsService` provides their reports. `assembly.py` registers the handlers.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -6,7 +10,7 @@ from typing import Any
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.usage import MetricsService
 from orchestra.api.rest import formats
-from orchestra.api.rest.calls import Call
+from orchestra.api.rest.calls import RestCall
 from orchestra.base.clock import Clock
 from orchestra.base.errors import not_found
 from orchestra.base.units import NS_PER_MS
@@ -20,50 +24,51 @@ from orchestra.pb.rest_v1_pb2 import ContainerMetrics, NodeMetrics, PodMetrics
 
 # An object, with the usage that its row of a Table shows.
 Row = tuple[NodeMetrics | PodMetrics, metrics.Usage]
-# Agents before 0.5.0 do not say over which time they have measured. It is at least this.
+# Agents before Orchestra 0.5.0 do not report the window of their measurement. It is at least this long.
 _WINDOW_MS_MIN = 1000
 
 
 class UsageApi:
-    """Answers get and list. What has not been measured yet is missing, as with metrics-server."""
+    """The handlers of get and list. As with metrics-server, an object is missing until it is measured."""
 
     def __init__(self, usage: MetricsService, clock: Clock) -> None:
         self._usage = usage
         self._clock = clock
 
-    async def nodes(self, call: Call) -> HttpResponse | None:
+    async def nodes(self, call: RestCall) -> HttpResponse | None:
         """Answers with NodeMetrics."""
         fields = parse_field_selector(call.query.text("fieldSelector"), NodeMetrics)
-        asked = metrics.NodesRequest(name=call.target.name, label_selector=call.query.text("labelSelector"))
+        request = metrics.NodesRequest(name=call.target.name, label_selector=call.query.text("labelSelector"))
         rows = [
-            (NodeMetrics(usage=_amounts(node.usage), **self._shared(node, None)), node.usage)
-            for node in (await self._usage.Nodes(asked)).nodes
+            (NodeMetrics(usage=_resource_list(node.usage), **self._common_fields(node, None)), node.usage)
+            for node in (await self._usage.Nodes(request)).nodes
             if node.HasField("usage")
         ]
-        return await _show(call, [row for row in rows if fields.matches(row[0])])
+        return await _respond(call, [row for row in rows if fields.matches(row[0])])
 
-    async def pods(self, call: Call) -> HttpResponse | None:
+    async def pods(self, call: RestCall) -> HttpResponse | None:
         """Answers with PodMetrics."""
-        asked = metrics.PodsRequest(
+        request = metrics.PodsRequest(
             namespace=call.target.namespace,
             name=call.target.name,
             label_selector=call.query.text("labelSelector"),
             field_selector=call.query.text("fieldSelector"),
         )
         rows: list[Row] = []
-        for pod in sorted((await self._usage.Pods(asked)).pods, key=lambda pod: (pod.namespace, pod.name)):
-            shown = PodMetrics(**self._shared(pod, pod.namespace))
+        for pod in sorted((await self._usage.Pods(request)).pods, key=lambda pod: (pod.namespace, pod.name)):
+            rendered = PodMetrics(**self._common_fields(pod, pod.namespace))
             total = metrics.Usage()
             for each in pod.containers:
-                shown.containers.append(ContainerMetrics(name=each.name, usage=_amounts(each.usage)))
+                rendered.containers.append(ContainerMetrics(name=each.name, usage=_resource_list(each.usage)))
                 total.cpu_millis += each.usage.cpu_millis
                 total.memory_bytes += each.usage.memory_bytes
-            rows.append((shown, total))
-        return await _show(call, rows)
+            rows.append((rendered, total))
+        return await _respond(call, rows)
 
-    def _shared(
+    def _common_fields(
         self, measured: metrics.NodeUsage | metrics.PodUsage, namespace: str | None
     ) -> dict[str, Any]:
+        """Returns the fields that NodeMetrics and PodMetrics have in common."""
         now = time_from_ns(self._clock.wall_ns())
         return {
             "metadata": meta.ObjectMeta(
@@ -74,26 +79,29 @@ class UsageApi:
         }
 
 
-def _amounts(usage: metrics.Usage) -> dict[str, meta.Quantity]:
+def _resource_list(usage: metrics.Usage) -> dict[str, meta.Quantity]:
+    """Converts a usage to a ResourceList. Memory is rounded down to whole KiB."""
     return {
         "cpu": meta.Quantity(string=str(quantity_of_milli(usage.cpu_millis))),
         "memory": meta.Quantity(string=str(quantity_of_bytes(usage.memory_bytes // 1024 * 1024))),
     }
 
 
-async def _show(call: Call, rows: Sequence[Row]) -> HttpResponse | None:
-    form = call.format(formats.TABLE)
+async def _respond(call: RestCall, rows: Sequence[Row]) -> HttpResponse | None:
+    """Answers with one object, a list or a Table, as the request asks. Raises: NotFound."""
+    response_format = call.negotiate_format(formats.TABLE)
     target = call.target
     if target.name and not rows:
         raise not_found(
             f"{call.route.kind.lower()}.{target.group}", f"{target.namespace}/{target.name}".lstrip("/")
         )
-    if not form.as_kind:
+    if not response_format.as_kind:
         if target.name:
-            return call.reply(rows[0][0])
+            return call.object_response(rows[0][0])
         items = [obj.SerializeToString() for obj, _ in rows]
-        return await call.send(
-            form.media, formats.many(form, call.route.type, meta.ListMeta(), lambda: items)
+        return await call.send_body(
+            response_format.media_type,
+            formats.encode_list(response_format, call.route.type, meta.ListMeta(), lambda: items),
         )
     columns = [
         {"name": name, "type": "string", "format": format_, "description": "", "priority": 0}
@@ -106,21 +114,25 @@ async def _show(call: Call, rows: Sequence[Row]) -> HttpResponse | None:
     ]
     type_ = {"kind": call.route.kind, "apiVersion": call.route.api_version}
     table = {
-        "kind": form.as_kind,
-        "apiVersion": form.as_version,
+        "kind": response_format.as_kind,
+        "apiVersion": response_format.as_version,
         "metadata": {},
         "columnDefinitions": columns,
     }
-    shown = (
+    rendered = (
         {
             "cells": [
                 obj.metadata.name,
-                *(each.string for each in _amounts(usage).values()),
+                *(each.string for each in _resource_list(usage).values()),
                 format_duration(obj.window.duration),
             ],
             "object": {**type_, **to_json(obj)},
         }
         for obj, usage in rows
     )
-    encoded = (formats.document(formats.Format(), row)[:-1] for row in shown)
-    return await call.send(form.media, formats.with_items(form, table, "rows", encoded))
+    # [:-1] removes the final line break.
+    encoded = (formats.encode_document(formats.ResponseFormat(), row)[:-1] for row in rendered)
+    return await call.send_body(
+        response_format.media_type,
+        formats.encode_document_with_items(response_format, table, "rows", encoded),
+    )

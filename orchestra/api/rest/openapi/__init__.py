@@ -1,14 +1,16 @@
-"""The OpenAPI documents, from which clients learn the fields of each kind, how to patch it, and its paths.
+"""The OpenAPI documents of the REST API, from which clients learn each kind's fields and paths.
 
-`definitions` and `operations` derive them from the descriptors and the routes, and `custom` from the schemas
-of custom kinds. `documents` and `gnostic` encode them, and `serving` keeps and sends them.
+Start with `serving.py`, which caches and sends the documents. `definitions.py` derives schemas from protobuf
+descriptors, `custom.py` from CustomResourceDefinitions, and `operations.py` derives paths from the routes.
+`aggregated.py` extracts the parts that extension API servers contribute. `documents.py` encodes a document as
+JSON, and `gnostic.py` as protobuf.
 """
 
 from functools import cache
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.rest.calls import Call
+from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.routes import Routes
 
 if TYPE_CHECKING:
@@ -16,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def add_openapi(routes: Routes) -> None:
-    """Adds /openapi/v2 and /openapi/v3. Their code and all descriptions load with the first request."""
+    """Adds /openapi/v2 and /openapi/v3. Their code and the fields' descriptions load at the first request."""
 
     @cache
     def documents() -> "OpenApi":
@@ -24,8 +26,8 @@ def add_openapi(routes: Routes) -> None:
 
         return OpenApi(routes)
 
-    async def answer(call: Call) -> HttpResponse | None:
+    async def answer(call: RestCall) -> HttpResponse | None:
         return await documents().answer(call)
 
     for path in ("/openapi/v2", "/openapi/v3", "/openapi/v3/*"):
-        routes.add_page(path, answer)
+        routes.add_non_resource(path, answer)

@@ -1,25 +1,30 @@
-"""Takes one API out of an aggregated server's OpenAPI v2 document, for the document of all groups. Pure.
+"""Extracts one aggregated API from an extension API server's OpenAPI v2 document.
 
-kubectl and helm refuse the whole document for one mistake in it. So only what is known to be well-formed is
-kept, and any other schema becomes one that takes every value.
+The master merges the result into its own /openapi/v2. kubectl and helm reject that whole document if it has a
+single error, so only what is known to be well-formed is copied. Any other schema becomes one that accepts
+every value. `orchestra.api.rest.aggregation.documents` calls this module in a thread. It does no I/O.
 """
 
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from orchestra.api.rest.openapi.custom import Json
-from orchestra.api.rest.openapi.definitions import TYPE_KEY
+from orchestra.api.rest.openapi.definitions import GVK_EXTENSION
 from orchestra.objects.aggregation import parse_json_object
 
 _REFERENCE: Final = "#/definitions/"
 _DEPTH_MAX: Final = 32
-# Of one definition or path, which is encoded in one step.
+# The most nodes (schemas, properties, parameters and responses) of one definition or path. Each of those is
+# later encoded without a pause, so anything beyond this is cut off.
 _NODES_MAX: Final = 2000
+# The most items that are copied from a list.
 _ITEMS_MAX: Final = 1000
+# An API with more nodes than this in total is rejected.
 _ALL_NODES_MAX: Final = 200_000
 _SCALARS: Final = ("string", "number", "integer", "boolean")
 _METHODS: Final = ("get", "put", "post", "delete", "patch")
-_SCHEMA_TEXTS: Final = (
+# The keys of a schema that have string values and are copied.
+_SCHEMA_STRING_KEYS: Final = (
     "description",
     "format",
     "x-kubernetes-list-type",
@@ -29,103 +34,121 @@ _SCHEMA_TEXTS: Final = (
 )
 
 
-class Foreign(NamedTuple):
-    """The paths of one API, and the definitions that they need."""
+class AggregatedOpenApi(NamedTuple):
+    """The OpenAPI v2 paths of one aggregated API, and the definitions that they refer to."""
 
     paths: Json
     definitions: Json
 
 
-def read_foreign(text: bytes, group: str, version: str) -> Foreign:
-    """Reads a server's document. Raises: ValueError."""
-    reader = _Reader(parse_json_object(text), group, version)
+def extract_api(text: bytes, group: str, version: str) -> AggregatedOpenApi:
+    """Extracts one version of one group from a server's JSON document. Raises: ValueError."""
+    sanitizer = _Sanitizer(parse_json_object(text), group, version)
     paths = {
-        path: reader.path(item)
-        for path, item in _members(reader.document, "paths")
+        path: sanitizer.path(item)
+        for path, item in _members(sanitizer.document, "paths")
         if path.startswith(f"/apis/{group}/{version}/")
     }
     definitions: Json = {}
-    while reader.wanted:
-        if (name := reader.wanted.pop()) not in definitions:
-            definitions[name] = reader.definition(name)
-    return Foreign(paths, dict(sorted(definitions.items())))
+    while sanitizer.pending_definitions:
+        name = sanitizer.pending_definitions.pop()
+        if name not in definitions:
+            definitions[name] = sanitizer.definition(name)
+    return AggregatedOpenApi(paths, dict(sorted(definitions.items())))
 
 
-def _get(holder: object, key: str, type_: type) -> Any:
-    found = holder.get(key) if isinstance(holder, dict) else None
+def _get(parent: object, key: str, type_: type) -> Any:
+    """Returns `parent[key]` if it exists and has this type, and otherwise the type's empty value."""
+    found = parent.get(key) if isinstance(parent, dict) else None
     return found if isinstance(found, type_) else type_()
 
 
-def _text(text: str) -> str:
+def _valid_utf8(text: str) -> str:
+    """Replaces lone surrogates, which JSON allows but UTF-8 cannot encode."""
     return text.encode(errors="replace").decode()
 
 
-def _members(holder: object, key: str) -> Iterator[tuple[str, Any]]:
-    return ((_text(name), value) for name, value in _get(holder, key, dict).items())
+def _members(parent: object, key: str) -> Iterator[tuple[str, Any]]:
+    """Yields the entries of the JSON object `parent[key]`."""
+    return ((_valid_utf8(name), value) for name, value in _get(parent, key, dict).items())
 
 
-def _texts(holder: object, *keys: str) -> Json:
-    return {key: _text(found) for key in keys if (found := _get(holder, key, str))}
+def _copy_strings(parent: object, *keys: str) -> Json:
+    """Copies those of the keys whose values are non-empty strings."""
+    return {key: _valid_utf8(found) for key in keys if (found := _get(parent, key, str))}
 
 
-def _lists(holder: object, *keys: str) -> Json:
-    found = {key: _get(holder, key, list)[:_ITEMS_MAX] for key in keys}
-    return {key: [_text(each) for each in its if isinstance(each, str)] for key, its in found.items() if its}
+def _copy_string_lists(parent: object, *keys: str) -> Json:
+    """Copies those of the keys whose values are non-empty lists, and keeps only the strings in them."""
+    lists = {key: _get(parent, key, list)[:_ITEMS_MAX] for key in keys}
+    return {
+        key: [_valid_utf8(each) for each in items if isinstance(each, str)]
+        for key, items in lists.items()
+        if items
+    }
 
 
-class _Reader:
+class _Sanitizer:
+    """Makes sanitized copies of the paths and definitions of an untrusted document."""
+
     def __init__(self, document: Json, group: str, version: str) -> None:
         self.document = document
-        # The names of the definitions that have been referred to.
-        self.wanted: list[str] = []
+        # The names of the definitions that have been referred to, and still have to be copied.
+        self.pending_definitions: list[str] = []
         self._definitions = dict(_members(document, "definitions"))
         self._api = {"group": group, "version": version}
-        self._nodes = self._all_nodes = 0
+        # The nodes copied for the current definition or path, and in total.
+        self._nodes = 0
+        self._all_nodes = 0
 
     def _count(self, nodes: int = 1) -> bool:
-        """Returns whether the current definition or path has room for more. Raises: ValueError."""
-        self._nodes = self._nodes + nodes
-        self._all_nodes = self._all_nodes + nodes
+        """Counts nodes, and returns whether the current definition or path is within its limit.
+
+        Raises: ValueError if the total is exceeded.
+        """
+        self._nodes += nodes
+        self._all_nodes += nodes
         if self._all_nodes > _ALL_NODES_MAX:
             raise ValueError(f"its OpenAPI document has more than {_ALL_NODES_MAX} parts")
         return self._nodes <= _NODES_MAX
 
-    def _own_type(self, named: object) -> Json | None:
-        """A server describes its own kinds only."""
-        found = _texts(named, "group", "kind", "version")
+    def _own_gvk(self, gvk: object) -> Json | None:
+        """Copies a group-version-kind if it belongs to this API. A server may describe only its own kinds."""
+        found = _copy_strings(gvk, "group", "kind", "version")
         return found if "kind" in found and self._api.items() <= found.items() else None
 
     def definition(self, name: str) -> Json:
         self._nodes = 0
         source = self._definitions[name]
-        made = self._schema(source, 0)
-        # A definition that is only a reference may lead to itself.
-        made.pop("$ref", None)
-        types = list(filter(None, map(self._own_type, _get(source, TYPE_KEY, list)[:_ITEMS_MAX])))
-        return made | ({TYPE_KEY: types} if types else {})
+        result = self._schema(source, 0)
+        # A definition that is only a reference might refer to itself.
+        result.pop("$ref", None)
+        types = list(filter(None, map(self._own_gvk, _get(source, GVK_EXTENSION, list)[:_ITEMS_MAX])))
+        return result | ({GVK_EXTENSION: types} if types else {})
 
     def _schema(self, source: object, depth: int) -> Json:
-        made = _texts(source, *_SCHEMA_TEXTS)
+        result = _copy_strings(source, *_SCHEMA_STRING_KEYS)
         properties = dict(_members(source, "properties"))
         type_ = _get(source, "type", str)
         if depth > _DEPTH_MAX or not self._count(1 + len(properties)):
-            return made
-        made |= _lists(source, "x-kubernetes-list-map-keys")
-        if (name := _text(_get(source, "$ref", str)).removeprefix(_REFERENCE)) in self._definitions:
-            self.wanted.append(name)
-            made["$ref"] = _REFERENCE + name
+            return result
+        result |= _copy_string_lists(source, "x-kubernetes-list-map-keys")
+        name = _valid_utf8(_get(source, "$ref", str)).removeprefix(_REFERENCE)
+        if name in self._definitions:
+            self.pending_definitions.append(name)
+            result["$ref"] = _REFERENCE + name
         elif type_ in _SCALARS:
-            made |= {"type": type_, **(_lists(source, "enum") if type_ == "string" else {})}
+            result |= {"type": type_, **(_copy_string_lists(source, "enum") if type_ == "string" else {})}
         elif type_ == "array":
-            made |= {"type": type_, "items": self._schema(_get(source, "items", dict), depth + 1)}
+            result |= {"type": type_, "items": self._schema(_get(source, "items", dict), depth + 1)}
         elif properties:
-            made |= {"type": "object", **_lists(source, "required")}
-            made["properties"] = {key: self._schema(each, depth + 1) for key, each in properties.items()}
+            result |= {"type": "object", **_copy_string_lists(source, "required")}
+            result["properties"] = {key: self._schema(each, depth + 1) for key, each in properties.items()}
         elif type_ == "object":
-            made["type"] = type_
+            result["type"] = type_
             if values := _get(source, "additionalProperties", dict):
-                made["additionalProperties"] = self._schema(values, depth + 1)
-        return made
+                result["additionalProperties"] = self._schema(values, depth + 1)
+        return result
 
     def path(self, source: object) -> Json:
         self._nodes = 0
@@ -135,28 +158,29 @@ class _Reader:
         return self._parameters(source) | operations
 
     def _operation(self, source: Json) -> Json:
-        made = _texts(source, "description", "operationId", "x-kubernetes-action")
-        made |= _lists(source, "tags", "produces", "consumes") | self._parameters(source)
-        if named := self._own_type(source.get(TYPE_KEY)):
-            made[TYPE_KEY] = named
-        responses = made["responses"] = {}
+        result = _copy_strings(source, "description", "operationId", "x-kubernetes-action")
+        result |= _copy_string_lists(source, "tags", "produces", "consumes") | self._parameters(source)
+        if gvk := self._own_gvk(source.get(GVK_EXTENSION)):
+            result[GVK_EXTENSION] = gvk
+        responses = result["responses"] = {}
         for code, response in _members(source, "responses"):
             if self._count():
-                responses[code] = {"description": "", **_texts(response, "description")}
+                responses[code] = {"description": "", **_copy_strings(response, "description")}
                 if schema := _get(response, "schema", dict):
                     responses[code]["schema"] = self._schema(schema, 0)
-        return made
+        return result
 
-    def _parameters(self, holder: object) -> Json:
-        made = []
-        for source in _get(holder, "parameters", list):
+    def _parameters(self, parent: object) -> Json:
+        """Copies the parameters of a path or an operation, and inlines references to shared ones."""
+        result = []
+        for source in _get(parent, "parameters", list):
             if shared := _get(source, "$ref", str).removeprefix("#/parameters/"):
                 source = _get(self.document, "parameters", dict).get(shared)
-            one = _texts(source, "name", "in") | {"required": _get(source, "required", bool)}
-            if not self._count() or "name" not in one:
+            parameter = _copy_strings(source, "name", "in") | {"required": _get(source, "required", bool)}
+            if not self._count() or "name" not in parameter:
                 continue
-            if one.get("in") == "body":
-                made.append(one | {"schema": self._schema(_get(source, "schema", dict), 0)})
-            elif one.get("in") in ("query", "path"):
-                made.append(one | {"type": "string"} | _texts(source, "description", "type"))
-        return {"parameters": made} if made else {}
+            if parameter.get("in") == "body":
+                result.append(parameter | {"schema": self._schema(_get(source, "schema", dict), 0)})
+            elif parameter.get("in") in ("query", "path"):
+                result.append(parameter | {"type": "string"} | _copy_strings(source, "description", "type"))
+        return {"parameters": result} if result else {}

@@ -1,35 +1,45 @@
-"""Publishes the schema of a custom kind in OpenAPI v2 or v3, in small steps. Pure.
+"""Converts the schema of a CustomResourceDefinition to a schema in the OpenAPI v2 or v3 document.
 
-Version 2 leaves out what it cannot say, and what would make a client refuse a valid object.
+`definitions.py` calls it. A schema may be huge, so the functions are generators (`Steps`) that yield wherever
+the caller may let other tasks run. They do no I/O.
+
+For OpenAPI v2, whatever that version cannot express is omitted, and so is whatever would make a client reject
+a valid object.
 Source: k8s.io/apiextensions-apiserver/pkg/controller/openapi.
 """
 
 from collections.abc import Callable, Generator
 from typing import Any, Final, TypeAlias
 
+from google.protobuf.descriptor import FieldDescriptor
+
 from orchestra.objects.codec.json_schema import field_to_json
 from orchestra.pb.apiextensions import JSONSchemaProps
 
 Json: TypeAlias = dict[str, Any]
-# Yields wherever other work may go on, and returns the result.
+# A computation that yields wherever it may be paused, and returns its result.
 Steps: TypeAlias = Generator[None, None, Any]
 
+# The work between two pauses: this many schema nodes, or this many items of a list such as an enum.
 _NODES_PER_STEP: Final = 25
 ITEMS_PER_STEP: Final = 256
-_JUNCTORS: Final = ("allOf", "anyOf", "oneOf")
+_COMBINATORS: Final = ("allOf", "anyOf", "oneOf")
+# The names of the fields of JSONSchemaProps that are never published.
 _UNPUBLISHED: Final = frozenset(
     ("id", "schema", "ref", "example", "externalDocs", "patternProperties", "dependencies", "additionalItems",
      "definitions")
 )  # fmt: skip
-_ONLY_IN_V3: Final = frozenset((*_JUNCTORS, "not", "nullable", "default"))
+_ONLY_IN_V3: Final = frozenset((*_COMBINATORS, "not", "nullable", "default"))
 _INT_OR_STRING: Final = [{"type": "integer"}, {"type": "string"}]
 
 
-class Publisher:
+class SchemaConverter:
     """Converts schemas for one version of OpenAPI.
 
+    major: the version of OpenAPI, 2 or 3.
     object_fields: the schemas of apiVersion, kind and metadata.
-    encode: gives each inner schema its final form, so that no large one is left to encode in one step.
+    encode: is applied to each nested schema as soon as it is converted. For protobuf it serializes the
+    schema, so that no large one is left to serialize in a single step.
     """
 
     def __init__(self, major: int, object_fields: Json, encode: Callable[[Json], Steps]) -> None:
@@ -38,89 +48,91 @@ class Publisher:
         self._encode = encode
         self._nodes = 0
 
-    def root(self, schema: JSONSchemaProps) -> Steps:
-        """Returns the schema of a whole object."""
+    def convert_root(self, schema: JSONSchemaProps) -> Steps:
+        """Converts the schema of a whole custom object."""
         if self._is_v2 and schema.xKubernetesPreserveUnknownFields:
             return {"type": "object"}
-        made = yield from self._node(schema)
-        made["properties"] = dict(sorted((made.get("properties", {}) | self._object_fields).items()))
-        return made
+        result = yield from self._node(schema)
+        result["properties"] = dict(sorted((result.get("properties", {}) | self._object_fields).items()))
+        return result
 
-    def _inner(self, schema: JSONSchemaProps) -> Steps:
+    def _nested(self, schema: JSONSchemaProps) -> Steps:
         return (yield from self._encode((yield from self._node(schema))))
 
     def _node(self, schema: JSONSchemaProps) -> Steps:
+        """Converts one schema with all its nested schemas."""
         self._nodes += 1
         if self._nodes % _NODES_PER_STEP == 0:
             yield
         keeps_unknown = schema.xKubernetesPreserveUnknownFields
         is_opaque = self._is_v2 and (schema.nullable or keeps_unknown)
-        made: Json = {}
+        result: Json = {}
         for field, value in schema.ListFields():
             name = field.name
             if name in _UNPUBLISHED or (self._is_v2 and name in _ONLY_IN_V3):
                 continue
             if not (is_opaque and name in ("properties", "items")):
-                made[field.json_name] = yield from self._value(field, value)
+                result[field.json_name] = yield from self._value(field, value)
         if not keeps_unknown:
-            made.pop("x-kubernetes-preserve-unknown-fields", None)
+            result.pop("x-kubernetes-preserve-unknown-fields", None)
         if self._is_v2:
-            _loosen(made, schema)
+            _loosen_for_v2(result, schema)
         elif schema.xKubernetesIntOrString:
-            _unfold(made)
+            _expand_int_or_string(result)
         if schema.xKubernetesEmbeddedResource and not (self._is_v2 and keeps_unknown):
-            made["properties"] = dict(sorted((made.get("properties", {}) | self._object_fields).items()))
-            made["required"] = list(dict.fromkeys((*made.get("required", ()), "kind", "apiVersion")))
-        return made
+            result["properties"] = dict(sorted((result.get("properties", {}) | self._object_fields).items()))
+            result["required"] = list(dict.fromkeys((*result.get("required", ()), "kind", "apiVersion")))
+        return result
 
-    def _value(self, field: Any, value: Any) -> Steps:
+    def _value(self, field: FieldDescriptor, value: Any) -> Steps:
+        """Converts the value of one field of a JSONSchemaProps to JSON."""
         if field.name == "properties":
             properties = {}
             for key in sorted(value):
-                properties[key] = yield from self._inner(value[key])
+                properties[key] = yield from self._nested(value[key])
             return properties
-        if field.name in _JUNCTORS:
+        if field.name in _COMBINATORS:
             choices = []
             for each in value:
-                choices.append((yield from self._inner(each)))
+                choices.append((yield from self._nested(each)))
             return choices
         if field.name == "not":
-            return (yield from self._inner(value))
+            return (yield from self._nested(value))
         if field.name in ("items", "additionalProperties") and value.HasField("schema"):
-            return (yield from self._inner(value.schema))
+            return (yield from self._nested(value.schema))
         if not field.is_repeated:
             return field_to_json(field, value)
         items = []
-        for at in range(0, len(value), ITEMS_PER_STEP):
-            if at:
+        for start in range(0, len(value), ITEMS_PER_STEP):
+            if start:
                 yield
-            items += field_to_json(field, value[at : at + ITEMS_PER_STEP])
+            items += field_to_json(field, value[start : start + ITEMS_PER_STEP])
         return items
 
 
-def as_it_is(schema: Json) -> Steps:
-    """The `encode` of a document in JSON."""
+def unchanged(schema: Json) -> Steps:
+    """The `encode` for a JSON document: returns the schema unchanged, without a pause."""
     yield from ()
     return schema
 
 
-def _loosen(made: Json, schema: JSONSchemaProps) -> None:
-    """Takes away each type and requirement that a valid value would not meet in the eyes of version 2."""
-    is_open = schema.xKubernetesPreserveUnknownFields and schema.type == "object"
-    if schema.nullable or is_open or (schema.type == "array" and "items" not in made):
-        made.pop("type", None)
+def _loosen_for_v2(result: Json, schema: JSONSchemaProps) -> None:
+    """Removes each `type` and `required` that would make an OpenAPI v2 client reject a valid value."""
+    is_free_form_object = schema.xKubernetesPreserveUnknownFields and schema.type == "object"
+    if schema.nullable or is_free_form_object or (schema.type == "array" and "items" not in result):
+        result.pop("type", None)
     required = [
         name
-        for name in made.pop("required", ())
-        if not ("properties" in made and name in schema.properties and schema.properties[name].nullable)
+        for name in result.pop("required", ())
+        if not ("properties" in result and name in schema.properties and schema.properties[name].nullable)
     ]
     if required and not schema.additionalProperties.schema.nullable:
-        made["required"] = required
+        result["required"] = required
 
 
-def _unfold(made: Json) -> None:
-    """Spells out x-kubernetes-int-or-string, unless the schema does so itself."""
-    if "anyOf" not in made and made.get("allOf", [{}])[0].get("anyOf") != _INT_OR_STRING:
-        made["anyOf"] = _INT_OR_STRING
-    elif made.get("anyOf", _INT_OR_STRING) != _INT_OR_STRING:
-        made["allOf"] = [{"anyOf": _INT_OR_STRING}, *made.get("allOf", ())]
+def _expand_int_or_string(result: Json) -> None:
+    """Adds the `anyOf` that x-kubernetes-int-or-string stands for, unless the schema already has it."""
+    if "anyOf" not in result and result.get("allOf", [{}])[0].get("anyOf") != _INT_OR_STRING:
+        result["anyOf"] = _INT_OR_STRING
+    elif result.get("anyOf", _INT_OR_STRING) != _INT_OR_STRING:
+        result["allOf"] = [{"anyOf": _INT_OR_STRING}, *result.get("allOf", ())]

@@ -1,12 +1,20 @@
-"""Describes messages as OpenAPI's schemas, under Kubernetes' names. Pure."""
+"""Derives the schema definitions of an OpenAPI document from protobuf messages and custom kinds.
+
+The definitions have the names that Kubernetes gives them, such as `io.k8s.api.core.v1.Pod`. `operations.py`
+asks for a reference to each type that a path uses. Afterwards the writer of the document generates those
+definitions, and all that they refer to. The module does no I/O.
+
+`Schema`, `Field` and `Shape` are the JSON codec's description of a message, of a field, and of a field's JSON
+type. A `Resource` is a kind in one API version, and a `CustomVersion` is that of a custom kind.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Final
 
-from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
-from orchestra.api.rest.formats import Type
-from orchestra.api.rest.openapi.custom import Json, Publisher, Steps, as_it_is
+from orchestra.api.rest.formats import ObjectType
+from orchestra.api.rest.openapi.custom import Json, SchemaConverter, Steps, unchanged
 from orchestra.objects.codec import Field, Schema, Shape, schema_of, type_meta
 from orchestra.objects.codec.encode import served_zero
 from orchestra.objects.custom import CustomVersion
@@ -15,11 +23,11 @@ from orchestra.objects.generic.docs import choices, field_doc, message_doc
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import apiextensions, meta
 
-TYPE_KEY: Final = "x-kubernetes-group-version-kind"
+GVK_EXTENSION: Final = "x-kubernetes-group-version-kind"
 _META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1"
-PATCH: Final = f"{_META}.Patch"
+PATCH_DEFINITION: Final = f"{_META}.Patch"
 
-# The packages of our protos that are not in Kubernetes' module `api`.
+# The name prefixes for those of our protobuf packages whose Go types are not in the module k8s.io/api.
 _PACKAGES: Final = {
     "orchestra.meta.v1": _META,
     "orchestra.rest.v1": _META,
@@ -35,7 +43,8 @@ _SCALARS: Final[Mapping[Shape, Json]] = {
     Shape.BYTES: {"type": "string", "format": "byte"},
     Shape.STRINGS: {"type": "array", "items": {"type": "string"}},
 }
-_KEYWORDS: Final[Mapping[int, Json]] = {
+# The schemas of the scalar fields of JSONSchemaProps, by protobuf type.
+_PROTOBUF_SCALARS: Final[Mapping[int, Json]] = {
     FieldDescriptor.TYPE_STRING: _SCALARS[Shape.STRING],
     FieldDescriptor.TYPE_BOOL: _SCALARS[Shape.BOOL],
     FieldDescriptor.TYPE_INT64: _SCALARS[Shape.INT64],
@@ -43,8 +52,9 @@ _KEYWORDS: Final[Mapping[int, Json]] = {
 }
 _QUANTITY: Final = "io.k8s.apimachinery.pkg.api.resource.Quantity"
 _INT_OR_STRING: Final = "io.k8s.apimachinery.pkg.util.intstr.IntOrString"
-_FIELDS: Final = f"{_META}.FieldsV1"
-_NAMED: Final = {
+_FIELDS_V1: Final = f"{_META}.FieldsV1"
+# The definitions that fields of these shapes refer to.
+_DEFINITION_BY_SHAPE: Final = {
     Shape.TIME: f"{_META}.Time",
     Shape.MICRO_TIME: f"{_META}.MicroTime",
     Shape.DURATION: f"{_META}.Duration",
@@ -53,28 +63,41 @@ _NAMED: Final = {
     Shape.RAW: "io.k8s.apimachinery.pkg.runtime.RawExtension",
 }
 _TIME: Final = {"type": "string", "format": "date-time"}
-# The definitions of values that are no messages in JSON.
-_VALUES: Final[Mapping[str, Json]] = {
-    _NAMED[Shape.TIME]: {"description": "A time to the second, such as 2026-01-31T12:00:00Z.", **_TIME},
-    _NAMED[Shape.MICRO_TIME]: {"description": "A time to the microsecond, as in RFC 3339.", **_TIME},
-    _NAMED[Shape.DURATION]: {"description": "A length of time, such as 1m30s.", "type": "string"},
+# The definitions of types with a special JSON form, which cannot be derived from a message's fields.
+_FIXED_DEFINITIONS: Final[Mapping[str, Json]] = {
+    _DEFINITION_BY_SHAPE[Shape.TIME]: {
+        "description": "A time to the second, such as 2026-01-31T12:00:00Z.",
+        **_TIME,
+    },
+    _DEFINITION_BY_SHAPE[Shape.MICRO_TIME]: {
+        "description": "A time to the microsecond, as in RFC 3339.",
+        **_TIME,
+    },
+    _DEFINITION_BY_SHAPE[Shape.DURATION]: {
+        "description": "A length of time, such as 1m30s.",
+        "type": "string",
+    },
     _QUANTITY: {"description": "An amount with an optional suffix, such as 500m or 128Mi.", "type": "string"},
     _INT_OR_STRING: {"description": "A number or a string.", "type": "string", "format": "int-or-string"},
-    _NAMED[Shape.RAW]: {"description": "Any JSON object.", "type": "object"},
-    _FIELDS: {"description": "A set of fields.", "type": "object"},
-    PATCH: {"description": "A patch in the format that the header Content-Type names.", "type": "object"},
+    _DEFINITION_BY_SHAPE[Shape.RAW]: {"description": "Any JSON object.", "type": "object"},
+    _FIELDS_V1: {"description": "A set of fields.", "type": "object"},
+    PATCH_DEFINITION: {
+        "description": "A patch in the format that the header Content-Type names.",
+        "type": "object",
+    },
 }
-# The other type that a value may have. Only version 3 can say so.
-_ALSO: Final = {_QUANTITY: "number", _INT_OR_STRING: "integer"}
+# The type that these values may have besides string. Only OpenAPI v3 can express that.
+_ALTERNATIVE_TYPE: Final = {_QUANTITY: "number", _INT_OR_STRING: "integer"}
 
 
-def type_key(api_version: str, kind: str) -> Json:
-    """Returns a kind as the extension TYPE_KEY names it."""
+def group_version_kind(api_version: str, kind: str) -> Json:
+    """Returns the value of the extension x-kubernetes-group-version-kind for a kind."""
     group, _, version = api_version.rpartition("/")
     return {"group": group, "version": version, "kind": kind}
 
 
-def _name(schema: Schema) -> str:
+def _definition_name(schema: Schema) -> str:
+    """Returns Kubernetes' name for the definition of a message."""
     package = schema.message_type.DESCRIPTOR.file.package
     if package == "orchestra.rest.v1" and schema.name.startswith("Component"):
         package = "orchestra.core.v1"
@@ -83,164 +106,204 @@ def _name(schema: Schema) -> str:
     return f"{_PACKAGES.get(package) or package.replace('orchestra.', 'io.k8s.api.', 1)}.{schema.name}"
 
 
-def _custom_name(form: CustomVersion, kind: str) -> str:
-    return ".".join((*reversed(form.group.split(".")), form.version, kind))
+def _custom_definition_name(custom_version: CustomVersion, kind: str) -> str:
+    return ".".join((*reversed(custom_version.group.split(".")), custom_version.version, kind))
 
 
 class Definitions:
-    """Gathers the definitions that one document refers to. `major` is the version of OpenAPI, 2 or 3.
+    """Collects the definitions that one document refers to.
 
-    encode: gives each schema of a custom kind its final form.
+    major: the version of OpenAPI, 2 or 3.
+    encode: is applied to each finished schema of a custom kind, for example to serialize it in steps.
     """
 
-    def __init__(self, major: int, encode: Callable[[Json], Steps] = as_it_is) -> None:
+    def __init__(self, major: int, encode: Callable[[Json], Steps] = unchanged) -> None:
         self.major = major
         self._encode = encode
-        self._custom: dict[CustomVersion, None] = {}
-        # By name: a finished definition, or a message and the resource whose documentation describes it.
-        self._wanted: dict[str, Json | tuple[Schema, Resource | None]] = {}
+        # The custom kinds that have been referred to. The dictionary serves as an ordered set.
+        self._custom_versions: dict[CustomVersion, None] = {}
+        # The other definitions that have been referred to, by name. Each is either finished, or a message to
+        # derive it from together with the resource whose documentation describes that message.
+        self._referenced: dict[str, Json | tuple[Schema, Resource | None]] = {}
+        # The (apiVersion, kind) of each message that has been referred to as a kind.
         self._types: dict[Schema, tuple[str, str]] = {}
 
-    def of_value(self, name: str) -> Json:
-        """Returns a reference to the definition of a value such as PATCH."""
-        value = _VALUES[name]
-        if self.major == 3 and name in _ALSO:
+    def fixed_ref(self, name: str) -> Json:
+        """Returns a reference to one of the fixed definitions, such as PATCH_DEFINITION."""
+        value = _FIXED_DEFINITIONS[name]
+        if self.major == 3 and name in _ALTERNATIVE_TYPE:
             value = {key: each for key, each in value.items() if key != "type"}
-            value["oneOf"] = [{"type": "string"}, {"type": _ALSO[name]}]
+            value["oneOf"] = [{"type": "string"}, {"type": _ALTERNATIVE_TYPE[name]}]
         return self._refer(name, value)
 
-    def of_type(self, type_: Type, resource: Resource | None) -> Json:
+    def kind_ref(self, type_: ObjectType, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a kind."""
         if isinstance(resource, CustomVersion):
             if type_.api_version == resource.api_version:
-                self._custom[resource] = None
-                return self._reference(_custom_name(resource, resource.kind))
+                self._custom_versions[resource] = None
+                return self._reference(_custom_definition_name(resource, resource.kind))
+            # A built-in kind in a subresource of a custom kind, such as Scale.
             resource = None
         schema = schema_of(type_.message)
         self._types[schema] = type_.api_version, type_.kind
-        return self._of_message(schema, resource)
+        return self._message_ref(schema, resource)
 
-    def of_list(self, type_: Type, resource: Resource | None) -> Json:
+    def list_ref(self, type_: ObjectType, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a list of a kind."""
         if isinstance(resource, CustomVersion):
-            self._custom[resource] = None
-            return self._reference(_custom_name(resource, resource.list_kind))
-        definition = self._list(type_, resource, f"{type_.kind}List")
-        return self._refer(f"{_name(schema_of(type_.message))}List", definition)
+            self._custom_versions[resource] = None
+            return self._reference(_custom_definition_name(resource, resource.list_kind))
+        definition = self._list_definition(type_, resource, f"{type_.kind}List")
+        return self._refer(f"{_definition_name(schema_of(type_.message))}List", definition)
 
-    def _list(self, type_: Type, resource: Resource | None, list_kind: str) -> Json:
-        metadata = self._of_message(schema_of(meta.ListMeta), None)
-        items = {"type": "array", "items": self._with(self.of_type(type_, resource), {})}
+    def _list_definition(self, type_: ObjectType, resource: Resource | None, list_kind: str) -> Json:
+        metadata = self._message_ref(schema_of(meta.ListMeta), None)
+        items = {"type": "array", "items": self._extend(self.kind_ref(type_, resource), {})}
         properties = {
             **_type_fields(),
             "items": {"description": "The objects.", **items},
-            "metadata": self._with(metadata, {"description": "The list's revision and its next page."}),
+            "metadata": self._extend(metadata, {"description": "The list's revision and its next page."}),
         }
         return {
             "description": f"A list of objects of the kind {type_.kind}.",
             "type": "object",
             "required": ["items"],
             "properties": properties,
-            TYPE_KEY: [type_key(type_.api_version, list_kind)],
+            GVK_EXTENSION: [group_version_kind(type_.api_version, list_kind)],
         }
 
-    def custom(self) -> Iterator[tuple[str, Json] | None]:
-        """Makes the definitions of the custom kinds and their lists. None is a pause within a large one."""
-        for form in tuple(self._custom):
-            metadata = self._of_message(schema_of(meta.ObjectMeta), None)
-            described = self._with(metadata, {"description": field_doc(None, "", "metadata")})
-            publisher = Publisher(self.major, {**_type_fields(), "metadata": described}, self._encode)
-            schema = yield from publisher.root(form.props())
-            paths = [{"fieldPath": each.jsonPath.removeprefix(".")} for each in form.spec.selectableFields]
-            more = _without_empty(("x-kubernetes-selectable-fields", paths))
-            named = {TYPE_KEY: [type_key(form.api_version, form.kind)]}
-            yield _custom_name(form, form.kind), (yield from self._encode(schema | named | more))
-            listed = self._list(Type(form.api_version, form.kind, form.message), form, form.list_kind)
-            yield _custom_name(form, form.list_kind), listed | more
+    def generate_custom(self) -> Iterator[tuple[str, Json] | None]:
+        """Yields the name and definition of each custom kind and of its list.
 
-    def all(self) -> Iterator[tuple[str, Json] | None]:
-        """Makes the definitions that were referred to, and those that they refer to, one by one."""
-        yield from self.custom()
+        It yields None wherever the caller may pause within a large schema.
+        """
+        for custom_version in tuple(self._custom_versions):
+            metadata = self._message_ref(schema_of(meta.ObjectMeta), None)
+            metadata_schema = self._extend(metadata, {"description": field_doc(None, "", "metadata")})
+            converter = SchemaConverter(
+                self.major, {**_type_fields(), "metadata": metadata_schema}, self._encode
+            )
+            schema = yield from converter.convert_root(custom_version.props())
+            paths = [
+                {"fieldPath": each.jsonPath.removeprefix(".")}
+                for each in custom_version.spec.selectableFields
+            ]
+            extra_keys = _without_empty(("x-kubernetes-selectable-fields", paths))
+            gvk = {GVK_EXTENSION: [group_version_kind(custom_version.api_version, custom_version.kind)]}
+            yield (
+                _custom_definition_name(custom_version, custom_version.kind),
+                (yield from self._encode(schema | gvk | extra_keys)),
+            )
+            list_definition = self._list_definition(
+                ObjectType(custom_version.api_version, custom_version.kind, custom_version.message),
+                custom_version,
+                custom_version.list_kind,
+            )
+            yield (
+                _custom_definition_name(custom_version, custom_version.list_kind),
+                list_definition | extra_keys,
+            )
+
+    def generate_all(self) -> Iterator[tuple[str, Json] | None]:
+        """Like `generate_custom`, for all definitions that were referred to, directly or indirectly."""
+        yield from self.generate_custom()
         done = 0
-        while done < len(self._wanted):
-            for name, wanted in list(self._wanted.items())[done:]:
+        # Generating a definition may add further ones.
+        while done < len(self._referenced):
+            for name, source in list(self._referenced.items())[done:]:
                 done += 1
-                yield name, wanted if isinstance(wanted, dict) else self._definition(*wanted)
+                yield name, source if isinstance(source, dict) else self._definition(*source)
 
-    def _refer(self, name: str, wanted: Json | tuple[Schema, Resource | None]) -> Json:
-        self._wanted.setdefault(name, wanted)
+    def _refer(self, name: str, source: Json | tuple[Schema, Resource | None]) -> Json:
+        """Records that the document needs a definition, and returns a reference to it."""
+        self._referenced.setdefault(name, source)
         return self._reference(name)
 
     def _reference(self, name: str) -> Json:
         return {"$ref": f"#/components/schemas/{name}" if self.major == 3 else f"#/definitions/{name}"}
 
-    def _of_message(self, schema: Schema, resource: Resource | None) -> Json:
-        return self._refer(_name(schema), (schema, resource))
+    def _message_ref(self, schema: Schema, resource: Resource | None) -> Json:
+        return self._refer(_definition_name(schema), (schema, resource))
 
-    def _with(self, value: Json, more: Json) -> Json:
-        """Adds to a schema. In version 3, nothing may stand beside a reference."""
+    def _extend(self, value: Json, extra_keys: Json) -> Json:
+        """Adds keys to a schema. OpenAPI v3 allows no keys beside a `$ref`, so that is wrapped in `allOf`."""
         return (
-            {**more, "allOf": [value]} if more and "$ref" in value and self.major == 3 else {**more, **value}
+            {**extra_keys, "allOf": [value]}
+            if extra_keys and "$ref" in value and self.major == 3
+            else {**extra_keys, **value}
         )
 
     def _definition(self, schema: Schema, resource: Resource | None) -> Json:
         properties = {field.name: self._property(schema, field, resource) for field in schema}
-        named = self._types.get(schema) or type_meta(schema.message_type)
+        gvk = self._types.get(schema) or type_meta(schema.message_type)
         return _without_empty(
             ("description", message_doc(resource, schema.name)),
             ("type", "object"),
             ("required", [field.name for field in schema if field.required]),
-            ("properties", dict(sorted({**(_type_fields() if named else {}), **properties}.items()))),
-            (TYPE_KEY, [type_key(*named)] if named else None),
+            ("properties", dict(sorted({**(_type_fields() if gvk else {}), **properties}.items()))),
+            (GVK_EXTENSION, [group_version_kind(*gvk)] if gvk else None),
         )
 
     def _property(self, schema: Schema, field: Field, resource: Resource | None) -> Json:
         value = self._value(field, resource)
         if values := choices(schema.name, field.name):
             value = {**value, "enum": list(values)}
-        more = _without_empty(("description", field_doc(resource, schema.name, field.name)), *_merging(field))
+        extra_keys = _without_empty(
+            ("description", field_doc(resource, schema.name, field.name)), *_merge_extensions(field)
+        )
         atomic = {"x-kubernetes-map-type": "atomic"} if field.atomic else {}
         if field.is_list:
-            return {**more, "type": "array", "items": self._with(value, atomic)}
+            return {**extra_keys, "type": "array", "items": self._extend(value, atomic)}
         if field.is_map:
-            return {**more, **atomic, "type": "object", "additionalProperties": value}
-        if self.major == 3 and (
-            field.key_default or (field.plain and field.always_written and "type" in value)
-        ):
-            # Clients that merge as the server does take a list's missing keys from here.
-            more["default"] = field.key_default or served_zero(field)
-        return self._with(value, {**more, **atomic})
+            return {**extra_keys, **atomic, "type": "object", "additionalProperties": value}
+        # Go writes the zero value of a scalar that is neither a pointer (`plain`) nor `omitempty`.
+        has_zero_default = field.plain and field.always_written and "type" in value
+        if self.major == 3 and (field.key_default or has_zero_default):
+            # A client that merges lists like the server needs the default of a key that an item omits.
+            extra_keys["default"] = field.key_default or served_zero(field)
+        return self._extend(value, {**extra_keys, **atomic})
 
     def _value(self, field: Field, resource: Resource | None) -> Json:
+        """Returns the schema of a field's value, or of one element if the field is a list or a map."""
         if field.schema is not None:
-            return self._of_message(field.schema, resource)
+            return self._message_ref(field.schema, resource)
         if field.shape in _SCALARS:
             return _SCALARS[field.shape]
         if field.shape is Shape.JSON_SCHEMA:
-            return self._of_schema_part(apiextensions.JSONSchemaProps.DESCRIPTOR)
-        return self.of_value(_FIELDS if field.name == "fieldsV1" else _NAMED[field.shape])
+            return self._schema_props_ref(apiextensions.JSONSchemaProps.DESCRIPTOR)
+        return self.fixed_ref(_FIELDS_V1 if field.name == "fieldsV1" else _DEFINITION_BY_SHAPE[field.shape])
 
-    def _of_schema_part(self, message: Any) -> Json:
-        """Refers to a message of a definition's schema, which the codec knows only as one value."""
+    def _schema_props_ref(self, message: Descriptor) -> Json:
+        """Returns a reference to JSONSchemaProps, or to a message that it uses.
+
+        The codec treats a JSONSchemaProps as one opaque value, so these come from the protobuf descriptors.
+        """
         name = f"{_PACKAGES[message.file.package]}.{message.name}"
-        if name not in self._wanted:
+        if name not in self._referenced:
             docs = SCHEMA_DOCS[message.name]
-            made = self._wanted[name] = {"description": docs[""]}
-            # The other messages hold values of several types, and have no fields in JSON.
+            result = self._referenced[name] = {"description": docs[""]}
+            # `docs` has the message's description under "", and then one for each field. A message without
+            # documented fields, such as JSONSchemaPropsOrBool, is a union of types and has no properties.
             if len(docs) > 1:
                 properties = {
-                    each.json_name: self._with(self._keyword(each), {"description": docs[each.json_name]})
+                    each.json_name: self._extend(
+                        self._schema_props_field(each), {"description": docs[each.json_name]}
+                    )
                     for each in message.fields
                 }
                 required = {"required": ["rule"]} if "rule" in properties else {}
-                made.update(type="object", **required, properties=dict(sorted(properties.items())))
+                result.update(type="object", **required, properties=dict(sorted(properties.items())))
         return self._reference(name)
 
-    def _keyword(self, field: Any) -> Json:
+    def _schema_props_field(self, field: FieldDescriptor) -> Json:
+        """Returns the schema of a field of JSONSchemaProps, or of a message that it uses."""
         inner = field.message_type
         if inner is not None and inner.GetOptions().map_entry:
-            return {"type": "object", "additionalProperties": self._keyword(inner.fields_by_name["value"])}
-        value = _KEYWORDS[field.type] if inner is None else self._of_schema_part(inner)
+            return {
+                "type": "object",
+                "additionalProperties": self._schema_props_field(inner.fields_by_name["value"]),
+            }
+        value = _PROTOBUF_SCALARS[field.type] if inner is None else self._schema_props_ref(inner)
         return {"type": "array", "items": value} if field.is_repeated else value
 
 
@@ -251,19 +314,25 @@ def _type_fields() -> Json:
     }
 
 
-def _merging(field: Field) -> Iterable[tuple[str, Any]]:
-    """Says how server-side apply and a strategic merge patch treat a field."""
+def _merge_extensions(field: Field) -> Iterable[tuple[str, object]]:
+    """Yields the extensions that describe how server-side apply and a strategic merge patch treat a field."""
     if field.is_list:
-        yield "x-kubernetes-list-type", "map" if field.map_keys else "set" if field.list_set else "atomic"
+        if field.map_keys:
+            list_type = "map"
+        elif field.list_set:
+            list_type = "set"
+        else:
+            list_type = "atomic"
+        yield "x-kubernetes-list-type", list_type
         yield "x-kubernetes-list-map-keys", list(field.map_keys)
-    ways = {
+    strategies = {
         "merge": field.merge_key or field.merge_set,
         "retainKeys": field.retain_keys,
         "replace": field.replace,
     }
     yield "x-kubernetes-patch-merge-key", field.merge_key
-    yield "x-kubernetes-patch-strategy", ",".join(way for way, holds in ways.items() if holds)
+    yield "x-kubernetes-patch-strategy", ",".join(name for name, applies in strategies.items() if applies)
 
 
-def _without_empty(*pairs: tuple[str, Any]) -> Json:
+def _without_empty(*pairs: tuple[str, object]) -> Json:
     return {key: value for key, value in pairs if value}

@@ -1,67 +1,77 @@
-"""Writes whole OpenAPI documents as JSON, in small pieces between which other work can go on. Pure."""
+"""Encodes OpenAPI v2 and v3 documents as JSON. It does no I/O.
+
+The documents are large, so the functions yield small pieces of bytes, some of them empty. `serving.py`
+compresses the pieces, and lets other tasks run in between.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
-from orchestra.api.rest.calls import Route
+from orchestra.api.rest.calls import RestRoute
 from orchestra.api.rest.openapi.custom import Json
 from orchestra.api.rest.openapi.definitions import Definitions
-from orchestra.api.rest.openapi.operations import paths
+from orchestra.api.rest.openapi.operations import generate_paths
 from orchestra.base import large_json
 from orchestra.base.versions import KUBERNETES_VERSION
 
 INFO: Final = {"title": "Kubernetes", "version": KUBERNETES_VERSION.rpartition(".")[0]}
-_TOKEN: Final = {
+_SECURITY_SCHEMES: Final = {
     "BearerToken": {"type": "apiKey", "name": "authorization", "in": "header", "description": "Bearer TOKEN"}
 }
 
-# Paths or definitions by their names. None is a pause.
+# The entries of `generate_paths` or `definitions`, as (name, value). None marks a point where the consumer
+# may pause.
 Members: TypeAlias = Iterable[tuple[str, Json] | None]
 
 _dumps = large_json.encoder(check_circular=False)
 
 
-def v3_json(routes: Sequence[Route]) -> Iterator[bytes]:
-    """Yields the document of one version of an API group."""
+def v3_json(routes: Sequence[RestRoute]) -> Iterator[bytes]:
+    """Yields the OpenAPI v3 document for the routes of one version of an API group."""
     definitions = Definitions(3)
     yield f'{{"openapi":"3.0.0","info":{_dumps(INFO)},"paths":{{'.encode()
-    yield from _members(paths(routes, definitions))
-    yield f'}},"components":{{"securitySchemes":{_dumps(_TOKEN)},"schemas":{{'.encode()
-    yield from _members(definitions.all())
+    yield from _members(generate_paths(routes, definitions))
+    yield f'}},"components":{{"securitySchemes":{_dumps(_SECURITY_SCHEMES)},"schemas":{{'.encode()
+    yield from _members(definitions.generate_all())
     yield b"}}}"
 
 
-class V2Json:
-    """Joins the document of all groups from parts, so that a changed kind needs only one new part.
+class V2JsonWriter:
+    """Writes the OpenAPI v2 document, which covers all groups, in parts that can be cached separately.
 
-    A part has the paths or the definitions of the built-in kinds, which come first, or of one custom kind.
+    A part has either paths or definitions: those of all built-in kinds, which come first, or those of one
+    custom kind or aggregated API. So a changed kind needs only its own parts written again.
     """
 
     def definitions(self) -> Definitions:
-        """Returns what gathers the definitions of a part."""
+        """Returns a new collector for the definitions that the paths of a part refer to."""
         return Definitions(2)
 
-    def of_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
+    def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
         """Yields a part with paths."""
         yield b"" if is_first else b","
         yield from _members(members)
 
-    def of_definitions(self, members: Members, is_first: bool) -> Iterator[bytes]:
+    def encode_definitions(self, members: Members, is_first: bool) -> Iterator[bytes]:
         """Yields a part with definitions."""
-        return self.of_paths(members, is_first)
+        return self.encode_paths(members, is_first)
 
     def frame(self, paths_size: int, definitions_size: int) -> tuple[bytes, bytes, bytes]:
-        """Returns what comes before the paths, between them and the definitions, and after those."""
+        """Returns the bytes before the paths, between the paths and the definitions, and at the end.
+
+        The arguments are the total bytes of the parts. Only the protobuf subclass needs them.
+        """
         head = {
             "swagger": "2.0",
             "info": INFO,
-            "securityDefinitions": _TOKEN,
+            "securityDefinitions": _SECURITY_SCHEMES,
             "security": [{"BearerToken": []}],
         }
         return f'{_dumps(head)[:-1]},"paths":{{'.encode(), b'},"definitions":{', b"}}"
 
 
 def _members(members: Members) -> Iterator[bytes]:
+    """Yields the entries of a JSON object without its braces, and b"" for each pause."""
     comma = ""
     for member in members:
         if member is None:

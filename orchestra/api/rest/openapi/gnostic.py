@@ -1,4 +1,8 @@
-"""Writes the OpenAPI v2 document in the protobuf form that kubectl and helm ask for. Pure.
+"""Encodes the OpenAPI v2 document in gnostic's protobuf format, which kubectl and helm request.
+
+`serving.py` uses it. It does no I/O. We have no generated classes for these messages, so the tables at the
+end of the file map each JSON key to an encoder for its protobuf field. The numbers in this file are field
+numbers.
 
 Source of the field numbers: openapiv2/OpenAPIv2.proto in github.com/google/gnostic-models.
 """
@@ -10,74 +14,85 @@ from typing import Any, Final, TypeAlias
 
 from orchestra.api.rest.openapi.custom import ITEMS_PER_STEP, Json, Steps
 from orchestra.api.rest.openapi.definitions import Definitions
-from orchestra.api.rest.openapi.documents import INFO, Members, V2Json
+from orchestra.api.rest.openapi.documents import INFO, Members, V2JsonWriter
 from orchestra.base.varint import varint
 
-# Encodes the value of one key of a JSON object as fields of a message.
+# Encodes a JSON value as protobuf: either as a whole message, or as fields of the enclosing message.
 _Encode: TypeAlias = Callable[[Any], bytes]
 
 
-class V2Protobuf(V2Json):
-    """The same parts in protobuf."""
+class V2ProtobufWriter(V2JsonWriter):
+    """Writes the same parts as its base class, as fields of the messages Document, Paths and Definitions."""
 
     def definitions(self) -> Definitions:
         return Definitions(2, _schema_in_steps)
 
-    def of_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
+    def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
         return (_field(2, _named(each[0], _path_item(each[1]))) if each else b"" for each in members)
 
-    def of_definitions(self, members: Members, is_first: bool) -> Iterator[bytes]:
+    def encode_definitions(self, members: Members, is_first: bool) -> Iterator[bytes]:
         return (_field(1, _named(each[0], _schema(each[1]))) if each else b"" for each in members)
 
     def frame(self, paths_size: int, definitions_size: int) -> tuple[bytes, bytes, bytes]:
-        head = _field(1, b"2.0") + _field(2, _text(1)(INFO["title"]) + _text(2)(INFO["version"]))
-        return head + _head(8, paths_size), _head(9, definitions_size), b""
+        # The fields of Document: 1 is swagger, 2 is info, 8 is paths, and 9 is definitions.
+        head = _field(1, b"2.0") + _field(
+            2, _string_field(1)(INFO["title"]) + _string_field(2)(INFO["version"])
+        )
+        return head + _field_header(8, paths_size), _field_header(9, definitions_size), b""
 
 
-def _head(number: int, size: int) -> bytes:
+def _field_header(number: int, size: int) -> bytes:
+    """Returns the tag and the length of a length-delimited field (wire type 2)."""
     return varint(number << 3 | 2) + varint(size)
 
 
 def _field(number: int, value: bytes) -> bytes:
-    return _head(number, len(value)) + value
+    return _field_header(number, len(value)) + value
 
 
 def _named(name: str, value: bytes) -> bytes:
+    """Encodes one of gnostic's Named* messages, which stand for the entries of a JSON object."""
     return _field(1, name.encode()) + _field(2, value)
 
 
 def _any(value: Any) -> bytes:
-    """Encodes any value. The field holds YAML, which JSON is too."""
+    """Encodes a JSON value as gnostic's message Any. Its field 2 holds YAML, of which JSON is a subset."""
     return _field(2, json.dumps(value).encode())
 
 
-def _text(number: int) -> _Encode:
-    return _one(number, str.encode)
+def _string_field(number: int) -> _Encode:
+    return _message_field(number, str.encode)
 
 
-def _flag(number: int) -> _Encode:
-    """Encodes true, false or a whole number of 64 bits."""
+def _varint_field(number: int) -> _Encode:
+    """Returns the encoder for a field that holds a boolean or a 64-bit integer."""
     return lambda value: varint(number << 3) + varint(value % (1 << 64))
 
 
-def _double(number: int) -> _Encode:
+def _double_field(number: int) -> _Encode:
     return lambda value: b"" if value is None else varint(number << 3 | 1) + struct.pack("<d", value)
 
 
-def _one(number: int, encode: _Encode) -> _Encode:
+def _message_field(number: int, encode: _Encode) -> _Encode:
+    """Returns the encoder for a length-delimited field whose content `encode` produces."""
     return lambda value: _field(number, encode(value))
 
 
-def _each(number: int, encode: _Encode = str.encode) -> _Encode:
+def _repeated_field(number: int, encode: _Encode = str.encode) -> _Encode:
+    """Returns the encoder for a repeated field, by default of strings."""
     return lambda values: b"".join([_field(number, encode(value)) for value in values])
 
 
-def _by_name(encode: _Encode) -> _Encode:
+def _named_entries(encode: _Encode) -> _Encode:
+    """Returns the encoder for a JSON object with arbitrary keys, as Named* messages in field 1."""
     return lambda values: b"".join([_field(1, _named(name, encode(each))) for name, each in values.items()])
 
 
-def _message(fields: Mapping[str, _Encode], extensions: int) -> _Encode:
-    """`extensions` is the number of the field that takes the keys which begin with "x-"."""
+def _object_encoder(fields: Mapping[str, _Encode], extensions: int) -> _Encode:
+    """Returns the encoder for a JSON object whose keys are in `fields`.
+
+    `extensions` is the number of the field for vendor extensions, which are the keys that begin with "x-".
+    """
 
     def encode(value: Json) -> bytes:
         return b"".join(
@@ -91,82 +106,109 @@ def _message(fields: Mapping[str, _Encode], extensions: int) -> _Encode:
 
 
 def _schema(value: Json | bytes) -> bytes:
+    """Encodes a Schema, unless `_schema_in_steps` has done so already."""
     return value if isinstance(value, bytes) else _SCHEMA(value)
 
 
 def _schema_in_steps(value: Json) -> Steps:
-    """Encodes a schema whose inner ones are encoded. Its long lists take several steps."""
+    """Encodes a schema whose nested schemas are already encoded. Yields for a pause within long lists."""
     parts = []
     for key, inner in value.items():
         if key not in ("enum", "required", "properties"):
             parts.append(_SCHEMA({key: inner}))
             continue
-        is_named = key == "properties"
+        is_properties = key == "properties"
         encoded = []
-        items = list(inner.items()) if is_named else inner
-        for at in range(0, len(items), ITEMS_PER_STEP):
-            if at:
+        items = list(inner.items()) if is_properties else inner
+        for index in range(0, len(items), ITEMS_PER_STEP):
+            if index:
                 yield
-            some = items[at : at + ITEMS_PER_STEP]
-            encoded.append(_by_name(_schema)(dict(some)) if is_named else _SCHEMA({key: some}))
-        parts.append(_field(25, b"".join(encoded)) if is_named else b"".join(encoded))
+            batch = items[index : index + ITEMS_PER_STEP]
+            encoded.append(_named_entries(_schema)(dict(batch)) if is_properties else _SCHEMA({key: batch}))
+        # Field 25 of Schema is `properties`.
+        parts.append(_field(25, b"".join(encoded)) if is_properties else b"".join(encoded))
     return b"".join(parts)
 
 
-def _schema_or_flag(value: Json | bytes | bool) -> bytes:
-    return _flag(2)(value) if isinstance(value, bool) else _field(1, _schema(value))
+def _schema_or_boolean(value: Json | bytes | bool) -> bytes:
+    return _varint_field(2)(value) if isinstance(value, bool) else _field(1, _schema(value))
 
 
-_SCHEMA: Final = _message(
+_SCHEMA: Final = _object_encoder(
     {
-        "$ref": _text(1),
-        "format": _text(2),
-        "title": _text(3),
-        "description": _text(4),
-        "multipleOf": _double(6),
-        "maximum": _double(7),
-        "exclusiveMaximum": _flag(8),
-        "minimum": _double(9),
-        "exclusiveMinimum": _flag(10),
-        "maxLength": _flag(11),
-        "minLength": _flag(12),
-        "pattern": _text(13),
-        "maxItems": _flag(14),
-        "minItems": _flag(15),
-        "uniqueItems": _flag(16),
-        "maxProperties": _flag(17),
-        "minProperties": _flag(18),
-        "required": _each(19),
-        "enum": _each(20, _any),
-        "additionalProperties": _one(21, _schema_or_flag),
-        "type": _one(22, _text(1)),
-        "items": _one(23, _one(1, _schema)),
-        "properties": _one(25, _by_name(_schema)),
+        "$ref": _string_field(1),
+        "format": _string_field(2),
+        "title": _string_field(3),
+        "description": _string_field(4),
+        "multipleOf": _double_field(6),
+        "maximum": _double_field(7),
+        "exclusiveMaximum": _varint_field(8),
+        "minimum": _double_field(9),
+        "exclusiveMinimum": _varint_field(10),
+        "maxLength": _varint_field(11),
+        "minLength": _varint_field(12),
+        "pattern": _string_field(13),
+        "maxItems": _varint_field(14),
+        "minItems": _varint_field(15),
+        "uniqueItems": _varint_field(16),
+        "maxProperties": _varint_field(17),
+        "minProperties": _varint_field(18),
+        "required": _repeated_field(19),
+        "enum": _repeated_field(20, _any),
+        "additionalProperties": _message_field(21, _schema_or_boolean),
+        "type": _message_field(22, _string_field(1)),
+        "items": _message_field(23, _message_field(1, _schema)),
+        "properties": _message_field(25, _named_entries(_schema)),
     },
     31,
 )
-_IN_BODY: Final = {"name": _text(2), "in": _text(3), "required": _flag(4), "schema": _one(5, _schema)}
-_ELSEWHERE: Final = {"required": _flag(1), "in": _text(2), "description": _text(3), "name": _text(4)}
-_PARAMETERS: Final = {
-    "body": _one(1, _message(_IN_BODY, 6)),
-    "query": _one(2, _one(3, _message({**_ELSEWHERE, "type": _text(6)}, 23))),
-    "path": _one(2, _one(4, _message({**_ELSEWHERE, "type": _text(5)}, 22))),
+# The fields of a parameter in the body, and those that query and path parameters have in common.
+_BODY_PARAMETER_FIELDS: Final = {
+    "name": _string_field(2),
+    "in": _string_field(3),
+    "required": _varint_field(4),
+    "schema": _message_field(5, _schema),
 }
-_parameter = _one(1, lambda value: _PARAMETERS[value["in"]](value))
-_response = _one(1, _message({"description": _text(1), "schema": _one(2, _one(1, _schema))}, 5))
-_operation = _message(
+_NON_BODY_PARAMETER_FIELDS: Final = {
+    "required": _varint_field(1),
+    "in": _string_field(2),
+    "description": _string_field(3),
+    "name": _string_field(4),
+}
+# The encoders of the message Parameter, by the value of `in`.
+_PARAMETERS: Final = {
+    "body": _message_field(1, _object_encoder(_BODY_PARAMETER_FIELDS, 6)),
+    "query": _message_field(
+        2, _message_field(3, _object_encoder({**_NON_BODY_PARAMETER_FIELDS, "type": _string_field(6)}, 23))
+    ),
+    "path": _message_field(
+        2, _message_field(4, _object_encoder({**_NON_BODY_PARAMETER_FIELDS, "type": _string_field(5)}, 22))
+    ),
+}
+_parameter = _message_field(1, lambda value: _PARAMETERS[value["in"]](value))
+_response = _message_field(
+    1,
+    _object_encoder(
+        {"description": _string_field(1), "schema": _message_field(2, _message_field(1, _schema))}, 5
+    ),
+)
+_operation = _object_encoder(
     {
-        "tags": _each(1),
-        "description": _text(3),
-        "operationId": _text(5),
-        "produces": _each(6),
-        "consumes": _each(7),
-        "parameters": _each(8, _parameter),
-        "responses": _one(9, _by_name(_response)),
+        "tags": _repeated_field(1),
+        "description": _string_field(3),
+        "operationId": _string_field(5),
+        "produces": _repeated_field(6),
+        "consumes": _repeated_field(7),
+        "parameters": _repeated_field(8, _parameter),
+        "responses": _message_field(9, _named_entries(_response)),
     },
     13,
 )
 _METHODS: Final = {"get": 2, "put": 3, "post": 4, "delete": 5, "patch": 8}
-_path_item = _message(
-    {"parameters": _each(9, _parameter), **{name: _one(at, _operation) for name, at in _METHODS.items()}}, 10
+_path_item = _object_encoder(
+    {
+        "parameters": _repeated_field(9, _parameter),
+        **{name: _message_field(index, _operation) for name, index in _METHODS.items()},
+    },
+    10,
 )

@@ -1,25 +1,35 @@
-"""Describes the routes of one version of an API group as OpenAPI's paths and operations. Pure."""
+"""Describes the REST routes of one version of an API group as OpenAPI paths and operations.
+
+`documents.py` and `serving.py` call `generate_paths`. Operation IDs follow Kubernetes' scheme, such as
+`readAppsV1NamespacedDeploymentStatus`: a verb, the group, the version, and a subject that names the resource.
+`major` is the version of OpenAPI, 2 or 3. The module does no I/O.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.api.rest.calls import ANY_VERB, Route
-from orchestra.api.rest.formats import JSON, PROTOBUF, STATUS, YAML, Type
+from orchestra.api.rest.calls import ANY_VERB, RestRoute
+from orchestra.api.rest.formats import JSON, PROTOBUF, STATUS, YAML, ObjectType
 from orchestra.api.rest.openapi.custom import Json
-from orchestra.api.rest.openapi.definitions import PATCH, TYPE_KEY, Definitions, type_key
+from orchestra.api.rest.openapi.definitions import (
+    GVK_EXTENSION,
+    PATCH_DEFINITION,
+    Definitions,
+    group_version_kind,
+)
 from orchestra.pb import meta
 
-_MEDIA: Final = (JSON, YAML, PROTOBUF)
+_MEDIA_TYPES: Final = (JSON, YAML, PROTOBUF)
 _PATCHES: Final = tuple(
     f"application/{name}"
     for name in ("json-patch+json", "merge-patch+json", "strategic-merge-patch+json", "apply-patch+yaml")
 )
-# kubectl chooses the type of its patches by these.
+# Custom kinds support no strategic merge patch. kubectl chooses the type of its patches from this list.
 _CUSTOM_PATCHES: Final = tuple(each for each in _PATCHES if "strategic" not in each)
-_CUSTOM_MEDIA: Final = (JSON, YAML)
-_DELETE_OPTIONS: Final = Type("v1", "DeleteOptions", meta.DeleteOptions)
+_CUSTOM_MEDIA_TYPES: Final = (JSON, YAML)
+_DELETE_OPTIONS: Final = ObjectType("v1", "DeleteOptions", meta.DeleteOptions)
 
-# The type and the meaning of each parameter.
+# The type and the description of each parameter.
 _PARAMETERS: Final[Mapping[str, tuple[str, str]]] = {
     "name": ("string", "The object's name."),
     "namespace": ("string", "The namespace."),
@@ -27,10 +37,10 @@ _PARAMETERS: Final[Mapping[str, tuple[str, str]]] = {
     "pretty": ("string", "true indents the response."),
     "allowWatchBookmarks": (
         "boolean",
-        "Whether a watch also tells how far it has come when nothing changes.",
+        "Whether a watch also reports its progress with BOOKMARK events.",
     ),
-    "continue": ("string", "The token that the page before ended with."),
-    "dryRun": ("string", "All checks the request and stores nothing."),
+    "continue": ("string", "The continue token of the previous page."),
+    "dryRun": ("string", "With the value All, the request is checked and nothing is stored."),
     "fieldManager": ("string", "The client's name in managedFields. An apply needs one."),
     "fieldSelector": ("string", "Selects objects by their fields."),
     "fieldValidation": (
@@ -49,132 +59,159 @@ _PARAMETERS: Final[Mapping[str, tuple[str, str]]] = {
     "timeoutSeconds": ("integer", "How long a watch lasts."),
     "watch": ("boolean", "Whether to send changes instead of a list."),
 }
-_SELECTING: Final = ("fieldSelector", "labelSelector")
-_LISTING: Final = (
-    *_SELECTING, "allowWatchBookmarks", "continue", "limit", "resourceVersion", "resourceVersionMatch",
-    "sendInitialEvents", "timeoutSeconds", "watch",
+_SELECTOR_PARAMETERS: Final = ("fieldSelector", "labelSelector")
+_LIST_PARAMETERS: Final = (
+    *_SELECTOR_PARAMETERS, "allowWatchBookmarks", "continue", "limit", "resourceVersion",
+    "resourceVersionMatch", "sendInitialEvents", "timeoutSeconds", "watch",
 )  # fmt: skip
-_WRITING: Final = ("dryRun", "fieldManager", "fieldValidation")
-_DELETING: Final = ("dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy")
+_WRITE_PARAMETERS: Final = ("dryRun", "fieldManager", "fieldValidation")
+_DELETE_PARAMETERS: Final = ("dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy")
 
 
 class _Verb(NamedTuple):
+    """How a Kubernetes verb appears in OpenAPI."""
+
+    # The HTTP method, in lower case.
     method: str
-    # Kubernetes' words for it in x-kubernetes-action and in an operation's ID.
+    # The value of x-kubernetes-action.
     action: str
-    word: str
+    # The first word of the operation's ID.
+    id_prefix: str
+    # A format string, which gets the name of the route.
     description: str
+    # The names of its query parameters.
     parameters: tuple[str, ...] = ()
+    # The HTTP statuses of a success.
     codes: tuple[str, ...] = ("200",)
 
 
 _VERBS: Final = {
     "get": _Verb("get", "get", "read", "Reads {}."),
-    "list": _Verb("get", "list", "list", "Lists or watches {}.", _LISTING),
-    "create": _Verb("post", "post", "create", "Creates {}.", _WRITING, ("200", "201")),
-    "update": _Verb("put", "put", "replace", "Replaces {}.", _WRITING, ("200", "201")),
-    "patch": _Verb("patch", "patch", "patch", "Patches {}.", (*_WRITING, "force"), ("200", "201")),
-    "delete": _Verb("delete", "delete", "delete", "Deletes {}.", _DELETING, ("200", "202")),
+    "list": _Verb("get", "list", "list", "Lists or watches {}.", _LIST_PARAMETERS),
+    "create": _Verb("post", "post", "create", "Creates {}.", _WRITE_PARAMETERS, ("200", "201")),
+    "update": _Verb("put", "put", "replace", "Replaces {}.", _WRITE_PARAMETERS, ("200", "201")),
+    "patch": _Verb("patch", "patch", "patch", "Patches {}.", (*_WRITE_PARAMETERS, "force"), ("200", "201")),
+    "delete": _Verb("delete", "delete", "delete", "Deletes {}.", _DELETE_PARAMETERS, ("200", "202")),
     "deletecollection": _Verb(
-        "delete", "deletecollection", "delete", "Deletes {}.", (*_DELETING, *_SELECTING)
+        "delete", "deletecollection", "delete", "Deletes {}.", (*_DELETE_PARAMETERS, *_SELECTOR_PARAMETERS)
     ),
 }
 _PROXY_VERBS: Final = ("get", "create", "update", "patch", "delete")
 
 
 def root_of(api_version: str) -> str:
-    """Returns the path of a version of a group, without the first slash."""
+    """Returns the URL path of an API version, such as `apis/apps/v1`, without the leading slash."""
     return f"apis/{api_version}" if "/" in api_version else f"api/{api_version}"
 
 
-def paths(routes: Sequence[Route], definitions: Definitions) -> Iterator[tuple[str, Json]]:
-    """Yields each path of one version's routes with its operations. `definitions` gathers their types."""
+def generate_paths(routes: Sequence[RestRoute], definitions: Definitions) -> Iterator[tuple[str, Json]]:
+    """Yields each path of one version's routes with its operations. `definitions` collects their types."""
     kinds = {route.name: route.kind for route in routes}
     for route in routes:
         plural, _, subresource = route.name.partition("/")
-        subject = f"{'Namespaced' * route.namespaced}{kinds.get(plural, route.kind)}{subresource.title()}"
-        verbs = [verb for verb in _VERBS if verb in route.handlers]
-        for path, served, name in _places(
-            route, _PROXY_VERBS if ANY_VERB in route.handlers else verbs, subject
-        ):
-            if served:
-                named = [each for each in ("name", "namespace", "path") if f"{{{each}}}" in path]
-                item = {_VERBS[verb].method: _operation(route, verb, name, definitions) for verb in served}
-                shared = [_parameter(each, each in named, definitions.major) for each in (*named, "pretty")]
+        scope = "Namespaced" if route.namespaced else ""
+        subject = f"{scope}{kinds.get(plural, route.kind)}{subresource.title()}"
+        verbs = (
+            _PROXY_VERBS
+            if ANY_VERB in route.handlers
+            else [verb for verb in _VERBS if verb in route.handlers]
+        )
+        for path, path_verbs, path_subject in _url_paths(route, verbs, subject):
+            if path_verbs:
+                in_path = [each for each in ("name", "namespace", "path") if f"{{{each}}}" in path]
+                item = {
+                    _VERBS[verb].method: _operation(route, verb, path_subject, definitions)
+                    for verb in path_verbs
+                }
+                shared = [
+                    _parameter(each, each in in_path, definitions.major) for each in (*in_path, "pretty")
+                ]
                 yield f"/{root_of(route.api_version)}{path}", {**item, "parameters": shared}
 
 
-def _places(route: Route, verbs: Sequence[str], subject: str) -> Iterator[tuple[str, Sequence[str], str]]:
-    """Yields the paths of a route, each with its verbs and the end of its operations' IDs."""
+def _url_paths(
+    route: RestRoute, verbs: Sequence[str], subject: str
+) -> Iterator[tuple[str, Sequence[str], str]]:
+    """Yields the URL paths of a route, each with its verbs and the subject of its operation IDs."""
     plural, _, subresource = route.name.partition("/")
-    collection = f"{'/namespaces/{namespace}' * route.namespaced}/{plural}"
+    collection = f"/namespaces/{{namespace}}/{plural}" if route.namespaced else f"/{plural}"
     if subresource:
         yield f"{collection}/{{name}}/{subresource}", verbs, subject
-        if route.takes_rest:
+        if route.allows_path_suffix:
             yield f"{collection}/{{name}}/{subresource}/{{path}}", verbs, f"{subject}WithPath"
         return
-    of_many = [verb for verb in verbs if verb in ("list", "create", "deletecollection")]
-    yield collection, of_many, subject
-    yield f"{collection}/{{name}}", [verb for verb in verbs if verb not in of_many], subject
+    collection_verbs = [verb for verb in verbs if verb in ("list", "create", "deletecollection")]
+    yield collection, collection_verbs, subject
+    yield f"{collection}/{{name}}", [verb for verb in verbs if verb not in collection_verbs], subject
     if route.namespaced and "list" in verbs:
         yield f"/{plural}", ["list"], f"{route.kind}ForAllNamespaces"
 
 
-def _operation(route: Route, name: str, subject: str, definitions: Definitions) -> Json:
-    verb = _VERBS[name]
+def _operation(route: RestRoute, verb_name: str, subject: str, definitions: Definitions) -> Json:
+    verb = _VERBS[verb_name]
     major = definitions.major
     group, _, version = route.api_version.rpartition("/")
     group = (group or "core").removesuffix(".k8s.io").title().replace(".", "").replace("-", "")
+    # Routes such as `pods/exec` and `pods/proxy` carry no object. Kubernetes calls their action "connect".
     is_connection = route.message is None and route.kind.endswith("Options")
-    word = "connect" if is_connection else verb.word
+    id_prefix = "connect" if is_connection else verb.id_prefix
     subject = f"{verb.method.title()}{subject}" if is_connection else subject
-    subject = f"Collection{subject}" if name == "deletecollection" else subject
+    subject = f"Collection{subject}" if verb_name == "deletecollection" else subject
     operation: Json = {
         "description": f"Connects to {route.name}." if is_connection else verb.description.format(route.name),
         "tags": [f"{group[0].lower()}{group[1:]}_{version}"],
-        "operationId": f"{word}{group}{version.capitalize()}{subject}",
+        "operationId": f"{id_prefix}{group}{version.capitalize()}{subject}",
         "x-kubernetes-action": "connect" if is_connection else verb.action,
-        TYPE_KEY: type_key(route.kind_version or route.api_version, route.kind),
+        GVK_EXTENSION: group_version_kind(route.kind_api_version or route.api_version, route.kind),
     }
     if route.message is None or route.is_stream:
         return {**operation, **_responses(("200",), {"type": "string"}, ("*/*",), major)}
-    forms, patches = (_CUSTOM_MEDIA, _CUSTOM_PATCHES) if route.is_custom else (_MEDIA, _PATCHES)
+    media_types = _CUSTOM_MEDIA_TYPES if route.is_custom else _MEDIA_TYPES
+    patch_types = _CUSTOM_PATCHES if route.is_custom else _PATCHES
     parameters = [_parameter(each, False, major) for each in verb.parameters]
     if verb.method != "get":
         is_required = verb.method != "delete"
-        media = patches if name == "patch" else forms
-        body = _body(route, name, definitions)
+        body_types = patch_types if verb_name == "patch" else media_types
+        body = _request_schema(route, verb_name, definitions)
         if major == 3:
-            content = {each: {"schema": body} for each in media}
+            content = {each: {"schema": body} for each in body_types}
             operation["requestBody"] = {"content": content, **({"required": True} if is_required else {})}
         else:
-            operation["consumes"] = list(media)
+            operation["consumes"] = list(body_types)
             parameters.insert(0, {"name": "body", "in": "body", "required": is_required, "schema": body})
     if parameters:
         operation["parameters"] = parameters
-    return {**operation, **_responses(verb.codes, _result(route, name, definitions), forms, major)}
+    return {
+        **operation,
+        **_responses(verb.codes, _response_schema(route, verb_name, definitions), media_types, major),
+    }
 
 
-def _body(route: Route, verb: str, definitions: Definitions) -> Json:
+def _request_schema(route: RestRoute, verb: str, definitions: Definitions) -> Json:
     if verb == "patch":
-        return definitions.of_value(PATCH)
+        return definitions.fixed_ref(PATCH_DEFINITION)
     if verb in ("delete", "deletecollection"):
-        return definitions.of_type(_DELETE_OPTIONS, None)
-    return definitions.of_type(route.type, route.resource)
+        return definitions.kind_ref(_DELETE_OPTIONS, None)
+    return definitions.kind_ref(route.type, route.resource)
 
 
-def _result(route: Route, verb: str, definitions: Definitions) -> Json:
+def _response_schema(route: RestRoute, verb: str, definitions: Definitions) -> Json:
     if verb in ("delete", "deletecollection"):
-        return definitions.of_type(STATUS, None)
-    return (definitions.of_list if verb == "list" else definitions.of_type)(route.type, route.resource)
+        return definitions.kind_ref(STATUS, None)
+    if verb == "list":
+        return definitions.list_ref(route.type, route.resource)
+    return definitions.kind_ref(route.type, route.resource)
 
 
-def _responses(codes: Sequence[str], schema: Json, media: Sequence[str], major: int) -> Json:
-    content = {"content": {each: {"schema": schema} for each in media}} if major == 3 else {"schema": schema}
+def _responses(codes: Sequence[str], schema: Json, media_types: Sequence[str], major: int) -> Json:
+    """Returns the fields of an operation that describe its responses."""
+    content = (
+        {"content": {each: {"schema": schema} for each in media_types}} if major == 3 else {"schema": schema}
+    )
     phrases = {"200": "OK", "201": "Created", "202": "Accepted"}
     responses = {code: {"description": phrases[code], **content} for code in codes}
-    answers = {"responses": {**responses, "401": {"description": "Unauthorized"}}}
-    return answers if major == 3 else {"produces": list(media), **answers}
+    fields = {"responses": {**responses, "401": {"description": "Unauthorized"}}}
+    return fields if major == 3 else {"produces": list(media_types), **fields}
 
 
 def _parameter(name: str, is_in_path: bool, major: int) -> Json:

@@ -1,4 +1,10 @@
-"""Serves /openapi. A document is made at the first request, and kept compressed until its kinds change."""
+"""Serves /openapi/v2 and /openapi/v3, and caches the documents.
+
+OpenAPI v2 is one document for all APIs. OpenAPI v3 has an index, and one document for each root: the path of
+an API version, such as `apis/apps/v1`. A document is built at its first request, and kept compressed until
+its kinds change. The APIs of APIServices (aggregated APIs) are merged into the v2 document, and their v3
+documents are proxied. `add_openapi` loads this module with the first request.
+"""
 
 import asyncio
 import hashlib
@@ -15,13 +21,13 @@ from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.rpc.web import HttpResponse, json_reply
 from orchestra.aio.time_slicing import run_time_sliced
 from orchestra.api.rest import formats
-from orchestra.api.rest.aggregation.documents import Documents, first_fetch
-from orchestra.api.rest.calls import Call, Route
-from orchestra.api.rest.discovery import grouped
-from orchestra.api.rest.openapi.aggregated import Foreign
-from orchestra.api.rest.openapi.documents import Members, V2Json, v3_json
-from orchestra.api.rest.openapi.gnostic import V2Protobuf
-from orchestra.api.rest.openapi.operations import paths, root_of
+from orchestra.api.rest.aggregation.documents import ApiServiceDocuments, wait_for_first_fetch
+from orchestra.api.rest.calls import RestCall, RestRoute
+from orchestra.api.rest.discovery import group_routes
+from orchestra.api.rest.openapi.aggregated import AggregatedOpenApi
+from orchestra.api.rest.openapi.documents import Members, V2JsonWriter, v3_json
+from orchestra.api.rest.openapi.gnostic import V2ProtobufWriter
+from orchestra.api.rest.openapi.operations import generate_paths, root_of
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import NotAcceptable, no_such_path
 from orchestra.base.steps import Steps, finish
@@ -32,258 +38,304 @@ from orchestra.objects.kinds.resources import Resource
 V2: Final = "/openapi/v2"
 V3: Final = "/openapi/v3"
 V2_PROTOBUF: Final = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
-# Clients ask by this older name, which Go cannot parse as the type of a response.
-_V2_PROTOBUF_ASKED: Final = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
+# Clients request it under this older name. Go cannot parse that name as the Content-Type of a response.
+_V2_PROTOBUF_LEGACY: Final = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
+# The value of `wbits` that makes zlib use the gzip format.
 _GZIP: Final = 16 + zlib.MAX_WBITS
 # Other tasks run after this many pieces of a document, which take a few milliseconds.
-_PIECES_PER_TURN: Final = 8
+_PIECES_PER_STEP: Final = 8
+# The most compressed bytes to decompress at once, and the most plain bytes to compress at once.
 _CHUNK_BYTES: Final = 8 << 10
 _SLICE_BYTES: Final = 64 << 10
-# Counted compressed.
-DOCUMENTS_BYTES: Final = 32 << 20
+# The limit for all cached documents together, in their compressed size.
+DOCUMENTS_BYTES_MAX: Final = 32 << 20
 
 
-class _Packed(NamedTuple):
-    """A document or a part of one, in the format of gzip."""
+class _Compressed(NamedTuple):
+    """A document or a part of one, compressed with gzip."""
 
+    # Identifies the content, and is sent as its ETag. Usually it is the content's SHA-256.
     digest: str
+    # The uncompressed size in bytes.
     size: int
     compressed: bytes
 
 
 class _Section(NamedTuple):
-    """What the built-in kinds, or one version of a custom kind, add to the document of version 2."""
+    """The part of the v2 document for all built-in kinds, a custom kind's version, or an aggregated API."""
 
-    paths: _Packed
-    definitions: _Packed
-    # The names of both, which an aggregated server cannot take.
+    paths: _Compressed
+    definitions: _Compressed
+    # The names of these paths and definitions. An aggregated API's entries with the same names are dropped.
     names: Collection[str] = ()
 
 
 class OpenApi:
-    """The documents of one master.
+    """Builds, caches and sends the OpenAPI documents.
 
-    Bound: DOCUMENTS_BYTES, from which the least recently used are dropped, and the sections of the kinds that
-    are served.
+    Beyond DOCUMENTS_BYTES_MAX, the least recently used documents are dropped. The sections of the v2 document
+    are cached separately, for as long as their kinds are served unchanged.
     """
 
     def __init__(self, routes: Routes) -> None:
         self._routes = routes
-        # By path or media type, each with what it was made from.
-        self._documents: OrderedDict[str, tuple[Hashable, _Packed]] = OrderedDict()
-        # By kind, which is None for all built-in ones; then by media type and form.
+        # By root for v3, and by media type for v2. Each document is stored with a value that identifies its
+        # inputs, and is outdated when that value changes.
+        self._documents: OrderedDict[str, tuple[Hashable, _Compressed]] = OrderedDict()
+        # By custom kind, and then by (media type, version of that kind). None stands for all built-in kinds.
         self._sections: dict[Kind | None, dict[tuple[str, Resource | None], _Section]] = {}
-        self._making_v2 = asyncio.Lock()
-        self._making_v3 = asyncio.Lock()
+        self._v2_lock = asyncio.Lock()
+        self._v3_lock = asyncio.Lock()
         routes.kinds.follow(self._forget)
 
     def _forget(self, kind: Kind) -> None:
         self._sections.pop(kind, None)
 
-    async def answer(self, call: Call) -> HttpResponse | None:
+    async def answer(self, call: RestCall) -> HttpResponse | None:
         """Answers a GET of /openapi/v2, of the index /openapi/v3, or of a document that it lists."""
         path = call.target.path.rstrip("/")
-        media = _media(call, (V2_PROTOBUF, _V2_PROTOBUF_ASKED) if path == V2 else ())
+        media_type = _negotiate_media_type(call, (V2_PROTOBUF, _V2_PROTOBUF_LEGACY) if path == V2 else ())
         await self._routes.defined.catch_up()
         if path == V2:
-            fetched = [each for each in await self._aggregated() if each.v2 is not None]
-            source = self._routes.kinds.version, *((each.root, each.v2_digest) for each in fetched)
-            make = partial(self._v2, media, [each.v2 for each in fetched if each.v2])
-            return await _send(call, await self._kept(media, source, make, self._making_v2), media)
+            fetched = [each for each in await self._aggregated_documents() if each.v2 is not None]
+            inputs = self._routes.kinds.version, *((each.root, each.v2_digest) for each in fetched)
+            build = partial(self._build_v2, media_type, [each.v2 for each in fetched if each.v2])
+            return await _send(call, await self._cached(media_type, inputs, build, self._v2_lock), media_type)
         if path == V3:
             roots = await self._roots(None)
             urls = {root: f"{V3}/{root}?hash={await self._hash(root, each)}" for root, each in roots.items()}
-            # These have no hash, because a server redirects the request for an outdated one.
-            urls |= {each.root: f"{V3}/{each.root}" for each in await self._aggregated() if each.has_v3}
+            # Aggregated APIs get no hash, because their servers would redirect a request with an outdated
+            # one.
+            urls |= {
+                each.root: f"{V3}/{each.root}" for each in await self._aggregated_documents() if each.has_v3
+            }
             return json_reply({"paths": {root: {"serverRelativeURL": url} for root, url in urls.items()}})
         root = path.removeprefix(f"{V3}/")
         aggregator = self._routes.aggregator
         match root.split("/"):
-            case ["apis", group, version] if service := await aggregator.find(group, version):
-                return await aggregator.pass_on(call, service, partial(self._own_v3, root))
-        return await self._own_v3(root, call)
+            case ["apis", group, version]:
+                service = await aggregator.find(group, version)
+                if service is not None:
+                    return await aggregator.forward(call, service, partial(self._answer_local_v3, root))
+        return await self._answer_local_v3(root, call)
 
-    async def _aggregated(self) -> Sequence[Documents]:
+    async def _aggregated_documents(self) -> Sequence[ApiServiceDocuments]:
         aggregator = self._routes.aggregator
         fetched = list(aggregator.documents(await aggregator.services()).values())
-        await first_fetch(fetched, of_openapi=True)
+        await wait_for_first_fetch(fetched, for_openapi=True)
         return fetched
 
-    async def _own_v3(self, root: str, call: Call) -> HttpResponse | None:
-        routes = (await self._roots(root.rpartition("/")[0].partition("/")[2])).get(root)
+    async def _answer_local_v3(self, root: str, call: RestCall) -> HttpResponse | None:
+        """Answers with the v3 document of an API version that the master serves itself."""
+        # The root is `apis/GROUP/VERSION`, or `api/VERSION` for the core group, whose name is "".
+        group = root.rpartition("/")[0].partition("/")[2]
+        routes = (await self._roots(group)).get(root)
         if routes is None:
             raise no_such_path()
         digest = await self._hash(root, routes)
-        asked = call.query.text("hash")
-        if asked and asked != digest:
-            # The new address has no hash: in an upgrade, two masters would send a client back and forth.
+        requested_hash = call.query.text("hash")
+        if requested_hash and requested_hash != digest:
+            # The redirect has no hash. During an upgrade, two masters with different hashes would otherwise
+            # redirect a client back and forth.
             return HttpResponse(307, (("location", f"{V3}/{root}"),))
-        document = (await self._v3(root, routes))._replace(digest=digest)
-        return await _send(call, document, formats.JSON, is_immutable=bool(asked))
+        document = (await self._v3_document(root, routes))._replace(digest=digest)
+        return await _send(call, document, formats.JSON, is_immutable=bool(requested_hash))
 
-    async def _roots(self, group: str | None) -> Mapping[str, Sequence[Route]]:
-        """Returns the routes below each path such as apis/apps/v1, of one group or of all."""
-        groups = grouped(await self._routes.all(group)).values()
+    async def _roots(self, group: str | None) -> Mapping[str, Sequence[RestRoute]]:
+        """Returns the routes by root, of one group or of all."""
+        groups = group_routes(await self._routes.all(group)).values()
         return {root_of(routes[0].api_version): routes for each in groups for routes in each.values()}
 
-    async def _hash(self, root: str, routes: Sequence[Route]) -> str:
-        """Returns what changes with a document of version 3. That of custom kinds is not made for this."""
-        return _fingerprint(routes) or (await self._v3(root, routes)).digest
+    async def _hash(self, root: str, routes: Sequence[RestRoute]) -> str:
+        """Returns the hash in a v3 document's URL. For custom kinds, this does not build the document."""
+        return _fingerprint(routes) or (await self._v3_document(root, routes)).digest
 
-    async def _v3(self, root: str, routes: Sequence[Route]) -> _Packed:
+    async def _v3_document(self, root: str, routes: Sequence[RestRoute]) -> _Compressed:
         is_custom = any(route.is_custom for route in routes)
-        return await self._kept(
-            root, _fingerprint(routes), lambda: _packed(v3_json(routes), is_long=is_custom), self._making_v3
+        return await self._cached(
+            root, _fingerprint(routes), lambda: _compress(v3_json(routes), is_slow=is_custom), self._v3_lock
         )
 
-    async def _v2(self, media: str, foreign: Sequence[Foreign]) -> _Packed:
-        writer = V2Json() if media == formats.JSON else V2Protobuf()
-        by_form: dict[Resource | None, list[Sequence[Route]]] = {None: []}
+    async def _build_v2(self, media_type: str, aggregated_apis: Sequence[AggregatedOpenApi]) -> _Compressed:
+        """Builds the v2 document from the sections of the master's own kinds and of the aggregated APIs."""
+        writer = V2JsonWriter() if media_type == formats.JSON else V2ProtobufWriter()
+        # For each section, its routes grouped by API version. None stands for all built-in kinds.
+        by_resource: dict[Resource | None, list[Sequence[RestRoute]]] = {None: []}
         for routes in (await self._roots(None)).values():
-            by_form[None].append([route for route in routes if not route.is_custom])
-            for form, its in groupby((each for each in routes if each.is_custom), lambda each: each.resource):
-                by_form.setdefault(form, []).append(list(its))
-        sections = [await self._section(media, writer, form, routes) for form, routes in by_form.items()]
-        taken = {name for each in sections for name in each.names} if foreign else set()
-        for each in foreign:
+            by_resource[None].append([route for route in routes if not route.is_custom])
+            custom_routes = (route for route in routes if route.is_custom)
+            for resource, resource_routes in groupby(custom_routes, lambda route: route.resource):
+                by_resource.setdefault(resource, []).append(list(resource_routes))
+        sections = [
+            await self._section(media_type, writer, resource, routes)
+            for resource, routes in by_resource.items()
+        ]
+        taken = {name for each in sections for name in each.names} if aggregated_apis else set()
+        for each in aggregated_apis:
             sections.append(
                 _Section(
-                    await _foreign_part(writer.of_paths, each.paths, taken),
-                    await _foreign_part(writer.of_definitions, each.definitions, taken),
+                    await _aggregated_part(writer.encode_paths, each.paths, taken),
+                    await _aggregated_part(writer.encode_definitions, each.definitions, taken),
                 )
             )
-        first = [each.paths for each in sections]
-        second = [each.definitions for each in sections]
-        head, middle, end = writer.frame(*(sum(part.size for part in each) for each in (first, second)))
-        return await _packed(
-            chain((head,), *map(_inflated, first), (middle,), *map(_inflated, second), (end,))
+        path_parts = [each.paths for each in sections]
+        definition_parts = [each.definitions for each in sections]
+        head, middle, end = writer.frame(
+            sum(part.size for part in path_parts), sum(part.size for part in definition_parts)
+        )
+        return await _compress(
+            chain(
+                (head,), *map(_decompress, path_parts), (middle,), *map(_decompress, definition_parts), (end,)
+            )
         )
 
     async def _section(
-        self, media: str, writer: V2Json, form: Resource | None, versions: Sequence[Sequence[Route]]
+        self,
+        media_type: str,
+        writer: V2JsonWriter,
+        resource: Resource | None,
+        versions: Sequence[Sequence[RestRoute]],
     ) -> _Section:
-        kind = None if form is None else form.stored
-        kept = self._sections.setdefault(kind, {}) if kind is None or kind in self._routes.kinds else {}
-        if (media, form) not in kept:
-            wanted = writer.definitions()
-            is_first = form is None
-            names = list[str]()
+        """Returns the section of a custom kind's version, or of all built-in kinds if `resource` is None."""
+        kind = None if resource is None else resource.stored
+        # The section of a kind that has been deleted meanwhile is not cached, because nothing would remove
+        # it.
+        cache = self._sections.setdefault(kind, {}) if kind is None or kind in self._routes.kinds else {}
+        if (media_type, resource) not in cache:
+            definitions = writer.definitions()
+            is_first = resource is None
+            names: list[str] = []
 
-            def noted(members: Members) -> Members:
+            def recording_names(members: Members) -> Members:
                 for member in members:
-                    names.extend(member[:1] if member else ())
+                    if member is not None:
+                        names.append(member[0])
                     yield member
 
-            members = (path for routes in versions for path in paths(routes, wanted))
-            kept[media, form] = _Section(
-                await _packed(writer.of_paths(noted(members), is_first)),
-                await _packed(
-                    writer.of_definitions(noted(wanted.all() if is_first else wanted.custom()), is_first),
-                    is_long=not is_first,
-                ),
-                names,
+            path_members = (path for routes in versions for path in generate_paths(routes, definitions))
+            path_part = await _compress(writer.encode_paths(recording_names(path_members), is_first))
+            # The built-in definitions that a custom kind refers to are in the first section already.
+            definition_members = definitions.generate_all() if is_first else definitions.generate_custom()
+            definition_part = await _compress(
+                writer.encode_definitions(recording_names(definition_members), is_first), is_slow=not is_first
             )
-        return kept[media, form]
+            cache[media_type, resource] = _Section(path_part, definition_part, names)
+        return cache[media_type, resource]
 
-    async def _kept(
-        self, key: str, source: Hashable, make: Callable[[], Awaitable[_Packed]], making: asyncio.Lock
-    ) -> _Packed:
+    async def _cached(
+        self, key: str, inputs: Hashable, build: Callable[[], Awaitable[_Compressed]], lock: asyncio.Lock
+    ) -> _Compressed:
+        """Returns a cached document. Builds it under `lock` if it is missing or its inputs differ."""
         documents = self._documents
-        if key not in documents or documents[key][0] != source:
-            async with making:
-                if key not in documents or documents[key][0] != source:
-                    documents[key] = source, await make()
+        if key not in documents or documents[key][0] != inputs:
+            async with lock:
+                if key not in documents or documents[key][0] != inputs:
+                    documents[key] = inputs, await build()
                     release_memory_soon()
         documents.move_to_end(key)
         while (
             len(documents) > 1
-            and sum(len(each.compressed) for _, each in documents.values()) > DOCUMENTS_BYTES
+            and sum(len(each.compressed) for _, each in documents.values()) > DOCUMENTS_BYTES_MAX
         ):
             documents.popitem(last=False)
         return documents[key][1]
 
 
-async def _foreign_part(
+async def _aggregated_part(
     write: Callable[[Members, bool], Iterator[bytes]], members: Mapping[str, Any], taken: set[str]
-) -> _Packed:
-    """Returns the paths or the definitions of an aggregated server whose names are free, and takes those."""
+) -> _Compressed:
+    """Encodes an aggregated API's paths or definitions, except those in `taken`, and adds them to `taken`."""
     new = [each for each in members.items() if each[0] not in taken]
     taken.update(members)
-    return await _packed(write(new, False) if new else ())
+    return await _compress(write(new, False) if new else ())
 
 
-def _fingerprint(routes: Sequence[Route]) -> str:
-    """Returns a hash of all that the document of these routes is made from, "" without custom kinds."""
-    made_from = [
-        (
-            route.name,
-            route.namespaced,
-            form.kind,
-            form.list_kind,
-            form.schema_hash,
-            [each.jsonPath for each in form.spec.selectableFields],
-        )
-        for route in routes
-        if isinstance(form := route.resource, CustomVersion)
-    ]
-    return hashlib.sha256(repr((__version__, made_from)).encode()).hexdigest().upper() if made_from else ""
+def _fingerprint(routes: Sequence[RestRoute]) -> str:
+    """Returns a hash of everything that the document of custom kinds depends on, or "" for built-in kinds."""
+    inputs = []
+    for route in routes:
+        version = route.resource
+        if isinstance(version, CustomVersion):
+            selectable = [each.jsonPath for each in version.spec.selectableFields]
+            inputs.append(
+                (
+                    route.name,
+                    route.namespaced,
+                    version.kind,
+                    version.list_kind,
+                    version.schema_hash,
+                    selectable,
+                )
+            )
+    return hashlib.sha256(repr((__version__, inputs)).encode()).hexdigest().upper() if inputs else ""
 
 
-async def _packed(pieces: Iterable[bytes], *, is_long: bool = False) -> _Packed:
-    """Compresses a document. is_long: one piece, such as a large default, may be a long step."""
-    steps = _packing(pieces)
-    if is_long:
+async def _compress(pieces: Iterable[bytes], *, is_slow: bool = False) -> _Compressed:
+    """Produces and compresses the pieces of a document without blocking the event loop.
+
+    Set `is_slow` if a single piece may take long, such as a schema with a large default. A thread is then
+    used.
+    """
+    steps = _compression_steps(pieces)
+    if is_slow:
         return await compute_in_thread(partial(finish, steps), "openapi")
     return await run_time_sliced(steps)
 
 
-def _packing(pieces: Iterable[bytes]) -> Steps[_Packed]:
+def _compression_steps(pieces: Iterable[bytes]) -> Steps[_Compressed]:
     digest = hashlib.sha256()
     compressor = zlib.compressobj(4, wbits=_GZIP)
     parts = []
     size = 0
+    # An empty piece still gives one slice, so that it counts towards the next pause.
     slices = (
-        piece[at : at + _SLICE_BYTES] for piece in pieces for at in range(0, len(piece) or 1, _SLICE_BYTES)
+        piece[offset : offset + _SLICE_BYTES]
+        for piece in pieces
+        for offset in range(0, len(piece) or 1, _SLICE_BYTES)
     )
     for count, piece in enumerate(slices):
         digest.update(piece)
         parts.append(compressor.compress(piece))
         size += len(piece)
-        if count % _PIECES_PER_TURN == 0:
+        if count % _PIECES_PER_STEP == 0:
             yield
-    return _Packed(digest.hexdigest().upper(), size, b"".join(parts) + compressor.flush())
+    return _Compressed(digest.hexdigest().upper(), size, b"".join(parts) + compressor.flush())
 
 
-def _media(call: Call, protobuf: tuple[str, ...]) -> str:
-    """Returns the first type that the client accepts: JSON, or the first of the names of a protobuf form."""
+def _negotiate_media_type(call: RestCall, protobuf_names: tuple[str, ...]) -> str:
+    """Returns the media type for the response. Raises: NotAcceptable.
+
+    `protobuf_names` are the accepted names of the protobuf format, if there is one. The first is the name to
+    answer with.
+    """
     for offer in call.request.values("accept") or (formats.JSON,):
-        media = offer.partition(";")[0].strip().lower()
-        if media in protobuf:
-            return protobuf[0]
-        if media in (formats.JSON, "application/*", "*/*"):
+        media_type = offer.partition(";")[0].strip().lower()
+        if media_type in protobuf_names:
+            return protobuf_names[0]
+        if media_type in (formats.JSON, "application/*", "*/*"):
             return formats.JSON
     raise NotAcceptable(
-        f"only the following media types are accepted: {', '.join((formats.JSON, *protobuf))}"
+        f"only the following media types are accepted: {', '.join((formats.JSON, *protobuf_names))}"
     )
 
 
 async def _send(
-    call: Call, document: _Packed, media: str, *, is_immutable: bool = False
+    call: RestCall, document: _Compressed, media_type: str, *, is_immutable: bool = False
 ) -> HttpResponse | None:
-    tag = f'"{document.digest}"'
+    etag = f'"{document.digest}"'
     caching = "private, max-age=31536000, immutable" if is_immutable else "no-cache, private"
-    headers = [("etag", tag), ("cache-control", caching), ("vary", "Accept, Accept-Encoding")]
-    if call.has_tag(tag):
+    headers = [("etag", etag), ("cache-control", caching), ("vary", "Accept, Accept-Encoding")]
+    if call.has_cached_etag(etag):
         return HttpResponse(304, headers)
     if "gzip" in call.request.values("accept-encoding"):
         return HttpResponse(
-            200, (("content-type", media), ("content-encoding", "gzip"), *headers), document.compressed
+            200, (("content-type", media_type), ("content-encoding", "gzip"), *headers), document.compressed
         )
-    return await call.send(media, _inflated(document), headers)
+    return await call.send_body(media_type, _decompress(document), headers)
 
 
-def _inflated(packed: _Packed) -> Iterator[bytes]:
+def _decompress(document_part: _Compressed) -> Iterator[bytes]:
     inflater = zlib.decompressobj(_GZIP)
-    compressed = packed.compressed
-    for at in range(0, len(compressed), _CHUNK_BYTES):
-        yield inflater.decompress(compressed[at : at + _CHUNK_BYTES])
+    compressed = document_part.compressed
+    for offset in range(0, len(compressed), _CHUNK_BYTES):
+        yield inflater.decompress(compressed[offset : offset + _CHUNK_BYTES])

@@ -1,34 +1,38 @@
-"""Takes the REST API's streams to pods and nodes past webhooks and admission policies."""
+"""Runs admission webhooks and policies for CONNECT requests: exec, attach, portforward and proxy.
+
+The modules that register these REST routes for pods, Services and nodes wrap their handlers with it.
+"""
 
 from typing import Any, Final
 from urllib.parse import unquote
 
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.connect_admission import review_connect
-from orchestra.api.rest.calls import Call, Handler
+from orchestra.api.rest.calls import Handler, RestCall
 from orchestra.store.objects import ObjectStore
 
 _FLAGS: Final = ("stdin", "stdout", "stderr", "tty")
 
 
-def reviewed(objects: ObjectStore, handler: Handler) -> Handler:
-    """Returns a handler that runs `handler` for a CONNECT that is admitted."""
+def with_admission(objects: ObjectStore, handler: Handler) -> Handler:
+    """Wraps a handler so that it runs only if admission allows the request."""
 
-    async def connect(call: Call) -> HttpResponse | None:
+    async def connect(call: RestCall) -> HttpResponse | None:
         target = call.target
         await review_connect(
-            objects, target.plural, target.subresource, target.namespace, target.name, _options(call)
+            objects, target.plural, target.subresource, target.namespace, target.name, _connect_options(call)
         )
         return await handler(call)
 
     return connect
 
 
-def _options(call: Call) -> dict[str, Any]:
+def _connect_options(call: RestCall) -> dict[str, Any]:
+    """Returns the fields of the object that admission reviews, such as PodExecOptions or PodProxyOptions."""
     query = call.query
     subresource = call.target.subresource
     if subresource == "proxy":
-        return {"path": unquote(call.target.rest)}
+        return {"path": unquote(call.target.path_suffix)}
     if subresource == "portforward":
         ports = (each for text in query.all("ports") for each in text.split(","))
         return {"ports": [int(each) for each in ports if each.isdecimal() and len(each) < 6]}

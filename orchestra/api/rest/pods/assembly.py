@@ -1,14 +1,17 @@
-"""The routes of logs, commands, ports and proxies."""
+"""Adds the REST routes for a pod's log, exec, attach, portforward and proxy, and for a Service's proxy.
+
+`orchestra.api.rest.assembly` calls it when it assembles a master's REST API.
+"""
 
 from collections.abc import Sequence
 
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.rest.calls import ANY_VERB, Call, Route
-from orchestra.api.rest.pods.admission import reviewed
-from orchestra.api.rest.pods.commands import Commands
-from orchestra.api.rest.pods.logs import Logs
-from orchestra.api.rest.pods.ports import Ports
-from orchestra.api.rest.pods.proxy import Proxy
+from orchestra.api.rest.calls import ANY_VERB, RestCall, RestRoute
+from orchestra.api.rest.pods.admission import with_admission
+from orchestra.api.rest.pods.commands import CommandHandlers
+from orchestra.api.rest.pods.logs import LogHandler
+from orchestra.api.rest.pods.ports import PortForwardHandler
+from orchestra.api.rest.pods.proxy import ProxyHandlers
 from orchestra.api.rest.routes import Routes
 from orchestra.pb import core
 from orchestra.security.auth.model import Attributes
@@ -16,26 +19,55 @@ from orchestra.store.objects import ObjectStore
 
 
 def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStreams) -> None:
-    """Adds the subresources that are streams to a pod or a node."""
-    commands = Commands(objects, pod_streams)
-    proxy = Proxy(objects, pod_streams)
-    log = {"get": Logs(objects, pod_streams).read}
-    routes.add(Route("v1", "pods/log", "Pod", lambda: core.Pod, True, log, is_stream=True))
+    """Adds the routes. `pod_streams` opens the streams to the agents on the pods' nodes."""
+    commands = CommandHandlers(objects, pod_streams)
+    proxy = ProxyHandlers(objects, pod_streams)
+    log_handlers = {"get": LogHandler(objects, pod_streams).read}
+    routes.add(
+        RestRoute(
+            "v1", "pods/log", "Pod", lambda: core.Pod, namespaced=True, handlers=log_handlers, is_stream=True
+        )
+    )
     for name, kind, handler in (
         ("pods/exec", "PodExecOptions", commands.exec),
         ("pods/attach", "PodAttachOptions", commands.attach),
-        ("pods/portforward", "PodPortForwardOptions", Ports(objects, pod_streams).forward),
+        ("pods/portforward", "PodPortForwardOptions", PortForwardHandler(objects, pod_streams).forward),
     ):
-        handlers = dict.fromkeys(("create", "get"), reviewed(objects, handler))
-        routes.add(Route("v1", name, kind, None, True, handlers, is_stream=True, rights=_to_create))
-    for name, kind, passing in (
+        handlers = dict.fromkeys(("create", "get"), with_admission(objects, handler))
+        routes.add(
+            RestRoute(
+                "v1",
+                name,
+                kind,
+                message=None,
+                namespaced=True,
+                handlers=handlers,
+                is_stream=True,
+                required_rights=_require_create,
+            )
+        )
+    for name, kind, proxy_handler in (
         ("pods/proxy", "PodProxyOptions", proxy.to_pod),
         ("services/proxy", "ServiceProxyOptions", proxy.to_service),
     ):
-        handlers = {ANY_VERB: reviewed(objects, passing)}
-        routes.add(Route("v1", name, kind, None, True, handlers, is_stream=True, takes_rest=True))
+        handlers = {ANY_VERB: with_admission(objects, proxy_handler)}
+        routes.add(
+            RestRoute(
+                "v1",
+                name,
+                kind,
+                message=None,
+                namespaced=True,
+                handlers=handlers,
+                is_stream=True,
+                allows_path_suffix=True,
+            )
+        )
 
 
-def _to_create(call: Call, asked: Attributes) -> Sequence[Attributes]:
-    """A WebSocket begins with a GET. A role that may read everything must not run commands by that."""
-    return (asked._replace(verb="create"),)
+def _require_create(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
+    """Requires the verb `create` even for a GET.
+
+    A WebSocket begins with a GET, which must not let a role that may only read run commands.
+    """
+    return (attributes._replace(verb="create"),)

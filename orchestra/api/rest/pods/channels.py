@@ -1,4 +1,8 @@
-"""Several streams of bytes on one connection, as exec, attach and port-forward need them."""
+"""Several byte streams (channels) multiplexed on one client connection, for exec, attach and port forwarding.
+
+The handlers in `commands.py` and `ports.py` use these types, so that they need not know the protocol.
+`websockets.py` implements them for WebSockets, and `spdy_connection.py` for SPDY.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -10,15 +14,18 @@ from orchestra.aio.waiting import first_of
 _KEEP_ALIVE_SECONDS: Final = 5.0
 
 
-class Channel:
-    """One stream of a connection. `send` takes bytes, and whether they are the last."""
+class StreamChannel:
+    """One bidirectional byte stream of a connection, such as stdin or stdout.
+
+    `send` is the protocol's function to send bytes. Its second argument is whether the stream ends with them.
+    """
 
     def __init__(self, send: Callable[[bytes, bool], Awaitable[None]]) -> None:
         self._send = send
         self._is_closed = False
-        # What the client sends.
+        # The bytes that the client has sent.
         self.inbox = Pipe()
-        # Set when the client has given the stream up.
+        # Set when the client has aborted the stream.
         self.reset = asyncio.Event()
 
     async def write(self, data: bytes) -> None:
@@ -28,44 +35,48 @@ class Channel:
         await self._shielded(data, False)
 
     async def close(self) -> None:
-        """Tells the client that nothing follows, if the protocol can. Raises: ConnectionError."""
+        """Signals the end of the stream to the client, if the protocol can. Raises: ConnectionError."""
         if not self._is_closed and not self.reset.is_set():
             self._is_closed = True
             await self._shielded(b"", True)
 
     async def _shielded(self, data: bytes, is_last: bool) -> None:
-        # All who wait for room on a connection of aiohttp share one future, which none of them may cancel.
+        # In aiohttp, all tasks that wait to write to a connection share one future. Without the shield,
+        # cancelling one task would cancel that future for all of them.
         await asyncio.shield(self._send(data, is_last))
 
 
-class Link(Protocol):
-    """A connection with channels."""
+class MultiplexedConnection(Protocol):
+    """A client connection that carries channels."""
 
     async def listen(self) -> None:
-        """Fills the channels' inboxes until the client closes, and then ends them."""
+        """Fills the channels' inboxes until the client closes the connection, and then ends the inboxes."""
         ...
 
     async def close(self) -> None:
-        """Ends the connection once the client has everything. Nobody listens any more."""
+        """Closes the connection once the client has received everything. `listen` must have ended."""
         ...
 
 
-async def serve(link: Link, work: Awaitable[None], grace_seconds: float = 0) -> None:
-    """Runs `work` on a link until it is done, or for `grace_seconds` more after the client has closed."""
+async def serve(connection: MultiplexedConnection, work: Awaitable[None], grace_seconds: float = 0) -> None:
+    """Runs `work` while reading from a connection, and then closes the connection.
+
+    If the client closes first, `work` is cancelled after `grace_seconds`.
+    """
 
     async def listen() -> None:
-        await link.listen()
+        await connection.listen()
         await asyncio.sleep(grace_seconds)
 
     await first_of(work, listen())
-    await link.close()
+    await connection.close()
 
 
 async def deliver(inbox: Pipe, data: bytes, keep_alive: Callable[[], Awaitable[None]]) -> None:
-    """Puts what a client has sent into an inbox, and waits while that is full.
+    """Puts a client's bytes into an inbox, and waits while the inbox is full.
 
-    Nothing is read from the connection meanwhile. So `keep_alive` writes to it now and then: that stands for
-    the answers to the client's pings, and fails if the client has gone.
+    Meanwhile nothing is read from the connection, so the client's pings get no answers. `keep_alive` is
+    called periodically to write to the connection instead. It also fails if the client has disconnected.
     """
     inbox.put(data)
     while inbox.is_full:

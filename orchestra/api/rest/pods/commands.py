@@ -1,4 +1,9 @@
-"""pods/exec and pods/attach: the standard streams of a process, over a WebSocket or SPDY."""
+"""The REST handlers of `pods/exec` and `pods/attach`, over a WebSocket or SPDY.
+
+They implement Kubernetes' remote command protocol. It has one channel for each standard stream, one for the
+size of the terminal, and one on which the server reports the outcome. The bytes are relayed through
+`PodStreams` to the agent on the pod's node. `assembly.py` registers the handlers.
+"""
 
 import asyncio
 import contextlib
@@ -9,10 +14,21 @@ from typing import TYPE_CHECKING, Any, Final
 from orchestra.aio.pipes import Pipe
 from orchestra.aio.rpc.web import HttpRequest
 from orchestra.api.requests.pod_streams import PodStreams, complete_stream_request, find_pod
-from orchestra.api.rest.calls import Call
-from orchestra.api.rest.pods.channels import Channel, serve
-from orchestra.api.rest.pods.spdy_connection import OPEN_SECONDS, SpdyLink, choose_version, switched
-from orchestra.api.rest.pods.websockets import V4, V5, WebSocketLink, choose_protocol, is_websocket
+from orchestra.api.rest.calls import RestCall
+from orchestra.api.rest.pods.channels import StreamChannel, serve
+from orchestra.api.rest.pods.spdy_connection import (
+    OPEN_TIMEOUT_SECONDS,
+    SpdyConnection,
+    choose_spdy_protocol,
+    upgrade_to_spdy,
+)
+from orchestra.api.rest.pods.websockets import (
+    PROTOCOL_V5,
+    PROTOCOLS_V4,
+    WebSocketConnection,
+    choose_protocol,
+    is_websocket,
+)
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
@@ -20,70 +36,85 @@ from orchestra.store.objects import ObjectStore
 if TYPE_CHECKING:
     from orchestra.pb import core
 
-# The types of SPDY's streams, in the order of a WebSocket's channels.
-_STDIN, _STDOUT, _STDERR, _ERROR, _RESIZE = _TYPES = ("stdin", "stdout", "stderr", "error", "resize")
+# The types of channels, as SPDY's header `streamType` names them.
+_STDIN: Final = "stdin"
+_STDOUT: Final = "stdout"
+_STDERR: Final = "stderr"
+_ERROR: Final = "error"
+_RESIZE: Final = "resize"
+# On a WebSocket, a channel's number is its index here.
+_CHANNEL_TYPES: Final = (_STDIN, _STDOUT, _STDERR, _ERROR, _RESIZE)
 _V1: Final = "channel.k8s.io"
-_OVER_WEBSOCKET: Final = (V5, *V4, _V1, "base64.channel.k8s.io")
-_OVER_SPDY: Final = (V4[0], "v3.channel.k8s.io", "v2.channel.k8s.io", _V1)
-# These send the outcome as a Status. Older ones send only the text of an error.
-_WITH_STATUS: Final = (V5, *V4)
+_WEBSOCKET_PROTOCOLS: Final = (PROTOCOL_V5, *PROTOCOLS_V4, _V1, "base64.channel.k8s.io")
+_SPDY_PROTOCOLS_WITH_RESIZE: Final = ("v4.channel.k8s.io", "v3.channel.k8s.io")
+_SPDY_PROTOCOLS: Final = (*_SPDY_PROTOCOLS_WITH_RESIZE, "v2.channel.k8s.io", _V1)
+# These protocols send the outcome as a Status. Older ones send only the text of an error.
+_PROTOCOLS_WITH_STATUS: Final = (PROTOCOL_V5, *PROTOCOLS_V4)
 # A client may close right after it has sent a file. The command has this long to read the rest.
-_INPUT_SECONDS: Final = 30.0
-# A terminal waits this long for its size, so that its program does not start with none.
-_SIZE_SECONDS: Final = 0.1
+_INPUT_GRACE_SECONDS: Final = 30.0
+# A command with a terminal waits this long for the terminal's size, so that it does not start without one.
+_SIZE_WAIT_SECONDS: Final = 0.1
+# The longest JSON object with a terminal's size.
 _SIZE_BYTES_MAX: Final = 256
-_GOODBYE_SECONDS: Final = 0.5
-_ENDED: Final = "the stream has ended early: its master stops, or the caller has lost the right to it"
+# The time limit for reporting to the client that the server has cancelled the stream.
+_FINAL_STATUS_SECONDS: Final = 0.5
+_CANCELLED_MESSAGE: Final = (
+    "the stream has ended early: its master is stopping, or the caller has lost the right to use it"
+)
 
 
-class Commands:
-    """Connects clients with processes in containers."""
+class CommandHandlers:
+    """The handlers of exec and attach."""
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    async def exec(self, call: Call) -> None:
-        """Runs a command. As in Kubernetes, it may outlast its client."""
+    async def exec(self, call: RestCall) -> None:
+        """Runs a command. As in Kubernetes, it keeps running if the client disconnects."""
         query = call.query
-        asked = streams.ExecRequest(
+        exec_request = streams.ExecRequest(
             command=query.all("command"), stdin=query.flag("stdin"), tty=query.flag("tty"), outlasts_call=True
         )
-        await self._connect(call, streams.StreamRequest(exec=asked))
+        await self._connect(call, streams.StreamRequest(exec=exec_request))
 
-    async def attach(self, call: Call) -> None:
-        """Attaches to a container's own process."""
+    async def attach(self, call: RestCall) -> None:
+        """Attaches to a container's main process."""
         await self._connect(call, streams.StreamRequest(attach=streams.AttachRequest(detach_at_end=True)))
 
-    async def _connect(self, call: Call, asked: streams.StreamRequest) -> None:
+    async def _connect(self, call: RestCall, stream_request: streams.StreamRequest) -> None:
         request = call.request
         query = call.query
-        asked.namespace = call.target.namespace
-        asked.pod = call.target.name
-        asked.container = query.text("container")
-        # After the upgrade an error has no HTTP status any more, so the pod is checked here first.
-        pod = await placed_pod(self._objects, call)
-        complete_stream_request(asked, pod)
-        wanted = {each for each in (_STDIN, _STDOUT, _STDERR) if query.flag(each)}
+        stream_request.namespace = call.target.namespace
+        stream_request.pod = call.target.name
+        stream_request.container = query.text("container")
+        # After the upgrade, an error can no longer be sent as an HTTP status, so the pod is checked first.
+        pod = await find_scheduled_pod(self._objects, call)
+        complete_stream_request(stream_request, pod)
+        channel_types = {each for each in (_STDIN, _STDOUT, _STDERR) if query.flag(each)}
         if is_tty := query.flag("tty"):
-            wanted.discard(_STDERR)
-        if asked.HasField("attach"):
-            asked.attach.stdin = _STDIN in wanted and _takes_input(pod, asked.container)
+            channel_types.discard(_STDERR)
+        if stream_request.HasField("attach"):
+            stream_request.attach.stdin = _STDIN in channel_types and _takes_input(
+                pod, stream_request.container
+            )
         if is_websocket(request):
-            protocol = choose_protocol(request, _OVER_WEBSOCKET)
-            over = _over_websocket
+            protocol = choose_protocol(request, _WEBSOCKET_PROTOCOLS)
+            serve_client = _over_websocket
         else:
-            protocol = choose_version(request, _OVER_SPDY)
-            over = _over_spdy
-        if not wanted:
+            protocol = choose_spdy_protocol(request, _SPDY_PROTOCOLS)
+            serve_client = _over_spdy
+        if not channel_types:
             raise BadRequest("you must specify at least 1 of stdin, stdout, stderr")
-        if is_tty and (over is _over_websocket or protocol in _OVER_SPDY[:2]):
-            wanted.add(_RESIZE)
-        await over(request, _Session(self._pod_streams, asked, protocol, {*wanted, _ERROR}))
+        if is_tty and (serve_client is _over_websocket or protocol in _SPDY_PROTOCOLS_WITH_RESIZE):
+            channel_types.add(_RESIZE)
+        await serve_client(
+            request, _Relay(self._pod_streams, stream_request, protocol, {*channel_types, _ERROR})
+        )
 
 
-async def placed_pod(objects: ObjectStore, call: Call) -> "core.Pod":
-    """Reads the pod of a request. Raises: NotFound, and BadRequest if it is on no node."""
+async def find_scheduled_pod(objects: ObjectStore, call: RestCall) -> "core.Pod":
+    """Reads the pod of a request. Raises: NotFound, and BadRequest if it is not scheduled to a node."""
     pod = await find_pod(objects, call.target.namespace, call.target.name)
     if not pod.spec.nodeName:
         raise BadRequest(f"pod {call.target.name} does not have a host assigned")
@@ -91,6 +122,7 @@ async def placed_pod(objects: ObjectStore, call: Call) -> "core.Pod":
 
 
 def _takes_input(pod: "core.Pod", name: str) -> bool:
+    """Whether the container with this name has an open stdin or a terminal."""
     spec = pod.spec
     ephemeral = (each.ephemeralContainerCommon for each in spec.ephemeralContainers)
     containers: tuple[core.Container | core.EphemeralContainerCommon, ...] = (
@@ -101,45 +133,55 @@ def _takes_input(pod: "core.Pod", name: str) -> bool:
     return any(each.name == name and (each.stdin or each.tty) for each in containers)
 
 
-class _Session:
-    """One client with one process. `wanted` are the types of the channels that it uses."""
+class _Relay:
+    """The relay between one client and one process. `channel_types` are the channels that the client uses."""
 
     def __init__(
-        self, pod_streams: PodStreams, asked: streams.StreamRequest, protocol: str, wanted: set[str]
+        self,
+        pod_streams: PodStreams,
+        stream_request: streams.StreamRequest,
+        protocol: str,
+        channel_types: set[str],
     ) -> None:
         self._pod_streams = pod_streams
-        self._asked = asked
+        self._stream_request = stream_request
         self.protocol = protocol
-        self.wanted = wanted
-        self.channels: dict[str, Channel] = {}
+        self.channel_types = channel_types
+        # By type. The code for the WebSocket or for SPDY fills it before `run` is called.
+        self.channels: dict[str, StreamChannel] = {}
 
     @property
     def grace_seconds(self) -> float:
-        """How long the process may read on after the client has closed."""
-        return _INPUT_SECONDS if self._asked.exec.stdin and not self._asked.exec.tty else 0
+        """How long the process may keep reading its input after the client has closed the connection."""
+        return (
+            _INPUT_GRACE_SECONDS
+            if self._stream_request.exec.stdin and not self._stream_request.exec.tty
+            else 0
+        )
 
     async def run(self) -> None:
-        """Copies the streams until the process ends, and then tells the client how it has ended."""
+        """Copies the streams until the process ends, and then reports the outcome to the client."""
         try:
             status = exit_status(await self._copy())
         except ApiError as error:
-            status = _failure(error.message)
+            status = _internal_error_status(error.message)
         except asyncio.CancelledError:
-            # A client of SPDY takes an end without a word for success.
+            # A SPDY client would treat a stream that ends without a status as a success.
             with contextlib.suppress(ConnectionError, TimeoutError):
-                async with asyncio.timeout(_GOODBYE_SECONDS):
-                    await self._tell(_failure(_ENDED))
+                async with asyncio.timeout(_FINAL_STATUS_SECONDS):
+                    await self._send_status(_internal_error_status(_CANCELLED_MESSAGE))
             raise
-        await self._tell(status)
+        await self._send_status(status)
 
-    async def _tell(self, status: Mapping[str, Any]) -> None:
-        if self.protocol in _WITH_STATUS:
+    async def _send_status(self, status: Mapping[str, Any]) -> None:
+        if self.protocol in _PROTOCOLS_WITH_STATUS:
             await self.channels[_ERROR].write(json.dumps(status, separators=(",", ":")).encode())
         elif "message" in status:
             await self.channels[_ERROR].write(status["message"].encode())
 
     async def _copy(self) -> int:
-        asked = self._asked
+        """Relays input and output until the process ends, and returns its exit code. Raises: ApiError."""
+        stream_request = self._stream_request
         channels = self.channels
         code = 0
         inputs: asyncio.Queue[streams.StreamInput] = asyncio.Queue(1)
@@ -152,10 +194,15 @@ class _Session:
             first = None
             if _RESIZE in channels:
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_SIZE_SECONDS):
+                    async with asyncio.timeout(_SIZE_WAIT_SECONDS):
                         first = await inputs.get()
-                        (asked.exec if asked.HasField("exec") else asked.attach).size.CopyFrom(first.size)
-            async with contextlib.aclosing(self._pod_streams.open(asked, _encoded(first, inputs))) as outputs:
+                        command = (
+                            stream_request.exec if stream_request.HasField("exec") else stream_request.attach
+                        )
+                        command.size.CopyFrom(first.size)
+            async with contextlib.aclosing(
+                self._pod_streams.open(stream_request, _serialized_inputs(first, inputs))
+            ) as outputs:
                 async for message in outputs:
                     output = streams.StreamOutput.FromString(message)
                     for type_, data in ((_STDOUT, output.data), (_STDERR, output.stderr)):
@@ -167,49 +214,55 @@ class _Session:
                 reader.cancel()
             for channel in channels.values():
                 channel.inbox.discard()
-        # Kubernetes does not tell one who has attached how the container has ended.
-        return code if asked.HasField("exec") else 0
+        # Kubernetes does not report the container's exit code to a client that has attached.
+        return code if stream_request.HasField("exec") else 0
 
 
-async def _over_websocket(request: HttpRequest, session: _Session) -> None:
-    socket = await request.websocket(session.protocol, is_bulk=True)
-    read = [_TYPES.index(each) for each in (_STDIN, _RESIZE) if each in session.wanted]
-    link = WebSocketLink(socket, session.protocol, len(_TYPES), read)
-    session.channels = {each: link.channels[_TYPES.index(each)] for each in session.wanted}
-    # Clients of the older protocols take an empty first message for the sign that the streams are open.
-    # kubectl 1.32 may read it before it knows its own streams, and then prints an error.
-    if session.protocol != V5:
-        await session.channels[next(each for each in _TYPES[1:] if each in session.wanted)].write(b"")
-    await serve(link, session.run(), session.grace_seconds)
+async def _over_websocket(request: HttpRequest, relay: _Relay) -> None:
+    socket = await request.websocket(relay.protocol, is_bulk=True)
+    input_numbers = [_CHANNEL_TYPES.index(each) for each in (_STDIN, _RESIZE) if each in relay.channel_types]
+    connection = WebSocketConnection(socket, relay.protocol, len(_CHANNEL_TYPES), input_numbers)
+    relay.channels = {each: connection.channels[_CHANNEL_TYPES.index(each)] for each in relay.channel_types}
+    # For clients of the older protocols, an empty message on the first output channel signals that the
+    # streams are open. With v5 it is omitted: kubectl 1.32 may read it before it has set up its streams, and
+    # then prints an error.
+    if relay.protocol != PROTOCOL_V5:
+        first_output = next(each for each in (_STDOUT, _STDERR, _ERROR) if each in relay.channel_types)
+        await relay.channels[first_output].write(b"")
+    await serve(connection, relay.run(), relay.grace_seconds)
 
 
-async def _over_spdy(request: HttpRequest, session: _Session) -> None:
-    has_all = asyncio.Event()
+async def _over_spdy(request: HttpRequest, relay: _Relay) -> None:
+    """Switches to SPDY, waits until the client has opened all its channels, and runs the relay."""
+    all_opened = asyncio.Event()
 
-    def accept(channel: Channel, headers: Mapping[str, str]) -> bool:
+    def accept(channel: StreamChannel, headers: Mapping[str, str]) -> bool:
         type_ = headers.get("streamtype", "")
-        if type_ not in _TYPES:
+        if type_ not in _CHANNEL_TYPES:
             return False
-        if type_ not in (_STDIN, _RESIZE) or type_ not in session.wanted or type_ in session.channels:
+        # Nothing reads from an output channel, or from one that is unexpected or a duplicate.
+        if type_ not in (_STDIN, _RESIZE) or type_ not in relay.channel_types or type_ in relay.channels:
             channel.inbox.discard()
-        if type_ in session.wanted:
-            session.channels.setdefault(type_, channel)
-        if len(session.channels) == len(session.wanted):
-            has_all.set()
+        if type_ in relay.channel_types:
+            relay.channels.setdefault(type_, channel)
+        if len(relay.channels) == len(relay.channel_types):
+            all_opened.set()
         return True
 
     async def work() -> None:
         try:
-            async with asyncio.timeout(OPEN_SECONDS):
-                await has_all.wait()
+            async with asyncio.timeout(OPEN_TIMEOUT_SECONDS):
+                await all_opened.wait()
         except TimeoutError:
             raise ConnectionAbortedError("the client has not opened the streams that it has named") from None
-        await session.run()
+        await relay.run()
 
-    await serve(SpdyLink(await switched(request, session.protocol), accept), work(), session.grace_seconds)
+    await serve(
+        SpdyConnection(await upgrade_to_spdy(request, relay.protocol), accept), work(), relay.grace_seconds
+    )
 
 
-async def _encoded(
+async def _serialized_inputs(
     first: streams.StreamInput | None, inputs: asyncio.Queue[streams.StreamInput]
 ) -> AsyncIterator[bytes]:
     if first is not None:
@@ -233,7 +286,10 @@ async def _read_sizes(inbox: Pipe, inputs: asyncio.Queue[streams.StreamInput]) -
 
 
 def newest_size(data: bytes) -> tuple[streams.TerminalSize | None, bytes]:
-    """Reads the last of some JSON objects with a terminal's size. Also returns the start of the next one."""
+    """Parses concatenated JSON objects with a terminal's size.
+
+    Returns the size in the last complete object, or None if there is no valid one, and the bytes after it.
+    """
     whole, brace, rest = data.rpartition(b"}")
     rest = rest[-_SIZE_BYTES_MAX:]
     try:
@@ -257,7 +313,7 @@ def exit_status(code: int) -> dict[str, Any]:
     }
 
 
-def _failure(why: str) -> dict[str, Any]:
+def _internal_error_status(why: str) -> dict[str, Any]:
     return {
         "metadata": {},
         "status": "Failure",

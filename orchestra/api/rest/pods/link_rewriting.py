@@ -1,11 +1,15 @@
-"""Rewrites the links in a pod's responses, so that they lead through the proxy again. Pure."""
+"""Rewrites the URLs in a proxied response, so that they lead through the API server's proxy again.
+
+A page behind `pods/NAME/proxy/` does not know that prefix, so a link such as `/style.css` must get it, as in
+Kubernetes. `reverse_proxy.py` applies this to HTML pages and to Location headers. The module does no I/O.
+"""
 
 import re
 from collections.abc import Callable, Collection
 from typing import Final
 
 # The attributes that hold a URL, with the elements in which they do.
-_URLS: Final = {
+_URL_ATTRIBUTES: Final = {
     name.encode(): frozenset(elements.encode().split())
     for name, elements in {
         "action": "form",
@@ -25,42 +29,52 @@ _URLS: Final = {
         "usemap": "img input object",
     }.items()
 }
-# What these elements contain is text, whatever it looks like.
-_RAW: Final = {
+# The content of these elements is raw text, even if it looks like markup. The values match their end tags.
+_RAW_TEXT_ENDS: Final = {
     name: re.compile(b"</" + name, re.IGNORECASE) for name in (b"script", b"style", b"textarea", b"title")
 }
+# The start of a comment or of an opening tag. Group 1 is "!--" or the element's name.
 _TAG: Final = re.compile(rb"<(!--|[a-zA-Z][^\s/>]{0,31})")
+# The next part of an opening tag. Group 1 is the closing ">", group 2 an attribute's name, and group 3 its
+# "=" with the opening quote, if any.
 _ATTRIBUTE: Final = re.compile(rb"""[\s/]{0,64}(?:(>)|([^\s/>=]{1,64})\s{0,64}(=\s{0,64}["']?)?|=?)""")
 _COMMENT_END: Final = re.compile(rb"-->")
 _VALUE_END: Final = {b'"': re.compile(b'"'), b"'": re.compile(b"'")}
-_BARE_END: Final = re.compile(rb"(?=[\s>])")
+# The end of an attribute value without quotes.
+_UNQUOTED_VALUE_END: Final = re.compile(rb"(?=[\s>])")
+# The optional scheme and the host of a URL. Group 1 is the host with its port.
 _ORIGIN: Final = re.compile(rb"(?:[a-zA-Z][a-zA-Z0-9+.-]{0,15}:)?//([^/?#]{0,300})")
-# No pattern above looks further back than this when it meets the end of what has come so far.
-_END_BYTES: Final = 12
+# If a search finds nothing, a match that the next chunk completes can begin only within this many last bytes.
+_TAIL_BYTES: Final = 12
 
 
-class Links:
-    """Says how URLs change behind a proxy.
+class UrlRewriter:
+    """Rewrites a single URL.
 
-    `prefix` is the proxy's path, without a last slash and with nothing that HTML would have to escape.
-    `front` is the host that the client has asked, and `backs` are the hosts that name the pod.
+    prefix: the proxy's path, without a trailing slash or any character that HTML would have to escape.
+    proxy_host: the host that the client has requested.
+    backend_hosts: the hosts by which the pod may refer to itself.
     """
 
-    def __init__(self, prefix: str, front: str, backs: Collection[str]) -> None:
+    def __init__(self, prefix: str, proxy_host: str, backend_hosts: Collection[str]) -> None:
         self._prefix = prefix.encode()
-        self._front = front.encode()
-        self._backs = [each.encode() for each in backs]
-        # So many bytes at the start of a URL decide what becomes of it.
+        self._proxy_host = proxy_host.encode()
+        self._backend_hosts = [each.encode() for each in backend_hosts]
+        # This many bytes at the start of a URL suffice to rewrite it. 320 covers the longest match of
+        # _ORIGIN.
         self.start_bytes = len(self._prefix) + 320
 
     def rewrite(self, url: bytes) -> bytes:
-        """Returns a URL, or the start of one, as the client has to ask for it."""
+        """Returns a URL, or the start of one, as the client must request it.
+
+        Relative paths and URLs of other hosts stay unchanged.
+        """
         origin = b""
         path = url
         if found := _ORIGIN.match(url):
-            if found[1] != self._front and found[1] not in self._backs:
+            if found[1] != self._proxy_host and found[1] not in self._backend_hosts:
                 return url
-            origin = found[0] * (found[1] == self._front)
+            origin = found[0] if found[1] == self._proxy_host else b""
             path = url[found.end() :]
         if not path.startswith(b"/"):
             return url
@@ -68,91 +82,104 @@ class Links:
 
 
 class HtmlRewriter:
-    """Rewrites a page piece by piece, and changes nothing but its links. Bound: holds back about 1 KiB."""
+    """Rewrites the links of an HTML page as it streams through, and changes nothing else.
 
-    def __init__(self, links: Links) -> None:
-        self._links = links
-        self._data = b""
-        # What comes before `_at` is read, and what comes before `_sent` is in `_output`.
-        self._at = self._sent = 0
+    It is a state machine with one `_scan_*` method for each state. Each method advances in the buffer, and
+    returns False if it needs more bytes. At most about 1 KiB is held back between two calls of `feed`.
+    """
+
+    def __init__(self, url_rewriter: UrlRewriter) -> None:
+        self._url_rewriter = url_rewriter
+        self._buffer = b""
+        # Offsets in `_buffer`. The bytes before `_position` have been scanned, and those before `_copied` are
+        # already in `_output`. Invariant: _copied <= _position.
+        self._position = 0
+        self._copied = 0
         self._output: list[bytes] = []
+        # The name of the current element, in lower case.
         self._element = b""
-        # Reads on, and returns False if it needs more bytes.
-        self._step: Callable[[], bool] = self._text
-        # What ends the present comment, value or raw text, and the step that follows.
+        # The method of the current state.
+        self._state: Callable[[], bool] = self._scan_text
+        # The pattern that ends the current comment, attribute value or raw text, and the state after that.
         self._end = _COMMENT_END
-        self._after = self._step
-        self._is_last = False
+        self._next_state = self._state
 
     def feed(self, data: bytes) -> bytes:
-        """Returns as much of the page as is decided. An empty piece ends the page."""
-        self._data = self._data + data
-        self._is_last = not data
-        while self._step():
+        """Takes the next chunk of the page, and returns the output that is final. b"" ends the page."""
+        self._buffer += data
+        while self._state():
             continue
-        end = len(self._data) if self._is_last else self._at
-        output = b"".join((*self._output, self._data[self._sent : end]))
-        self._data = self._data[end:]
-        self._at = 0
-        self._sent = 0
+        end = self._position if data else len(self._buffer)
+        output = b"".join((*self._output, self._buffer[self._copied : end]))
+        self._buffer = self._buffer[end:]
+        self._position = 0
+        self._copied = 0
         self._output = []
         return output
 
-    def _text(self) -> bool:
-        found = _TAG.search(self._data, self._at)
+    def _scan_text(self) -> bool:
+        found = _TAG.search(self._buffer, self._position)
         if found is None:
-            return self._pass_on()
-        if found.end() == len(self._data):
-            self._at = found.start()
+            return self._advance_to_tail()
+        if found.end() == len(self._buffer):
+            # The element's name may continue in the next chunk.
+            self._position = found.start()
             return False
-        self._at, self._element = found.end(), found[1].lower()
+        self._position = found.end()
+        self._element = found[1].lower()
         if self._element == b"!--":
-            return self._skip_to(_COMMENT_END, self._text)
-        self._step = self._attribute
+            return self._skip_to(_COMMENT_END, self._scan_text)
+        self._state = self._scan_attribute
         return True
 
-    def _attribute(self) -> bool:
-        found = _ATTRIBUTE.match(self._data, self._at)
-        if found is None or found.end() == len(self._data):
+    def _scan_attribute(self) -> bool:
+        found = _ATTRIBUTE.match(self._buffer, self._position)
+        if found is None or found.end() == len(self._buffer):
             return False
-        self._at = found.end()
-        if found[1]:
-            self._step = self._text
-            return self._element not in _RAW or self._skip_to(_RAW[self._element], self._text)
-        if found[3]:
-            self._skip_to(_VALUE_END.get(found[3][-1:], _BARE_END), self._attribute)
-            if self._element in _URLS.get(found[2].lower(), ()):
-                self._step = self._url
+        self._position = found.end()
+        tag_end, name, equals_sign = found.groups()
+        if tag_end:
+            self._state = self._scan_text
+            if self._element in _RAW_TEXT_ENDS:
+                self._skip_to(_RAW_TEXT_ENDS[self._element], self._scan_text)
+        elif equals_sign:
+            self._skip_to(_VALUE_END.get(equals_sign[-1:], _UNQUOTED_VALUE_END), self._scan_attribute)
+            if self._element in _URL_ATTRIBUTES.get(name.lower(), ()):
+                self._state = self._scan_url
         return True
 
-    def _url(self) -> bool:
-        limit = self._at + self._links.start_bytes
-        found = self._end.search(self._data, self._at, limit)
-        if found is None and len(self._data) < limit:
+    def _scan_url(self) -> bool:
+        limit = self._position + self._url_rewriter.start_bytes
+        found = self._end.search(self._buffer, self._position, limit)
+        if found is None and len(self._buffer) < limit:
             return False
         end = limit if found is None else found.start()
-        self._output += (self._data[self._sent : self._at], self._links.rewrite(self._data[self._at : end]))
-        self._at = self._sent = end
-        self._step = self._skip
+        self._output += (
+            self._buffer[self._copied : self._position],
+            self._url_rewriter.rewrite(self._buffer[self._position : end]),
+        )
+        self._position = self._copied = end
+        self._state = self._scan_to_end
         return True
 
     def _skip_to(self, end: re.Pattern[bytes], after: Callable[[], bool]) -> bool:
+        """Enters the state that skips everything up to `end`, after which the state is `after`."""
         self._end = end
-        self._after = after
-        self._step = self._skip
+        self._next_state = after
+        self._state = self._scan_to_end
         return True
 
-    def _skip(self) -> bool:
-        found = self._end.search(self._data, self._at)
+    def _scan_to_end(self) -> bool:
+        found = self._end.search(self._buffer, self._position)
         if found is None:
-            return self._pass_on()
-        self._at = found.end()
-        self._step = self._after
+            return self._advance_to_tail()
+        self._position = found.end()
+        self._state = self._next_state
         return True
 
-    def _pass_on(self) -> bool:
-        """Lets everything go but the last bytes, if what is searched for may begin in them."""
-        self._at = max(self._at, len(self._data) - _END_BYTES)
-        starts = [found for mark in b"<-" if (found := self._data.find(mark, self._at)) >= 0]
-        self._at = min(starts, default=len(self._data))
+    def _advance_to_tail(self) -> bool:
+        """Advances past all bytes except a tail in which a tag or "-->" may begin. Returns False."""
+        self._position = max(self._position, len(self._buffer) - _TAIL_BYTES)
+        starts = [found for mark in b"<-" if (found := self._buffer.find(mark, self._position)) >= 0]
+        self._position = min(starts, default=len(self._buffer))
         return False

@@ -1,4 +1,7 @@
-"""pods/log: a container's output, as plain text or on a WebSocket."""
+"""The REST handler of `pods/log`: streams a container's log as plain text or over a WebSocket.
+
+The log comes through `PodStreams` from the agent on the pod's node. `assembly.py` registers the handler.
+"""
 
 import base64
 from collections.abc import AsyncIterator
@@ -8,7 +11,7 @@ from typing import Final
 from orchestra.aio.rpc.web import HttpRequest, HttpResponse
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.pod_streams import PodStreams, choose_container, find_pod
-from orchestra.api.rest.calls import Call
+from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.pods.websockets import choose_protocol, is_websocket
 from orchestra.api.rest.request_info import Query
 from orchestra.base.errors import BadRequest, Violation, invalid
@@ -17,43 +20,46 @@ from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.objects import ObjectStore
 
-_BASE64: Final = "base64.binary.k8s.io"
-_TEXT: Final = (("content-type", "text/plain"), ("x-content-type-options", "nosniff"))
+_BASE64_PROTOCOL: Final = "base64.binary.k8s.io"
+_TEXT_HEADERS: Final = (("content-type", "text/plain"), ("x-content-type-options", "nosniff"))
 
 
-class Logs:
-    """Sends logs as fast as their clients read."""
+class LogHandler:
+    """The handler of `pods/log`. It sends a log only as fast as the client reads it."""
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    async def read(self, call: Call) -> HttpResponse | None:
-        """Answers with a log. A pod that is on no node yet has an empty one."""
+    async def read(self, call: RestCall) -> HttpResponse | None:
+        """Answers with a log. For a pod that is not scheduled yet, the response is empty."""
         request = call.request
         namespace = call.target.namespace
         name = call.target.name
         options = log_options(call.query, name)
-        protocol = choose_protocol(request, ("binary.k8s.io", _BASE64)) if is_websocket(request) else None
+        protocol = (
+            choose_protocol(request, ("binary.k8s.io", _BASE64_PROTOCOL)) if is_websocket(request) else None
+        )
         pod = await find_pod(self._objects, namespace, name)
         options.container = choose_container(pod, options.container)
         if not pod.spec.nodeName:
             return HttpResponse(204)
-        asked = api.LogRequest(namespace=namespace, pod=name, options=options)
-        async with aclosing(self._pod_streams.log(asked)) as chunks:
-            # The agent's first chunk comes at once, so that its refusal can still be the response.
-            pieces = _texts(await anext(chunks, b""), chunks)
+        log_request = api.LogRequest(namespace=namespace, pod=name, options=options)
+        async with aclosing(self._pod_streams.log(log_request)) as chunks:
+            # The agent sends its first chunk immediately. Wait for it before the response begins, so that an
+            # error from the agent can still become the HTTP status.
+            pieces = _log_data(await anext(chunks, b""), chunks)
             if protocol is not None:
                 await _over_websocket(request, protocol, pieces)
                 return None
-            await request.begin(200, _TEXT)
+            await request.begin(200, _TEXT_HEADERS)
             async for piece in pieces:
                 await request.write(piece)
         return None
 
 
 def log_options(query: Query, pod: str) -> logs.LogOptions:
-    """Reads Kubernetes' PodLogOptions. Raises: BadRequest, Invalid."""
+    """Parses the query parameters of Kubernetes' PodLogOptions. Raises: BadRequest, Invalid."""
     options = logs.LogOptions(
         container=query.text("container"),
         follow=query.flag("follow"),
@@ -68,24 +74,25 @@ def log_options(query: Query, pod: str) -> logs.LogOptions:
             options.since_time.CopyFrom(parse_time(since))
         except ValueError:
             raise BadRequest(f'sinceTime has to be a time in RFC 3339, and is "{since[:40]}"') from None
-    wrong = [
-        Violation(name, f"Invalid value: {value}: must be {rule} 0")
-        for name, least, rule in (
-            ("tailLines", 0, "greater than or equal to"),
-            ("limitBytes", 1, "greater than"),
-            ("sinceSeconds", 1, "greater than"),
-        )
-        if (value := query.number(name)) is not None and value < least
-    ]
+    violations = []
+    for name, minimum, rule in (
+        ("tailLines", 0, "greater than or equal to 0"),
+        ("limitBytes", 1, "greater than 0"),
+        ("sinceSeconds", 1, "greater than 0"),
+    ):
+        value = query.number(name)
+        if value is not None and value < minimum:
+            violations.append(Violation(name, f"Invalid value: {value}: must be {rule}"))
     if since and options.HasField("since_seconds"):
         why = "Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified"
-        wrong.append(Violation("[]", why, "FieldValueForbidden"))
-    if wrong:
-        raise invalid("PodLogOptions", pod, wrong)
+        violations.append(Violation("[]", why, "FieldValueForbidden"))
+    if violations:
+        raise invalid("PodLogOptions", pod, violations)
     return options
 
 
-async def _texts(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def _log_data(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Yields the non-empty data of serialized LogChunks: of `first`, and then of `chunks`."""
     chunk: bytes | None = first
     while chunk is not None:
         if data := logs.LogChunk.FromString(chunk).data:
@@ -97,10 +104,10 @@ async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIter
     socket = await request.websocket(protocol, is_bulk=True)
 
     async def send() -> None:
-        # Clients take an empty first message for the sign that the log is open.
+        # For clients, an empty first message signals that the log is open.
         piece: bytes | None = b""
         while piece is not None:
-            await socket.send(base64.b64encode(piece).decode() if protocol == _BASE64 else piece)
+            await socket.send(base64.b64encode(piece).decode() if protocol == _BASE64_PROTOCOL else piece)
             piece = await anext(pieces, None)
 
     async def listen() -> None:

@@ -1,4 +1,9 @@
-"""pods/portforward: TCP connections to a pod, over SPDY, SPDY in a WebSocket, or a WebSocket's channels."""
+"""The REST handler of `pods/portforward`: forwards TCP connections to a pod, through its node's agent.
+
+Clients use one of three protocols: SPDY, SPDY tunnelled in a WebSocket, or channels directly on a WebSocket.
+In each, a forwarded connection has two channels: one for its data, and one for an error message.
+`assembly.py` registers the handler.
+"""
 
 import asyncio
 import contextlib
@@ -8,80 +13,100 @@ from typing import Final
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.pod_streams import PORT_MAX, PodStreams
 from orchestra.api.requests.tunnel import tunnel_to
-from orchestra.api.rest.calls import Call
-from orchestra.api.rest.pods.channels import Channel, serve
-from orchestra.api.rest.pods.commands import placed_pod
+from orchestra.api.rest.calls import RestCall
+from orchestra.api.rest.pods.channels import StreamChannel, serve
+from orchestra.api.rest.pods.commands import find_scheduled_pod
 from orchestra.api.rest.pods.spdy_connection import (
-    OPEN_SECONDS,
-    SpdyLink,
-    Wire,
-    choose_version,
-    switched,
-    tunnelled,
+    OPEN_TIMEOUT_SECONDS,
+    SpdyConnection,
+    SpdyTransport,
+    choose_spdy_protocol,
+    upgrade_to_spdy,
+    websocket_transport,
 )
-from orchestra.api.rest.pods.websockets import V4, WebSocketLink, choose_protocol, is_websocket
+from orchestra.api.rest.pods.websockets import (
+    PROTOCOLS_V4,
+    WebSocketConnection,
+    choose_protocol,
+    is_websocket,
+)
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectStore
 
 _PROTOCOL: Final = "portforward.k8s.io"
-_TUNNELLED: Final = f"SPDY/3.1+{_PROTOCOL}"
-# Each has two channels, whose numbers have to fit into one character.
+_TUNNELLED_PROTOCOL: Final = f"SPDY/3.1+{_PROTOCOL}"
+# The most ports on one WebSocket. Each has two channels, and a channel's number must fit into one character.
 _PORTS_MAX: Final = 40
-# After the client has given a connection up, what it has sent before has this long to reach the pod.
+# After the client has closed or reset a connection, the bytes that it sent have this long to reach the pod.
 _FLUSH_SECONDS: Final = 1.0
 
 
-class Ports:
-    """Forwards connections. Each counts as one of its caller's streams."""
+class PortForwardHandler:
+    """The handler of `pods/portforward`. Each connection counts against its user's limit on open streams."""
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    async def forward(self, call: Call) -> None:
-        """Serves a client until it closes."""
+    async def forward(self, call: RestCall) -> None:
+        """Serves a client until it disconnects."""
         request = call.request
-        await placed_pod(self._objects, call)
-        if not is_websocket(request):
-            wire = await switched(request, choose_version(request, (_PROTOCOL,)))
-        elif (protocol := choose_protocol(request, (_TUNNELLED, *V4))) == _TUNNELLED:
-            wire = tunnelled(await request.websocket(protocol, is_bulk=True))
+        await find_scheduled_pod(self._objects, call)
+        if is_websocket(request):
+            protocol = choose_protocol(request, (_TUNNELLED_PROTOCOL, *PROTOCOLS_V4))
+            if protocol != _TUNNELLED_PROTOCOL:
+                return await self._over_channels(call, protocol)
+            transport = websocket_transport(await request.websocket(protocol, is_bulk=True))
         else:
-            return await self._over_channels(call, protocol)
-        return await _SpdyForward(self, call, wire).run()
+            transport = await upgrade_to_spdy(request, choose_spdy_protocol(request, (_PROTOCOL,)))
+        return await _SpdyForward(self, call, transport).run()
 
-    async def _over_channels(self, call: Call, protocol: str) -> None:
-        """Makes one connection to each port that the query names, as the Python client expects."""
-        ports = [_port(text) for texts in call.query.all("ports") for text in texts.split(",")]
+    async def _over_channels(self, call: RestCall, protocol: str) -> None:
+        """Makes one connection to each port that the query names, as Kubernetes' Python client expects."""
+        ports = [_parse_port(text) for texts in call.query.all("ports") for text in texts.split(",")]
         if not 0 < len(ports) <= _PORTS_MAX or not all(ports):
             raise BadRequest(f"the parameter ports has to name 1 to {_PORTS_MAX} ports by their numbers")
         socket = await call.request.websocket(protocol, is_bulk=True)
-        link = WebSocketLink(socket, protocol, 2 * len(ports), range(0, 2 * len(ports), 2))
-        for number, channel in enumerate(link.channels):
+        # Even channels carry data, and odd ones errors. The first message on each is the number of its port.
+        connection = WebSocketConnection(socket, protocol, 2 * len(ports), range(0, 2 * len(ports), 2))
+        for number, channel in enumerate(connection.channels):
             await channel.write(ports[number // 2].to_bytes(2, "little"))
 
         async def work() -> None:
             async with asyncio.TaskGroup() as tasks:
-                for port, data, error in zip(ports, link.channels[::2], link.channels[1::2], strict=True):
+                for port, data, error in zip(
+                    ports, connection.channels[::2], connection.channels[1::2], strict=True
+                ):
                     tasks.create_task(self.connect(call, port, data, error, can_half_close=False))
 
-        await serve(link, work(), _FLUSH_SECONDS)
+        await serve(connection, work(), _FLUSH_SECONDS)
 
     async def connect(
-        self, call: Call, port: int, data: Channel, error: Channel, *, can_half_close: bool = True
+        self,
+        call: RestCall,
+        port: int,
+        data: StreamChannel,
+        error: StreamChannel,
+        *,
+        can_half_close: bool = True,
     ) -> None:
-        """Carries one connection on `data`, and says on `error` why it has failed."""
+        """Relays one TCP connection on the channel `data`, and reports a failure on the channel `error`.
+
+        With `can_half_close`, the client may keep sending after the pod has closed its side.
+        """
         namespace = call.target.namespace
         name = call.target.name
-        asked = streams.StreamRequest(namespace=namespace, pod=name, port=streams.PortRequest(port=port))
-        # A client that has gone ends the link's listener too.
-        with contextlib.suppress(ConnectionError), contextlib.ExitStack() as held:
-            held.callback(data.inbox.discard)
+        stream_request = streams.StreamRequest(
+            namespace=namespace, pod=name, port=streams.PortRequest(port=port)
+        )
+        # A ConnectionError means that the client has disconnected, which the task that reads from it handles.
+        with contextlib.suppress(ConnectionError), contextlib.ExitStack() as cleanup:
+            cleanup.callback(data.inbox.discard)
             try:
-                held.callback(CALLER.get().count_stream())
-                async with tunnel_to(self._pod_streams, asked, data.inbox) as tunnel:
+                cleanup.callback(CALLER.get().count_stream())
+                async with tunnel_to(self._pod_streams, stream_request, data.inbox) as tunnel:
                     while piece := await tunnel.read():
                         await data.write(piece)
                     await data.close()
@@ -92,68 +117,82 @@ class Ports:
 
 
 class _SpdyForward:
-    """Pairs a client's streams: each connection has one for errors and one for data, with the same id."""
+    """Port forwarding over SPDY.
 
-    def __init__(self, ports: Ports, call: Call, wire: Wire) -> None:
-        self._ports = ports
+    For each connection, the client opens a data stream and an error stream with the same `requestID` header.
+    """
+
+    def __init__(self, ports: PortForwardHandler, call: RestCall, transport: SpdyTransport) -> None:
+        self._handler = ports
         self._call = call
-        self._link = SpdyLink(wire, self._accept)
+        self._connection = SpdyConnection(transport, self._accept)
         self._tasks = asyncio.TaskGroup()
-        # The connections that have only their first stream, by id: its type, and where the second one goes.
-        self._halves: dict[str, tuple[str, asyncio.Future[Channel]]] = {}
+        # The connections of which only one stream is open so far, by request ID. Each value has the type of
+        # that stream, and a future for the other stream.
+        self._unpaired: dict[str, tuple[str, asyncio.Future[StreamChannel]]] = {}
         self._running: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
         async with self._tasks:
             try:
-                await self._link.listen()
+                await self._connection.listen()
             except ConnectionError:
                 self._call.request.abort()
             for task in self._running:
                 task.cancel()
-        await self._link.close()
+        await self._connection.close()
 
-    def _accept(self, channel: Channel, headers: Mapping[str, str]) -> bool:
+    def _accept(self, channel: StreamChannel, headers: Mapping[str, str]) -> bool:
+        """Pairs a new stream with the other one of its connection. Returns False to refuse the stream."""
         type_ = headers.get("streamtype")
-        id_ = headers.get("requestid", "")
-        port = _port(headers.get("port", ""))
+        request_id = headers.get("requestid", "")
+        port = _parse_port(headers.get("port", ""))
         if not port or type_ not in ("data", "error"):
             return False
         if type_ == "error":
             channel.inbox.discard()
-        if id_ not in self._halves:
-            self._halves[id_] = type_, asyncio.get_running_loop().create_future()
-            task = self._tasks.create_task(self._connect(id_, port, channel, *self._halves[id_]))
+        if request_id not in self._unpaired:
+            second: asyncio.Future[StreamChannel] = asyncio.get_running_loop().create_future()
+            self._unpaired[request_id] = type_, second
+            task = self._tasks.create_task(self._connect(request_id, port, channel, type_, second))
             self._running.add(task)
             task.add_done_callback(self._running.discard)
-        elif self._halves[id_][0] == type_:
+            return True
+        first_type, second = self._unpaired[request_id]
+        if first_type == type_:
             return False
-        else:
-            self._halves.pop(id_)[1].set_result(channel)
+        del self._unpaired[request_id]
+        second.set_result(channel)
         return True
 
     async def _connect(
-        self, id_: str, port: int, first: Channel, type_: str, second: "asyncio.Future[Channel]"
+        self,
+        request_id: str,
+        port: int,
+        first: StreamChannel,
+        type_: str,
+        second: "asyncio.Future[StreamChannel]",
     ) -> None:
-        await asyncio.wait((second,), timeout=OPEN_SECONDS)
+        """Waits for a connection's second stream, and relays the connection. `type_` is that of the first."""
+        await asyncio.wait((second,), timeout=OPEN_TIMEOUT_SECONDS)
         channels = [first]
         if second.done():
             channels.append(second.result())
             data, error = channels if type_ == "data" else channels[::-1]
-            await first_of(self._ports.connect(self._call, port, data, error), _given_up(data))
+            await first_of(self._handler.connect(self._call, port, data, error), _wait_for_reset(data))
         else:
-            del self._halves[id_]
+            del self._unpaired[request_id]
         for channel in channels:
             with contextlib.suppress(ConnectionError):
                 await channel.close()
-            self._link.forget(channel)
+            self._connection.forget(channel)
 
 
-async def _given_up(channel: Channel) -> None:
+async def _wait_for_reset(channel: StreamChannel) -> None:
     await channel.reset.wait()
     await asyncio.sleep(_FLUSH_SECONDS)
 
 
-def _port(text: str) -> int:
-    """Returns the number of a port, or 0 if the text is none."""
+def _parse_port(text: str) -> int:
+    """Parses a port number. Returns 0 if the text is not one."""
     return int(text) if text.isdecimal() and len(text) <= 5 and int(text) <= PORT_MAX else 0

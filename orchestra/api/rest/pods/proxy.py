@@ -1,12 +1,16 @@
-"""pods/proxy and services/proxy: finds the port that a path names, and passes the request on to it.
+"""The REST handlers of `pods/proxy` and `services/proxy`: choose the pod and port, and proxy the request.
 
-The request travels through the pod's agent, so a master needs no route to pods.
+The name in the URL path has the form [SCHEME:]NAME[:PORT]. The request travels through the agent on the pod's
+node, so a master needs no network route to pods. `reverse_proxy.py` does the HTTP exchange. `assembly.py`
+registers the handlers, and `nodes/proxy` uses `forward` too.
+
+A Service's workload may be scaled to zero while it is idle ("asleep"). A proxied request then wakes it.
 """
 
 import asyncio
 import random
 from contextlib import AsyncExitStack
-from typing import Final, cast
+from typing import Final
 from urllib.parse import quote, unquote
 
 from orchestra.aio.loading import import_in_thread
@@ -14,7 +18,7 @@ from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.service_wakeup import keep_service_awake
-from orchestra.api.rest.calls import Call
+from orchestra.api.rest.calls import RestCall
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
 from orchestra.objects.network.proxy_targets import (
@@ -31,48 +35,52 @@ from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
 
+# How often the EndpointSlices are read while a request waits for a woken Service to have ready endpoints.
 _RETRY_SECONDS: Final = 0.02
 
 
-def _none(call: Call) -> str:
+def _no_endpoints_message(call: RestCall) -> str:
     return f'no endpoints available for service "{call.target.name}"'
 
 
-def _places(
-    call: Call, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]
+def _ready_endpoints(
+    call: RestCall, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]
 ) -> list[tuple[str, int]]:
+    """Returns the name and the port of each ready pod. Raises: Unavailable if the Service lacks the port."""
     try:
         return ready_pod_ports(service, slices, target)
     except BadRequest as error:
         no_port = f'no service port {target.number} found for service "{target.name}"'
-        raise Unavailable(no_port if target.number else f"{_none(call)}: {error}") from None
+        raise Unavailable(no_port if target.number else f"{_no_endpoints_message(call)}: {error}") from None
 
 
-class Proxy:
-    """Passes requests of any method on."""
+class ProxyHandlers:
+    """The handlers of the proxy subresources. They accept any HTTP method."""
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    async def to_pod(self, call: Call) -> HttpResponse | None:
-        """Passes a request on to a pod."""
+    async def to_pod(self, call: RestCall) -> HttpResponse | None:
+        """Proxies a request to a pod."""
         target = parse_target(call.target.name)
-        pod = cast(core.Pod, await self._objects.get(POD, call.target.namespace, target.name))
+        pod = await self._objects.get(POD, call.target.namespace, target.name)
         if not pod.status.podIP:
             raise BadRequest(f"address not allowed: pod {target.name} has none yet")
-        return await self._to(call, target, pod, port_of_pod(pod, target))
+        return await self._to_pod_port(call, target, pod, port_of_pod(pod, target))
 
-    async def to_service(self, call: Call) -> HttpResponse | None:
-        """Passes a request on to one of a Service's ready pods, and wakes them if they sleep."""
+    async def to_service(self, call: RestCall) -> HttpResponse | None:
+        """Proxies a request to a random ready pod of a Service, and first wakes its workload if necessary."""
         target = parse_target(call.target.name)
         namespace = call.target.namespace
-        service = cast(core.Service, await self._objects.get(SERVICE, namespace, target.name))
-        if not service_may_sleep(slices := await self._slices(service)):
+        service = await self._objects.get(SERVICE, namespace, target.name)
+        slices = await self._slices(service)
+        if not service_may_sleep(slices):
             return await self._to_endpoint(call, target, service, slices)
-        # A request for a port that does not exist wakes nothing.
-        _places(call, target, service, slices)
-        # The pods that wake may call the API themselves.
+        # This raises for a port that does not exist, so that such a request wakes nothing.
+        _ready_endpoints(call, target, service, slices)
+        # Give up the request's seat in API Priority and Fairness: the waking pods may call the API
+        # themselves.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         async with AsyncExitStack() as stack:
             try:
@@ -80,12 +88,14 @@ class Proxy:
                     await stack.enter_async_context(
                         keep_service_awake(self._pod_streams, namespace, target.name)
                     )
-                    # Endpoints that were just being withdrawn return within moments.
-                    while are_connections_held(slices := await self._slices(service)):  # noqa: ASYNC110
+                    # The endpoints may just have been withdrawn for scaling down. They return within moments.
+                    slices = await self._slices(service)
+                    while are_connections_held(slices):
                         await asyncio.sleep(_RETRY_SECONDS)
+                        slices = await self._slices(service)
             except TimeoutError:
                 why = f"its pods were woken, and none has become ready within {HOLD_SECONDS} s"
-                raise Unavailable(f"{_none(call)}: {why}") from None
+                raise Unavailable(f"{_no_endpoints_message(call)}: {why}") from None
             return await self._to_endpoint(call, target, service, slices)
 
     async def _slices(self, service: core.Service) -> list[discovery.EndpointSlice]:
@@ -94,38 +104,41 @@ class Proxy:
         return found.items
 
     async def _to_endpoint(
-        self, call: Call, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]
+        self, call: RestCall, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]
     ) -> HttpResponse | None:
-        places = _places(call, target, service, slices)
-        random.shuffle(places)
-        for name, number in places:
+        endpoints = _ready_endpoints(call, target, service, slices)
+        random.shuffle(endpoints)
+        for name, number in endpoints:
             try:
-                pod = cast(core.Pod, await self._objects.get(POD, call.target.namespace, name))
+                pod = await self._objects.get(POD, call.target.namespace, name)
             except NotFound:
                 continue
-            return await self._to(call, target, pod, declared_port(pod, number))
-        raise Unavailable(_none(call))
+            return await self._to_pod_port(call, target, pod, declared_port(pod, number))
+        raise Unavailable(_no_endpoints_message(call))
 
-    async def _to(self, call: Call, target: Target, pod: core.Pod, port: int) -> HttpResponse | None:
-        asked = streams.StreamRequest(
+    async def _to_pod_port(
+        self, call: RestCall, target: Target, pod: core.Pod, port: int
+    ) -> HttpResponse | None:
+        stream_request = streams.StreamRequest(
             namespace=pod.metadata.namespace, pod=pod.metadata.name, port=streams.PortRequest(port=port)
         )
-        return await self.pass_on(call, target.scheme, asked, pod.status.podIP)
+        return await self.forward(call, target.scheme, stream_request, pod.status.podIP)
 
-    async def pass_on(
-        self, call: Call, scheme: str, asked: streams.StreamRequest, address: str
+    async def forward(
+        self, call: RestCall, scheme: str, stream_request: streams.StreamRequest, address: str
     ) -> HttpResponse | None:
-        """Passes a request on to the port of `asked`, which knows itself by `address`."""
+        """Proxies a request to the port that `stream_request` names. `address` is the pod's or node's own."""
         target = call.target
         request = call.request
-        prefix = quote(unquote(target.path.removesuffix(target.rest)), safe="/:")
-        if not target.rest and target.verb == "get" and not request.header("upgrade"):
-            # The relative links of the page that follows need the slash.
+        prefix = quote(unquote(target.path.removesuffix(target.path_suffix)), safe="/:")
+        if not target.path_suffix and target.verb == "get" and not request.header("upgrade"):
+            # Redirect to the path with a trailing slash, which the page's relative links need.
             query = f"?{target.query.raw}" if target.query.raw else ""
             return HttpResponse(301, (("location", f"{prefix}/{query}"),))
-        asked.port.proxy.CopyFrom(
+        # If this master forwards the stream to the leader, the leader checks this permission.
+        stream_request.port.proxy.CopyFrom(
             streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
         )
-        exchange = await import_in_thread("orchestra.api.rest.pods.reverse_proxy")
-        await exchange.exchange(call, self._pod_streams, asked, scheme, prefix, address)
+        reverse_proxy = await import_in_thread("orchestra.api.rest.pods.reverse_proxy")
+        await reverse_proxy.proxy_request(call, self._pod_streams, stream_request, scheme, prefix, address)
         return None

@@ -1,6 +1,8 @@
-"""The frames of SPDY/3.1, as far as the server of Kubernetes' streams needs them. Pure.
+"""Encodes and decodes the SPDY/3.1 frames that a server of exec, attach and port forwarding needs.
 
-Kubernetes' clients ignore SPDY's flow control, and so does this module: TCP alone slows a sender down.
+`spdy_connection.py` puts this on a connection; this module does no I/O. Kubernetes' clients ignore SPDY's
+flow control, and so does this module: only TCP slows a sender down.
+
 Source: "SPDY Protocol - Draft 3.1", sections 2.2 and 2.6.
 """
 
@@ -9,34 +11,39 @@ import zlib
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-# A client's header block has three short headers. The limit holds for it both packed and unpacked.
+# A client's header block has three short headers. The byte limit applies before and after decompression.
 CONTROL_BYTES_MAX: Final = 16 << 10
 HEADERS_MAX: Final = 64
 
-_HEAD: Final = struct.Struct(">II")
+# A frame begins with two words. In a control frame, the first has the control bit, the version and the type.
+# In a data frame it is the stream's ID. The second has 8 bits of flags and a 24-bit length.
+_FRAME_HEADER: Final = struct.Struct(">II")
 _WORD: Final = struct.Struct(">I")
+# The control bit and version 3.
 _CONTROL: Final = 0x8003_0000
-_ID: Final = 0x7FFF_FFFF
+_STREAM_ID_MASK: Final = 0x7FFF_FFFF
+# The flag that ends a stream in one direction.
 _FIN: Final = 1 << 24
+# The types of control frames.
 _SYN_STREAM = 1
 _SYN_REPLY = 2
 _RST_STREAM = 3
 _PING = 6
-_GOAWAY = 7
 _HEADERS = 8
+# A status code of RST_STREAM.
 _REFUSED_STREAM: Final = 3
-# Where the header block begins, in the frames that have one.
-_BLOCK_AT: Final = {_SYN_STREAM: 10, _SYN_REPLY: 4, _HEADERS: 4}
+# The offset of the header block in a frame's body, for the types that have one.
+_HEADER_BLOCK_OFFSET: Final = {_SYN_STREAM: 10, _SYN_REPLY: 4, _HEADERS: 4}
 
 
-def _counted(text: bytes) -> bytes:
+def _length_prefixed(text: bytes) -> bytes:
     return _WORD.pack(len(text)) + text
 
 
-# The protocol fixes every byte of this: zlib starts both directions of a connection with it.
+# The preset zlib dictionary for header blocks in both directions. The protocol specifies every byte of it.
 DICTIONARY: Final = b"".join(
     map(
-        _counted,
+        _length_prefixed,
         b"options,head,post,put,delete,trace,accept,accept-charset,accept-encoding,accept-language,"
         b"accept-ranges,age,allow,authorization,cache-control,connection,content-base,content-encoding,"
         b"content-language,content-length,content-location,content-md5,content-range,content-type,date,etag,"
@@ -57,39 +64,41 @@ DICTIONARY: Final = b"".join(
 
 
 class SpdyError(ConnectionAbortedError):
-    """The client has broken the protocol, so that the connection cannot go on."""
+    """The client has violated the protocol, so the connection cannot continue."""
 
 
 class Opened(NamedTuple):
-    """The client has opened a stream. The names of the headers are lower case."""
+    """The client has opened a stream. Header names are in lower case."""
 
     stream: int
     headers: Mapping[str, str]
+    # Whether the client sends no data on this stream.
     is_last: bool
 
 
 class Data(NamedTuple):
-    """Bytes of a stream. A long frame comes in pieces, as it arrives."""
+    """Bytes of a stream. A long frame is reported in pieces, as they arrive."""
 
     stream: int
     data: bytes
+    # Whether the client sends nothing more on this stream.
     is_last: bool
 
 
 class Reset(NamedTuple):
-    """The client has given a stream up."""
+    """The client has aborted a stream."""
 
     stream: int
 
 
 class Ping(NamedTuple):
-    """The client asks for a sign of life if the number is odd, and answers ours otherwise."""
+    """A PING. An odd number is the client's own, which must be echoed. An even one is the echo of ours."""
 
     number: int
 
 
 class Ignored(NamedTuple):
-    """A frame without meaning here, such as one about settings. After GOAWAY, open streams go on too."""
+    """A control frame that needs no action, such as SETTINGS. Open streams continue even after GOAWAY."""
 
     type: int
 
@@ -98,15 +107,15 @@ Event = Opened | Data | Reset | Ping | Ignored
 
 
 class Decoder:
-    """Turns a client's bytes into events. Bound: it keeps less than one control frame between two feeds."""
+    """Turns a client's bytes into events. Between two feeds it buffers less than one control frame."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._zlib = zlib.decompressobj(zdict=DICTIONARY)
-        self._newest = 0
-        # The data frame that is being read: its stream, its missing bytes, and whether it is the last.
+        self._last_stream_id = 0
+        # The data frame that is being read: its stream, the number of bytes still to come, and its FIN flag.
         self._stream = 0
-        self._missing = 0
+        self._missing_bytes = 0
         self._is_last = False
 
     def feed(self, data: bytes) -> Iterator[Event]:
@@ -114,20 +123,21 @@ class Decoder:
         buffer = self._buffer
         buffer += data
         while buffer:
-            if self._missing:
-                piece = self._take(self._missing)
-                self._missing -= len(piece)
-                yield Data(self._stream, piece, self._is_last and not self._missing)
+            if self._missing_bytes:
+                piece = self._take(self._missing_bytes)
+                self._missing_bytes -= len(piece)
+                yield Data(self._stream, piece, self._is_last and not self._missing_bytes)
                 continue
-            if len(buffer) < _HEAD.size:
+            if len(buffer) < _FRAME_HEADER.size:
                 return
-            first, second = _HEAD.unpack_from(buffer)
+            first, second = _FRAME_HEADER.unpack_from(buffer)
             size = second & 0xFF_FFFF
             is_last = bool(second & _FIN)
-            if first <= _ID:
-                self._take(_HEAD.size)
+            if first <= _STREAM_ID_MASK:
+                # The control bit is clear, so this is a data frame.
+                self._take(_FRAME_HEADER.size)
                 self._stream = first
-                self._missing = size
+                self._missing_bytes = size
                 self._is_last = is_last
                 if not size:
                     yield Data(first, b"", is_last)
@@ -135,10 +145,12 @@ class Decoder:
                 raise SpdyError("a frame is not of SPDY/3")
             elif size > CONTROL_BYTES_MAX:
                 raise SpdyError(f"a control frame has more than {CONTROL_BYTES_MAX} bytes")
-            elif len(buffer) < _HEAD.size + size:
+            elif len(buffer) < _FRAME_HEADER.size + size:
                 return
             else:
-                yield self._control(first & 0xFFFF, self._take(_HEAD.size + size)[_HEAD.size :], is_last)
+                yield self._control(
+                    first & 0xFFFF, self._take(_FRAME_HEADER.size + size)[_FRAME_HEADER.size :], is_last
+                )
 
     def _take(self, size: int) -> bytes:
         taken = bytes(self._buffer[:size])
@@ -146,55 +158,57 @@ class Decoder:
         return taken
 
     def _control(self, type_: int, body: bytes, is_last: bool) -> Event:
-        if type_ not in (_RST_STREAM, _PING, *_BLOCK_AT):
+        if type_ not in (_RST_STREAM, _PING, *_HEADER_BLOCK_OFFSET):
             return Ignored(type_)
-        number = _word(body, 0)
+        number = _read_word(body, 0)
         if type_ == _PING:
             return Ping(number)
-        stream = number & _ID
+        stream = number & _STREAM_ID_MASK
         if type_ == _RST_STREAM:
             return Reset(stream)
-        # Every block has to pass through zlib, because later ones refer to it.
-        headers = self._headers(body[_BLOCK_AT[type_] :])
+        # Every header block must be decompressed, because all blocks of a connection share one zlib stream.
+        headers = self._headers(body[_HEADER_BLOCK_OFFSET[type_] :])
         if type_ != _SYN_STREAM:
+            # Of SYN_REPLY and HEADERS, only the FIN flag matters.
             return Data(stream, b"", is_last)
-        if stream <= self._newest or not stream % 2:
+        if stream <= self._last_stream_id or not stream % 2:
             raise SpdyError("the numbers of a client's streams have to be odd, and to grow")
-        self._newest = stream
+        self._last_stream_id = stream
         return Opened(stream, headers, is_last)
 
-    def _headers(self, packed: bytes) -> dict[str, str]:
+    def _headers(self, compressed: bytes) -> dict[str, str]:
+        """Decodes a header block: a count, then each name and value with its length. Raises: SpdyError."""
         try:
-            block = self._zlib.decompress(packed, CONTROL_BYTES_MAX + 1)
+            block = self._zlib.decompress(compressed, CONTROL_BYTES_MAX + 1)
         except zlib.error as error:
             raise SpdyError(f"a header block cannot be unpacked: {error}") from None
-        count = _word(block, 0)
+        count = _read_word(block, 0)
         if len(block) > CONTROL_BYTES_MAX or count > HEADERS_MAX:
             raise SpdyError(
                 f"a header block has more than {CONTROL_BYTES_MAX} bytes or {HEADERS_MAX} headers"
             )
         texts = []
-        at = _WORD.size
+        offset = _WORD.size
         for _ in range(2 * count):
-            start = at + _WORD.size
-            at = start + _word(block, at)
-            texts.append(block[start:at].decode("latin-1"))
-        if at != len(block) or self._zlib.eof:
+            start = offset + _WORD.size
+            offset = start + _read_word(block, offset)
+            texts.append(block[start:offset].decode("latin-1"))
+        if offset != len(block) or self._zlib.eof:
             raise SpdyError("a header block does not end with its last header")
         return {name.lower(): value for name, value in zip(texts[::2], texts[1::2], strict=True)}
 
 
-def _word(data: bytes, at: int) -> int:
-    if len(data) < at + _WORD.size:
+def _read_word(data: bytes, offset: int) -> int:
+    if len(data) < offset + _WORD.size:
         raise SpdyError("a frame is cut short")
-    return int(_WORD.unpack_from(data, at)[0])
+    return int(_WORD.unpack_from(data, offset)[0])
 
 
 class Encoder:
-    """Makes the frames that accept streams. They have to be sent in the order in which they are made."""
+    """Builds the frames that accept streams. They share a zlib stream, so they must be sent in order."""
 
     def __init__(self) -> None:
-        # The smallest window that holds the dictionary: zlib's usual state has 256 KiB.
+        # This is the smallest window that holds the dictionary. zlib's default state would take 256 KiB.
         self._zlib = zlib.compressobj(wbits=11, memLevel=1, zdict=DICTIONARY)
 
     def accept(self, stream: int) -> bytes:
@@ -204,19 +218,20 @@ class Encoder:
 
 
 def data_frame(stream: int, data: bytes, is_last: bool) -> bytes:
-    """Returns a frame with less than 16 MiB of a stream."""
-    return _HEAD.pack(stream, _FIN * is_last | len(data)) + data
+    """Returns a data frame. `data` must be shorter than 16 MiB."""
+    flags = _FIN if is_last else 0
+    return _FRAME_HEADER.pack(stream, flags | len(data)) + data
 
 
-def refusal(stream: int) -> bytes:
+def refuse_stream(stream: int) -> bytes:
     """Returns the frame that refuses a stream."""
-    return _control_frame(_RST_STREAM, _HEAD.pack(stream, _REFUSED_STREAM))
+    return _control_frame(_RST_STREAM, _FRAME_HEADER.pack(stream, _REFUSED_STREAM))
 
 
 def ping(number: int) -> bytes:
-    """Returns a PING. It answers the client's if the number is odd."""
+    """Returns a PING. An odd number echoes the client's, and an even one makes it the server's own."""
     return _control_frame(_PING, _WORD.pack(number))
 
 
 def _control_frame(type_: int, body: bytes) -> bytes:
-    return _HEAD.pack(_CONTROL | type_, len(body)) + body
+    return _FRAME_HEADER.pack(_CONTROL | type_, len(body)) + body

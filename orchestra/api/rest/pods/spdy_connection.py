@@ -1,4 +1,9 @@
-"""SPDY on a request's own connection, or inside a WebSocket: the client opens channels as it needs them."""
+"""The server side of a SPDY connection, for exec, attach and port forwarding.
+
+SPDY runs either directly on an upgraded HTTP connection, or tunnelled in a WebSocket. The client opens
+streams as it needs them, and each becomes a `StreamChannel` for the handlers in `commands.py` and `ports.py`.
+`spdy.py` encodes and decodes the frames.
+"""
 
 import asyncio
 import contextlib
@@ -8,131 +13,139 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.rpc.web import LINGER_SECONDS, HttpRequest, WebSocket
 from orchestra.api.rest.pods import spdy
-from orchestra.api.rest.pods.channels import Channel, deliver
+from orchestra.api.rest.pods.channels import StreamChannel, deliver
 from orchestra.base.errors import BadRequest, Forbidden
 
-# Two for each connection of a port-forward.
+# The most open streams of one connection. Port forwarding needs two for each forwarded connection.
 STREAMS_MAX: Final = 512
 # How long a client may take to open the streams that belong together.
-OPEN_SECONDS: Final = 30.0
-_VERSION: Final = "x-stream-protocol-version"
-_EVENTS_PER_TURN: Final = 128
+OPEN_TIMEOUT_SECONDS: Final = 30.0
+_PROTOCOL_HEADER: Final = "x-stream-protocol-version"
+# Other tasks run after this many events.
+_EVENTS_PER_YIELD: Final = 128
 
-# Gets each new stream with its headers, and returns whether it takes it. If so, it calls `forget` in the end.
-Accept = Callable[[Channel, Mapping[str, str]], bool]
+# Is called with each new stream and its headers, and returns whether to accept the stream. An accepted stream
+# counts against STREAMS_MAX until it is passed to `SpdyConnection.forget`.
+Accept = Callable[[StreamChannel, Mapping[str, str]], bool]
 
 
-class Wire(NamedTuple):
-    """What carries the frames. `read` returns b"" at the end."""
+class SpdyTransport(NamedTuple):
+    """The byte stream that carries the frames. `read` returns b"" at its end."""
 
     read: Callable[[], Awaitable[bytes]]
     write: Callable[[bytes], Awaitable[None]]
     close: Callable[[], Awaitable[None]]
 
 
-def choose_version(request: HttpRequest, known: Sequence[str]) -> str:
-    """Returns the first known protocol that a request for SPDY offers. Raises: BadRequest, Forbidden."""
+def choose_spdy_protocol(request: HttpRequest, supported: Sequence[str]) -> str:
+    """Returns the first supported protocol that a SPDY upgrade offers. Raises: BadRequest, Forbidden."""
     if "spdy/3.1" not in request.header("upgrade").lower():
         raise BadRequest("Upgrade request required")
-    offered = request.values(_VERSION)
+    offered = request.values(_PROTOCOL_HEADER)
     if not offered:
         raise BadRequest("unable to upgrade: X-Stream-Protocol-Version is required")
     for each in offered:
-        if each in known:
+        if each in supported:
             return each
     raise Forbidden(
         f"unable to upgrade: unable to negotiate protocol: client supports [{' '.join(offered)[:200]}], "
-        f"server accepts [{' '.join(known)}]"
+        f"server accepts [{' '.join(supported)}]"
     )
 
 
-async def switched(request: HttpRequest, version: str) -> Wire:
+async def upgrade_to_spdy(request: HttpRequest, version: str) -> SpdyTransport:
     """Switches the request's connection to SPDY."""
-    await request.switch((("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), (_VERSION, version)))
+    await request.switch((("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), (_PROTOCOL_HEADER, version)))
 
     async def linger() -> None:
-        # The client closes once it has read everything. A ping to a closed socket would reset the connection.
+        # The client closes once it has read everything. If we closed first, a ping from the client would
+        # reset the TCP connection, and the client would lose its unread data.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LINGER_SECONDS):
                 while await request.read():
                     continue
 
-    return Wire(request.read, request.write, linger)
+    return SpdyTransport(request.read, request.write, linger)
 
 
-def tunnelled(socket: WebSocket) -> Wire:
-    """Returns the wire whose bytes are the messages of a WebSocket."""
+def websocket_transport(socket: WebSocket) -> SpdyTransport:
+    """Returns a transport that carries SPDY in the messages of a WebSocket."""
 
     async def read() -> bytes:
         while (message := await socket.receive()) is not None:
             if message:
                 return message.encode() if isinstance(message, str) else message
+            # Keep a flood of empty messages from blocking the event loop.
             await asyncio.sleep(0)
         return b""
 
-    return Wire(read, socket.send, socket.close)
+    return SpdyTransport(read, socket.send, socket.close)
 
 
-class SpdyLink:
-    """A Link whose channels the client opens. Bound: STREAMS_MAX of them at a time."""
+class SpdyConnection:
+    """A MultiplexedConnection whose channels the client opens, at most STREAMS_MAX at a time."""
 
-    def __init__(self, wire: Wire, accept: Accept) -> None:
-        self._wire = wire
+    def __init__(self, transport: SpdyTransport, accept: Accept) -> None:
+        self._transport = transport
         self._accept = accept
         self._encoder = spdy.Encoder()
-        self._channels: dict[int, Channel] = {}
-        self._numbers: dict[Channel, int] = {}
+        # The open channels by SPDY's stream ID, and the reverse mapping.
+        self._channels: dict[int, StreamChannel] = {}
+        self._stream_ids: dict[StreamChannel, int] = {}
 
     async def listen(self) -> None:
         """Reads frames until the client closes. Raises: ConnectionError."""
         decoder = spdy.Decoder()
         count = 0
-        while data := await self._wire.read():
+        while data := await self._transport.read():
             for event in decoder.feed(data):
                 await self._handle(event)
-                count = count + 1
-                if not count % _EVENTS_PER_TURN:
+                count += 1
+                if not count % _EVENTS_PER_YIELD:
                     await asyncio.sleep(0)
         for channel in self._channels.values():
             channel.inbox.end()
 
-    def forget(self, channel: Channel) -> None:
-        """Drops a channel, and whatever still comes for it."""
+    def forget(self, channel: StreamChannel) -> None:
+        """Drops a channel, and any data that still arrives for it."""
         channel.inbox.discard()
-        del self._channels[self._numbers.pop(channel)]
+        del self._channels[self._stream_ids.pop(channel)]
 
     async def close(self) -> None:
         """Ends every channel, and waits for the client to close."""
         for channel in self._channels.values():
             await channel.close()
-        await self._wire.close()
+        await self._transport.close()
 
     async def _handle(self, event: spdy.Event) -> None:
         match event:
-            case spdy.Data(stream, data, is_last) if channel := self._channels.get(stream):
-                await deliver(channel.inbox, data, partial(self._wire.write, spdy.ping(2)))
+            case spdy.Data(stream, data, is_last) if stream in self._channels:
+                channel = self._channels[stream]
+                # The keep-alive is a PING with an even number, as those of a server must have.
+                await deliver(channel.inbox, data, partial(self._transport.write, spdy.ping(2)))
                 if is_last:
                     channel.inbox.end()
             case spdy.Opened():
                 await self._open(event)
-            case spdy.Reset(stream) if channel := self._channels.get(stream):
+            case spdy.Reset(stream) if stream in self._channels:
+                channel = self._channels[stream]
                 channel.inbox.end()
                 channel.reset.set()
             case spdy.Ping(number) if number % 2:
-                await self._wire.write(spdy.ping(number))
+                await self._transport.write(spdy.ping(number))
 
     async def _open(self, event: spdy.Opened) -> None:
         stream = event.stream
-        channel = Channel(partial(self._send, event.stream))
+        channel = StreamChannel(partial(self._send, event.stream))
         if len(self._channels) >= STREAMS_MAX or not self._accept(channel, event.headers):
-            await self._wire.write(spdy.refusal(stream))
+            await self._transport.write(spdy.refuse_stream(stream))
             return
         self._channels[stream] = channel
-        self._numbers[channel] = stream
+        self._stream_ids[channel] = stream
         if event.is_last:
             channel.inbox.end()
-        # No other task has run since `accept`, so this precedes all data of the stream.
-        await self._wire.write(self._encoder.accept(stream))
+        # No other task has run since `_accept` was called, so this reply precedes all data of the stream.
+        await self._transport.write(self._encoder.accept(stream))
 
     async def _send(self, stream: int, data: bytes, is_last: bool) -> None:
-        await self._wire.write(spdy.data_frame(stream, data, is_last))
+        await self._transport.write(spdy.data_frame(stream, data, is_last))

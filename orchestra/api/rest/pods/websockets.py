@@ -1,4 +1,9 @@
-"""Kubernetes' channels on a WebSocket: the first byte of a message says to which channel it belongs."""
+"""Kubernetes' channel protocols on a WebSocket, for exec, attach and port forwarding.
+
+The first byte of each message is the number of the channel to which the rest belongs. In the base64 variants,
+messages are text: the number is a character counted from "0", and the rest is base64. The handlers in
+`commands.py` and `ports.py` use this module.
+"""
 
 import asyncio
 import base64
@@ -7,16 +12,16 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.rpc.web import HttpRequest, WebSocket
-from orchestra.api.rest.pods.channels import Channel, deliver
+from orchestra.api.rest.pods.channels import StreamChannel, deliver
 from orchestra.base.errors import BadRequest
 from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
 
-V5: Final = "v5.channel.k8s.io"
-V4: Final = ("v4.channel.k8s.io", "v4.base64.channel.k8s.io")
-# In V5, a message of this byte and a channel's number ends that channel.
+PROTOCOL_V5: Final = "v5.channel.k8s.io"
+PROTOCOLS_V4: Final = ("v4.channel.k8s.io", "v4.base64.channel.k8s.io")
+# In protocol v5, a message of this byte and a channel's number closes that channel.
 _CLOSE: Final = 255
-# Other tasks run after so many messages, which a client may send faster than they are read.
-_MESSAGES_PER_TURN: Final = 128
+# Other tasks run after this many messages, because a client may send fast enough that reading never waits.
+_MESSAGES_PER_YIELD: Final = 128
 
 
 def is_websocket(request: HttpRequest) -> bool:
@@ -24,28 +29,36 @@ def is_websocket(request: HttpRequest) -> bool:
     return "websocket" in request.header("upgrade").lower()
 
 
-def choose_protocol(request: HttpRequest, known: Collection[str]) -> str:
-    """Returns the first known protocol that the client offers, or "" without offers. Raises: BadRequest."""
+def choose_protocol(request: HttpRequest, supported: Collection[str]) -> str:
+    """Returns the first supported subprotocol that the client offers, or "" if it offers none.
+
+    Raises: BadRequest if it offers only unsupported ones.
+    """
     offered = request.values("sec-websocket-protocol")
+    # A browser passes its bearer token as a subprotocol, which is not a real offer.
     offered = [each for each in offered if not each.startswith(TOKEN_PROTOCOL)]
     for each in offered:
-        if each in known:
+        if each in supported:
             return each
     if offered:
-        raise BadRequest(f"requested protocol(s) are not supported: offer one of {', '.join(known)}")
+        raise BadRequest(f"requested protocol(s) are not supported: offer one of {', '.join(supported)}")
     return ""
 
 
-class WebSocketLink:
-    """A Link with `count` channels. What the client sends to those that are not `read` is dropped."""
+class WebSocketConnection:
+    """A MultiplexedConnection with `count` channels.
 
-    def __init__(self, socket: WebSocket, protocol: str, count: int, read: Collection[int]) -> None:
+    `input_numbers` are the channels that the handler reads. What the client sends to other channels is
+    dropped.
+    """
+
+    def __init__(self, socket: WebSocket, protocol: str, count: int, input_numbers: Collection[int]) -> None:
         self._socket = socket
         self._is_base64 = "base64" in protocol
-        self._can_close = protocol == V5
-        self.channels = [Channel(partial(self._send, number)) for number in range(count)]
+        self._can_close = protocol == PROTOCOL_V5
+        self.channels = [StreamChannel(partial(self._send, number)) for number in range(count)]
         for number, channel in enumerate(self.channels):
-            if number not in read:
+            if number not in input_numbers:
                 channel.inbox.discard()
 
     async def listen(self) -> None:
@@ -53,19 +66,19 @@ class WebSocketLink:
         count = 0
         while (message := await self._socket.receive()) is not None:
             if message:
-                await self._take(message.encode() if isinstance(message, str) else message)
-            count = count + 1
-            if not count % _MESSAGES_PER_TURN:
+                await self._handle_message(message.encode() if isinstance(message, str) else message)
+            count += 1
+            if not count % _MESSAGES_PER_YIELD:
                 await asyncio.sleep(0)
         for channel in self.channels:
             channel.inbox.end()
 
     async def close(self) -> None:
-        """Ends the WebSocket."""
+        """Closes the WebSocket."""
         await self._socket.close()
 
-    async def _take(self, message: bytes) -> None:
-        number = message[0] - ord("0") * self._is_base64
+    async def _handle_message(self, message: bytes) -> None:
+        number = message[0] - ord("0") if self._is_base64 else message[0]
         data = message[1:]
         if self._can_close and number == _CLOSE and len(data) == 1 and data[0] < len(self.channels):
             self.channels[data[0]].inbox.end()
@@ -78,6 +91,7 @@ class WebSocketLink:
 
     async def _send(self, number: int, data: bytes, is_last: bool) -> None:
         if is_last:
+            # The server does not signal the end of a single channel on a WebSocket.
             return
         if self._is_base64:
             await self._socket.send(chr(ord("0") + number) + base64.b64encode(data).decode())

@@ -7,8 +7,8 @@ import random
 import pytest
 
 from orchestra.api.rest.aggregation.proxy import identity_headers
-from orchestra.api.rest.openapi.aggregated import read_foreign
-from orchestra.api.rest.openapi.gnostic import V2Protobuf
+from orchestra.api.rest.openapi.aggregated import extract_api
+from orchestra.api.rest.openapi.gnostic import V2ProtobufWriter
 from orchestra.base.errors import BadRequest
 from orchestra.objects.aggregation import BUILT_IN_PRIORITIES, METRICS_API_SERVICE, parse_resources
 from orchestra.security.auth.model import User
@@ -121,7 +121,7 @@ def test_a_caller_is_named_exactly_or_not_at_all():
 
 
 def test_only_what_is_sound_enters_openapi():
-    paths, definitions = read_foreign(json.dumps(DOCUMENT).encode(), "shop.example", "v1")
+    paths, definitions = extract_api(json.dumps(DOCUMENT).encode(), "shop.example", "v1")
     assert list(paths) == [f"{ROOT}/things"]
     assert paths[f"{ROOT}/things"]["parameters"][0]["name"] == "pretty"
     spec = {"type": "object", "properties": {"tags": {"type": "array", "items": {}}, "next": {}}}
@@ -137,11 +137,11 @@ def damaged(value, rng):
 
 
 def test_damaged_documents_are_refused_or_repaired():
-    rng, writer, read = random.Random(3), V2Protobuf(), 0
+    rng, writer, read = random.Random(3), V2ProtobufWriter(), 0
     listed = {"resources": [{"name": "things", "kind": "Thing", "namespaced": True, "verbs": ["get"]}]}
     for _ in range(500):
         try:
-            paths, definitions = read_foreign(
+            paths, definitions = extract_api(
                 json.dumps(damaged(DOCUMENT, rng)).encode(), "shop.example", "v1"
             )
             json.dumps(
@@ -150,7 +150,10 @@ def test_damaged_documents_are_refused_or_repaired():
         except ValueError as error:
             assert type(error) is ValueError  # noqa: PT017
             continue
-        parts = *writer.of_paths(paths.items(), False), *writer.of_definitions(definitions.items(), False)
+        parts = (
+            *writer.encode_paths(paths.items(), False),
+            *writer.encode_definitions(definitions.items(), False),
+        )
         read += bool(parts)
     assert read > 100
     with pytest.raises(ValueError, match="nested too deeply"):

@@ -69,7 +69,9 @@ def sender(rest, form: str, obj: core.Pod):
     """Returns a function that sends the dry run of a create."""
     query, manifest = "?dryRun=All&fieldManager=a", to_manifest(obj)
     if form == formats.PROTOBUF:
-        body = formats.one(formats.Format(form), formats.Type("v1", "Pod", core.Pod), obj.SerializeToString())
+        body = formats.encode_object(
+            formats.ResponseFormat(form), formats.ObjectType("v1", "Pod", core.Pod), obj.SerializeToString()
+        )
     else:
         body = (
             yaml.dump(manifest, Dumper=yaml.CSafeDumper) if "yaml" in form else json.dumps(manifest)

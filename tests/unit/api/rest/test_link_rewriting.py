@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.api.rest.pods.link_rewriting import HtmlRewriter, Links
+from orchestra.api.rest.pods.link_rewriting import HtmlRewriter, UrlRewriter
 
-LINKS = Links("/P", "master", ["10.0.0.1:80"])
+LINKS = UrlRewriter("/P", "master", ["10.0.0.1:80"])
 
 
 def rewritten(page: bytes, size: int) -> bytes:

@@ -1,6 +1,6 @@
 """A kubelet's pages show what an agent has measured, and nothing else."""
 
-from orchestra.api.rest.monitoring.kubelet_metrics import Pages
+from orchestra.api.rest.monitoring.kubelet_metrics import KubeletPages
 from orchestra.pb import core, meta
 from orchestra.pb import metrics_v1_pb2 as metrics
 
@@ -12,7 +12,7 @@ def test_an_older_agent_gives_rates_and_working_sets():
     measured = metrics.PodUsage(
         uid="u", usage=used, containers=[metrics.ContainerUsage(name="c", usage=used)]
     )
-    pages = Pages("n", [POD], metrics.NodeStats(pods=[measured]), 0)
+    pages = KubeletPages("n", [POD], metrics.NodeStats(pods=[measured]), 0)
     assert (
         'container_memory_working_set_bytes{container="c",namespace="default",pod="web"} 7'
         in pages.resource()
@@ -24,7 +24,7 @@ def test_an_older_agent_gives_rates_and_working_sets():
 
 def test_times_are_in_seconds_and_unknown_pods_are_left_out():
     counters = [metrics.Counters(uid=uid, container="c", values={"cpu_ns": 1_500_000_000}) for uid in "uv"]
-    lines = Pages("n", [POD], metrics.NodeStats(counters=counters), 0).cadvisor().splitlines()
+    lines = KubeletPages("n", [POD], metrics.NodeStats(counters=counters), 0).cadvisor().splitlines()
     assert lines[1:] == [
         "# TYPE container_cpu_usage_seconds_total counter",
         'container_cpu_usage_seconds_total{container="c",id="/kubepods/podu/c",image="node",name="u/c",'
@@ -35,7 +35,7 @@ def test_times_are_in_seconds_and_unknown_pods_are_left_out():
 def test_a_container_that_ends_during_the_measurement_is_left_out():
     rates = metrics.PodUsage(uid="u", containers=[metrics.ContainerUsage(name=name) for name in "ab"])
     counters = [metrics.Counters(uid="u", container=name, values={"cpu_ns": 1}) for name in ("a", "")]
-    (pod,) = Pages("n", [POD], metrics.NodeStats(pods=[rates], counters=counters), 0).summary()["pods"]
+    (pod,) = KubeletPages("n", [POD], metrics.NodeStats(pods=[rates], counters=counters), 0).summary()["pods"]
     assert [each["name"] for each in pod["containers"]] == ["a"]
 
 
@@ -45,5 +45,5 @@ def test_running_pods_are_those_with_processes_whatever_the_store_has():
         metrics.Counters(uid="v", container="c", values={"cpu_ns": 1}),
         metrics.Counters(uid="v", namespace="default", name="deleted", values={"cpu_ns": 1}),
     ]
-    (pod,) = Pages("n", [POD], metrics.NodeStats(counters=counters), 0).running_pods()
+    (pod,) = KubeletPages("n", [POD], metrics.NodeStats(counters=counters), 0).running_pods()
     assert (pod.metadata.name, [each.name for each in pod.spec.containers]) == ("deleted", ["c"])

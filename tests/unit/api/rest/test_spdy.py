@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from orchestra.aio.pipes import PIPE_CHUNK_BYTES
 from orchestra.api.rest.pods import spdy
 from orchestra.api.rest.pods.commands import newest_size
-from orchestra.api.rest.pods.spdy_connection import STREAMS_MAX, SpdyLink, Wire
+from orchestra.api.rest.pods.spdy_connection import STREAMS_MAX, SpdyConnection, SpdyTransport
 
 
 def opening(packer, stream: int, block: bytes = b"\0\0\0\1\0\0\0\4Port\0\0\0\00280") -> bytes:
@@ -27,7 +27,7 @@ def packer():
 def conversation() -> bytes:
     shared = packer()
     frames = opening(shared, 1), opening(shared, 3), spdy.data_frame(3, b"hello", True)
-    return b"".join((*frames, spdy.ping(1), spdy.refusal(1)))
+    return b"".join((*frames, spdy.ping(1), spdy.refuse_stream(1)))
 
 
 def test_the_dictionary_has_the_checksum_that_clients_send():
@@ -83,11 +83,11 @@ async def test_a_link_bounds_its_streams_and_stops_reading_for_a_full_one():
     async def write(data):
         sent.append(data)
 
-    link = SpdyLink(Wire(read, write, read), lambda channel, _: not channels.append(channel))
+    link = SpdyConnection(SpdyTransport(read, write, read), lambda channel, _: not channels.append(channel))
     listening = asyncio.create_task(link.listen())
     await asyncio.sleep(6)
     assert (len(channels), len(incoming)) == (STREAMS_MAX, 2)
-    assert sent[-2:] == [spdy.refusal(2 * STREAMS_MAX + 1), spdy.ping(2)]
+    assert sent[-2:] == [spdy.refuse_stream(2 * STREAMS_MAX + 1), spdy.ping(2)]
     link.forget(channels[0])
     await listening
 

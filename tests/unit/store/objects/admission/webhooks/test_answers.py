@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.api.rest.status import failure
+from orchestra.api.rest.status import failure_status
 from orchestra.base.errors import InternalError, NotFound
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.store.objects.admission.webhooks import reviews
@@ -82,4 +82,4 @@ def test_any_response_is_a_verdict_or_a_bad_answer(response):
         return
     assert (verdict.refusal is None) == (response.get("allowed") is True)
     if verdict.refusal is not None:
-        assert 400 <= failure(verdict.refusal).code < 600
+        assert 400 <= failure_status(verdict.refusal).code < 600
