@@ -98,9 +98,9 @@ def test_the_loop_compiles_no_large_pattern():
     schema = schema_of(having(a={**TEXT, "pattern": f"{LARGE}new"}))
     before = patterns._compile_large.cache_info()
     with pytest.raises(TooSlowForInline):
-        run_inline(schema.validate, {"a": "other"})
+        run_inline(schema.validate, {"a": "renew"})
     assert patterns._compile_large.cache_info() == before
-    assert schema.validate({"a": "other"}) == []
+    assert schema.validate({"a": "renew"}) == []
 
 
 def test_unicode_classes_are_limited():
