@@ -140,7 +140,7 @@ class Sender:
         query = "?fieldManager=fuzzer" + ("&dryRun=All" if dry_run else "")
         if form == "protobuf":
             assert sent.kind is not None
-            type_ = formats.ObjectType(sent.api_version, sent.kind.kind, sent.kind.message)
+            type_ = formats.BodyType(sent.api_version, sent.kind.kind, sent.kind.message)
             body = formats.encode_object(
                 formats.ResponseFormat(formats.PROTOBUF), type_, sent.message.SerializeToString()
             )

@@ -20,7 +20,7 @@ from orchestra.aio.rpc.web import Headers, HttpRequest, HttpResponse
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.rest import formats
 from orchestra.api.rest.decoding import cannot_be_handled, decode_object, parse_media_type
-from orchestra.api.rest.formats import ObjectType, ResponseFormat
+from orchestra.api.rest.formats import BodyType, ResponseFormat
 from orchestra.api.rest.request_info import RequestTarget
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
@@ -166,11 +166,11 @@ class RestRoute:
         return self.resource is not None and not self.resource.stored.is_built_in
 
     @property
-    def type(self) -> ObjectType:
+    def type(self) -> BodyType:
         """The type of the objects in requests and responses."""
         assert self.message is not None
         custom_list = self.resource.list_kind if self.resource and self.has_custom_objects else ""
-        return ObjectType(self.kind_api_version or self.api_version, self.kind, self.message(), custom_list)
+        return BodyType(self.kind_api_version or self.api_version, self.kind, self.message(), custom_list)
 
     @property
     def has_custom_objects(self) -> bool:
@@ -344,7 +344,7 @@ class RestCall:
         self,
         message: Message,
         status: int = 200,
-        type_: ObjectType | None = None,
+        type_: BodyType | None = None,
         response_format: ResponseFormat | None = None,
     ) -> HttpResponse:
         """Returns the response with an object, by default of the route's kind. Raises: NotAcceptable."""

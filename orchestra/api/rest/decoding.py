@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError
 
-from orchestra.api.rest.formats import JSON, PROTOBUF, PROTOBUF_MAGIC, YAML, ObjectType
+from orchestra.api.rest.formats import JSON, PROTOBUF, PROTOBUF_MAGIC, YAML, BodyType
 from orchestra.api.rest.status import UnsupportedMediaType
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec import decode, render_path
@@ -98,7 +98,7 @@ def _field_warnings(adjective: str, paths: list[TreePath]) -> list[_FieldWarning
 def decode_object(
     media_type: str,
     body: bytes,
-    type_: ObjectType,
+    type_: BodyType,
     values_max: int = Strategy.values_max,
     custom_version: "CustomVersion | None" = None,
 ) -> tuple[Any, list[str]]:
@@ -137,7 +137,7 @@ def decode_object(
     return obj, warnings
 
 
-def _check_value_count(type_: ObjectType, encoded: bytes, values_max: int) -> None:
+def _check_value_count(type_: BodyType, encoded: bytes, values_max: int) -> None:
     # A message has at most two values per byte, so a short one need not be counted.
     may_be_over = 2 * len(encoded) > values_max
     if may_be_over and count_values(type_.message.DESCRIPTOR, encoded, values_max) > values_max:
@@ -145,7 +145,7 @@ def _check_value_count(type_: ObjectType, encoded: bytes, values_max: int) -> No
 
 
 def _check_custom_schema(
-    version: "CustomVersion", obj: "custom.CustomObject", type_: ObjectType
+    version: "CustomVersion", obj: "custom.CustomObject", type_: BodyType
 ) -> list[TreePath]:
     """Checks a custom object against its version's schema, and returns the paths of its unknown fields.
 
@@ -173,7 +173,7 @@ def unsupported_media_type(media_type: str, accepted: tuple[str, ...]) -> Unsupp
     )
 
 
-def cannot_be_handled(type_: ObjectType, why: str) -> BadRequest:
+def cannot_be_handled(type_: BodyType, why: str) -> BadRequest:
     """Returns the error for a body that is not a valid object of the type that the URL path names."""
     version = type_.api_version.rpartition("/")[2]
     return BadRequest(f'{type_.kind} in version "{version}" cannot be handled as a {type_.kind}: {why}')
@@ -193,7 +193,7 @@ def _position_in_document(tree: Any, path: TreePath) -> list[int]:
     return position
 
 
-def _from_tree(tree: Any, type_: ObjectType) -> tuple[Any, list[TreePath]]:
+def _from_tree(tree: Any, type_: BodyType) -> tuple[Any, list[TreePath]]:
     """Converts a tree to a message. Returns it and the paths of its unknown fields. Raises: BadRequest."""
     if not isinstance(tree, dict):
         raise cannot_be_handled(type_, "the body is not an object")
@@ -211,7 +211,7 @@ def _from_tree(tree: Any, type_: ObjectType) -> tuple[Any, list[TreePath]]:
     return decoded.message, [each.path for each in unknown[:_UNKNOWN_FIELDS_MAX]]
 
 
-def _from_protobuf(body: bytes, type_: ObjectType, values_max: int) -> Any:
+def _from_protobuf(body: bytes, type_: BodyType, values_max: int) -> Any:
     if not body.startswith(PROTOBUF_MAGIC):
         raise cannot_be_handled(type_, 'a body in protobuf begins with the bytes "k8s" and 0')
     try:
@@ -224,7 +224,7 @@ def _from_protobuf(body: bytes, type_: ObjectType, values_max: int) -> Any:
         raise cannot_be_handled(type_, f"the body is not valid protobuf: {error}") from None
 
 
-def _check_custom_type(tree: dict[str, Any], type_: ObjectType) -> None:
+def _check_custom_type(tree: dict[str, Any], type_: BodyType) -> None:
     """Rejects a custom object that lacks its kind or apiVersion, or has another kind than the URL path."""
     for field in ("kind", "apiVersion"):
         if not tree.get(field):
@@ -237,7 +237,7 @@ def _check_custom_type(tree: dict[str, Any], type_: ObjectType) -> None:
         raise wrong_kind(tree["kind"], type_.kind, str(name or "")[:253])
 
 
-def _check_type(api_version: object, kind: object, type_: ObjectType) -> None:
+def _check_type(api_version: object, kind: object, type_: BodyType) -> None:
     """Rejects a body whose kind or apiVersion differs from the URL path's. Both may be omitted."""
     if kind and kind != type_.kind:
         raise BadRequest(

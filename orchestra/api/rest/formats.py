@@ -53,7 +53,7 @@ _ENVELOPE_END: Final = b"\x1a\x00\x22\x00"
 _compact_json: Final = large_json.encoder()
 
 
-class ObjectType(NamedTuple):
+class BodyType(NamedTuple):
     """The apiVersion and kind of an object in a request or a response, and its protobuf class."""
 
     api_version: str
@@ -64,7 +64,7 @@ class ObjectType(NamedTuple):
     custom_list_kind: str = ""
 
 
-STATUS: Final = ObjectType("v1", "Status", Status)
+STATUS: Final = BodyType("v1", "Status", Status)
 
 
 class ResponseFormat(NamedTuple):
@@ -133,7 +133,7 @@ def encode_document(response_format: ResponseFormat, value: Any) -> bytes:
     return _compact_json(value).encode() + b"\n"
 
 
-def encode_object(response_format: ResponseFormat, type_: ObjectType, encoded: bytes) -> bytes:
+def encode_object(response_format: ResponseFormat, type_: BodyType, encoded: bytes) -> bytes:
     """Returns the body for one object."""
     if response_format.media_type == PROTOBUF:
         return b"".join(
@@ -147,23 +147,23 @@ def encode_object(response_format: ResponseFormat, type_: ObjectType, encoded: b
     )
 
 
-def typed_json(type_: ObjectType, encoded: bytes) -> bytes:
+def typed_json(type_: BodyType, encoded: bytes) -> bytes:
     """Returns an object as compact JSON, with its kind and its apiVersion."""
     text = _item_json(type_, encoded)
     comma = b"" if text == b"{}" else b","
     return b"".join((_json_head(type_.api_version, type_.kind), comma, text[1:]))
 
 
-def _item_json(type_: ObjectType, encoded: bytes) -> bytes:
+def _item_json(type_: BodyType, encoded: bytes) -> bytes:
     """Returns an object as compact JSON, without its kind and its apiVersion."""
     if type_.message is meta.ObjectMeta:
         return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _read_metadata(encoded)[1])
     return json_of(type_.message, encoded)
 
 
-def metadata_type(api_version: str) -> ObjectType:
+def metadata_type(api_version: str) -> BodyType:
     """Returns the type of a PartialObjectMetadata, which is what `only_metadata` produces."""
-    return ObjectType(api_version, PARTIAL_METADATA, meta.ObjectMeta)
+    return BodyType(api_version, PARTIAL_METADATA, meta.ObjectMeta)
 
 
 def only_metadata(encoded: bytes) -> bytes:
@@ -181,7 +181,7 @@ def _read_metadata(encoded: bytes) -> tuple[int, bytes]:
 
 def encode_list(
     response_format: ResponseFormat,
-    type_: ObjectType,
+    type_: BodyType,
     metadata: meta.ListMeta,
     items: Callable[[], Iterable[bytes]],
 ) -> Iterator[bytes]:
@@ -240,7 +240,7 @@ def encode_document_with_items(
 
 
 def encode_watch_event(
-    response_format: ResponseFormat, event_type: str, type_: ObjectType, encoded: bytes
+    response_format: ResponseFormat, event_type: str, type_: BodyType, encoded: bytes
 ) -> bytes:
     """Returns one framed watch event: a line of JSON, or protobuf after a 4-byte length."""
     if response_format.media_type != PROTOBUF:

@@ -21,7 +21,7 @@ from orchestra.api.rest.formats import (
     PARTIAL_METADATA,
     PARTIAL_METADATA_LIST,
     TABLE,
-    ObjectType,
+    BodyType,
     ResponseFormat,
 )
 from orchestra.api.rest.terraform import without_hidden_annotations
@@ -100,7 +100,7 @@ class ObjectRenderer:
             self.type = formats.metadata_type(response_format.as_version)
         else:
             custom_list = "" if resource.stored.is_built_in else resource.list_kind
-            self.type = ObjectType(resource.api_version, resource.kind, resource.message, custom_list)
+            self.type = BodyType(resource.api_version, resource.kind, resource.message, custom_list)
 
     @property
     def conversion_target(self) -> Resource | None:

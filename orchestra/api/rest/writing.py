@@ -20,7 +20,7 @@ from orchestra.api.rest.decoding import (
     parse_apply_body,
     unsupported_media_type,
 )
-from orchestra.api.rest.formats import STATUS, TABLE, ObjectType
+from orchestra.api.rest.formats import STATUS, TABLE, BodyType
 from orchestra.api.rest.reading import list_revision, selector_arguments
 from orchestra.api.rest.rendering import ObjectRenderer, simple_table
 from orchestra.api.rest.status import invalid_options, success_status
@@ -64,7 +64,7 @@ RETURNED_BY_DELETE: Final = frozenset(
 _DELETED_BATCH_SIZE = 64
 
 _MANAGER_CHARS_MAX: Final = 128
-_DELETE_OPTIONS: Final = ObjectType("v1", "DeleteOptions", meta.DeleteOptions)
+_DELETE_OPTIONS: Final = BodyType("v1", "DeleteOptions", meta.DeleteOptions)
 # The query parameters that admission webhooks get in the `options` of their request.
 _WEBHOOK_PARAMETERS: Final = ("fieldManager", "fieldValidation")
 _PROPAGATION_POLICIES: Final = ("Foreground", "Background", "Orphan")

@@ -11,7 +11,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.objects.kinds import DEPLOYMENT
 from tests.unit.store import samples
 
-_TYPE = formats.ObjectType("apps/v1", "Deployment", DEPLOYMENT.message)
+_TYPE = formats.BodyType("apps/v1", "Deployment", DEPLOYMENT.message)
 _SAMPLE = samples.deployment("web").SerializeToString(deterministic=True)
 
 HEADS = [

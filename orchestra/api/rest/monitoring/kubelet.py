@@ -95,7 +95,7 @@ class NodeProxy:
 
 async def _send_pods(call: RestCall, encoded: Sequence[bytes]) -> HttpResponse | None:
     response_format = call.negotiate_format()
-    type_ = formats.ObjectType("v1", "Pod", core.Pod)
+    type_ = formats.BodyType("v1", "Pod", core.Pod)
     return await call.send_body(
         response_format.media_type,
         formats.encode_list(response_format, type_, meta.ListMeta(), lambda: encoded),

@@ -13,7 +13,7 @@ from typing import Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
-from orchestra.api.rest.formats import ObjectType
+from orchestra.api.rest.formats import BodyType
 from orchestra.api.rest.openapi.custom import Json, SchemaConverter, Steps, unchanged
 from orchestra.objects.codec import Field, Schema, Shape, schema_of, type_meta
 from orchestra.objects.codec.encode import served_zero
@@ -136,7 +136,7 @@ class Definitions:
             value["oneOf"] = [{"type": "string"}, {"type": _ALTERNATIVE_TYPE[name]}]
         return self._refer(name, value)
 
-    def kind_ref(self, type_: ObjectType, resource: Resource | None) -> Json:
+    def kind_ref(self, type_: BodyType, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a kind."""
         if isinstance(resource, CustomVersion):
             if type_.api_version == resource.api_version:
@@ -148,7 +148,7 @@ class Definitions:
         self._types[schema] = type_.api_version, type_.kind
         return self._message_ref(schema, resource)
 
-    def list_ref(self, type_: ObjectType, resource: Resource | None) -> Json:
+    def list_ref(self, type_: BodyType, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a list of a kind."""
         if isinstance(resource, CustomVersion):
             self._custom_versions[resource] = None
@@ -156,7 +156,7 @@ class Definitions:
         definition = self._list_definition(type_, resource, f"{type_.kind}List")
         return self._refer(f"{_definition_name(schema_of(type_.message))}List", definition)
 
-    def _list_definition(self, type_: ObjectType, resource: Resource | None, list_kind: str) -> Json:
+    def _list_definition(self, type_: BodyType, resource: Resource | None, list_kind: str) -> Json:
         metadata = self._message_ref(schema_of(meta.ListMeta), None)
         items = {"type": "array", "items": self._extend(self.kind_ref(type_, resource), {})}
         properties = {
@@ -195,7 +195,7 @@ class Definitions:
                 (yield from self._encode(schema | gvk | extra_keys)),
             )
             list_definition = self._list_definition(
-                ObjectType(custom_version.api_version, custom_version.kind, custom_version.message),
+                BodyType(custom_version.api_version, custom_version.kind, custom_version.message),
                 custom_version,
                 custom_version.list_kind,
             )

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.api.rest.calls import ANY_VERB, RestRoute
-from orchestra.api.rest.formats import JSON, PROTOBUF, STATUS, YAML, ObjectType
+from orchestra.api.rest.formats import JSON, PROTOBUF, STATUS, YAML, BodyType
 from orchestra.api.rest.openapi.custom import Json
 from orchestra.api.rest.openapi.definitions import (
     GVK_EXTENSION,
@@ -27,7 +27,7 @@ _PATCHES: Final = tuple(
 # Custom kinds support no strategic merge patch. kubectl chooses the type of its patches from this list.
 _CUSTOM_PATCHES: Final = tuple(each for each in _PATCHES if "strategic" not in each)
 _CUSTOM_MEDIA_TYPES: Final = (JSON, YAML)
-_DELETE_OPTIONS: Final = ObjectType("v1", "DeleteOptions", meta.DeleteOptions)
+_DELETE_OPTIONS: Final = BodyType("v1", "DeleteOptions", meta.DeleteOptions)
 
 # The type and the description of each parameter.
 _PARAMETERS: Final[Mapping[str, tuple[str, str]]] = {

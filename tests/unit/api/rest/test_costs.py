@@ -70,7 +70,7 @@ def sender(rest, form: str, obj: core.Pod):
     query, manifest = "?dryRun=All&fieldManager=a", to_manifest(obj)
     if form == formats.PROTOBUF:
         body = formats.encode_object(
-            formats.ResponseFormat(form), formats.ObjectType("v1", "Pod", core.Pod), obj.SerializeToString()
+            formats.ResponseFormat(form), formats.BodyType("v1", "Pod", core.Pod), obj.SerializeToString()
         )
     else:
         body = (
