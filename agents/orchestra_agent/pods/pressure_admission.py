@@ -28,6 +28,7 @@ def pressure_failure(pod: core.Pod, conditions: Collection[str]) -> tuple[str, s
         is_tolerated = any(map(_tolerates_memory_pressure, pod.spec.tolerations))
         if is_tolerated or qos_class(pod.spec) != "BestEffort":
             return None
+    # REJECTED is the prefix "Pod was rejected: ".
     return EVICTED, f"{REJECTED}The node had condition: [{' '.join(sorted(conditions))}]. "
 
 

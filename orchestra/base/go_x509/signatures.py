@@ -1,6 +1,7 @@
 """Parses public keys and checks certificate signatures, for the algorithms that Go's crypto/x509 accepts.
 
-The messages are Go's. The library `cryptography` does the computation.
+The messages are Go's. The library `cryptography` does the computation. A `DerReader` is true while it has
+unread elements, and its `enter` returns a reader for the contents of the next element.
 """
 
 from typing import Final, NamedTuple
@@ -135,6 +136,7 @@ def _pss_hash(parameters: bytes) -> hashes.HashAlgorithm | None:
 
     Go requires that MGF1 uses the same hash, and that the salt is as long as the digest. Raises: Malformed.
     """
+    # CONSTRUCTED + n is ASN.1's context-specific tag [n].
     fields = DerReader(parameters, "RSA-PSS parameters").enter()
     message_hash = parse_algorithm(fields.enter(CONSTRUCTED).enter())
     mask = parse_algorithm(fields.enter(CONSTRUCTED + 1).enter())

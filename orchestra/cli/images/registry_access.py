@@ -74,11 +74,9 @@ def nodes_of(objects: Sequence["core.Node"]) -> list[TargetNode]:
         name = f"{each.status.nodeInfo.architecture}/{node_labels.get(labels.VARIANT, '')}"
         if parts := re.fullmatch(r"([a-z0-9]+)/(v\d)?", name):
             target = NodeTarget.from_labels(Platform("linux", *parts.groups("")).normalized(), node_labels)
-            found.append(
-                TargetNode(
-                    each.metadata.name, target, node_labels.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES
-                )
-            )
+            # Whether the node's runtime isolates containers in Linux namespaces.
+            has_namespaces = node_labels.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES
+            found.append(TargetNode(each.metadata.name, target, has_namespaces))
     return found
 
 
@@ -168,6 +166,7 @@ class RegistryAccess:
                     self.masters, name.repository, name.version, platforms, self.workspace, may_lack=may_lack
                 )
             except RegistryError as error:
+                # An error without an HTTP status means that the registry has not answered.
                 if not error.status and not self.session.settings.is_server_configured:
                     self.workspace.report(
                         f"no master answers on this machine: looking for {name.qualified()}"
@@ -175,6 +174,7 @@ class RegistryAccess:
                 elif error.status != 404:
                     raise
                 errors.append(str(error))
+        # The places to try are the configured mirrors, and then the image's own registry.
         for each in load_registries(registries_file(self.session)).places(name.qualified()):
             saved = await saved_logins(each.host, each.repository, errors.append)
             logins = filter(None, (each.endpoints[0].login, *saved))
@@ -207,6 +207,6 @@ async def open_registry_access(
     `print_progress` gets the progress messages. `up_server` and `up_client` reach the masters that `orchestra
     up` has started, in place of the session's server.
     """
-    with open_workspace(print_progress) as place:
+    with open_workspace(print_progress) as workspace:
         async with masters_registry(session, up_server) as masters, AsyncExitStack() as stack:
-            yield RegistryAccess(session, masters, place, stack, up_client)
+            yield RegistryAccess(session, masters, workspace, stack, up_client)

@@ -105,7 +105,10 @@ async def build_entries(
     else:
         token = read_text(credentials.token_file) if credentials.token_file else credentials.token
         profile = Profile(
-            masters, 0, token.strip(), credentials.certificate.decode(), credentials.key.decode()
+            masters,
+            token=token.strip(),
+            certificate=credentials.certificate.decode(),
+            key=credentials.key.decode(),
         )
         # These entries cannot be renewed automatically: a later local cluster would not accept the
         # credentials.
@@ -144,7 +147,8 @@ async def build_entries(
     ]
     if not cluster_address:
         notes.append(f"For one that also survives the loss of a master, {_HOW_TO_GET_ADDRESS}.")
-    return BuiltEntries(Entries(name, cluster, _plugin_user(path), origin=origin), shown_user, notes, True)
+    entries = Entries(name, cluster, _plugin_user(path), origin=origin)
+    return BuiltEntries(entries, shown_user, notes, needs_forwarder=True)
 
 
 def _static_note(server: str, is_cluster_address: bool) -> str:
@@ -245,8 +249,9 @@ def _plugin_user(path: str) -> dict[str, object]:
 def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool) -> Profile:
     """Returns the profile with a free port for the forwarder, and for an open cluster a certificate.
 
-    It keeps the port and the certificate of an earlier profile at `path`, because existing kubeconfigs and
-    running clients rely on them. `checksum` determines where the search for a port starts.
+    The forwarder serves TLS with that `own_certificate`, because clients run a plugin only for a server with
+    TLS. The port and the certificate of an earlier profile at `path` are kept, because existing kubeconfigs
+    and running clients rely on them. `checksum` determines where the search for a port starts.
     """
     before = Profile([])
     with contextlib.suppress(OrchestraError):
@@ -267,6 +272,6 @@ def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool
     for port in (*filter(None, [before.port]), *(each for each in others if each not in taken)):
         with contextlib.suppress(PortTaken):
             # It raises PortTaken unless the port is free or has this profile's forwarder.
-            ask_forwarder(path, port, 5.0)
+            ask_forwarder(path, port, seconds=5.0)
             return profile._replace(port=port)
     raise OrchestraError(f"no port from {_PORTS[0]} to {_PORTS[-1]} is free for the forwarder: add --direct")

@@ -63,11 +63,15 @@ def _suggest_kind(word: str, custom: Sequence[Kind]) -> str:
         known = [
             name for kind in (*KINDS, *custom) for name in (kind.plural, kind.singular, *kind.short_names)
         ]
-        return next(iter(difflib.get_close_matches(word, known, 1, 0.7)), "")
+        return next(iter(difflib.get_close_matches(word, known, n=1, cutoff=0.7)), "")
     # Compare the names first: a long common API group would make different names look similar.
-    alike = [kind for kind in custom if difflib.get_close_matches(name, (kind.plural, kind.singular), 1, 0.7)]
+    alike = [
+        kind
+        for kind in custom
+        if difflib.get_close_matches(name, (kind.plural, kind.singular), n=1, cutoff=0.7)
+    ]
     known = [name for kind in alike for name in (kind.resource, f"{kind.plural}.{kind.version}.{kind.group}")]
-    return next(iter(difflib.get_close_matches(word, known, 1, 0.5)), "")
+    return next(iter(difflib.get_close_matches(word, known, n=1, cutoff=0.5)), "")
 
 
 async def with_custom_kinds(session: Session, look_up: Callable[[Sequence[Kind]], T]) -> T:

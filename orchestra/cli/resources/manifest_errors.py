@@ -45,9 +45,8 @@ _TYPES = {
     "integer,string": "a whole number or a string",
 }
 # Parts of messages that only follow from another error: the CEL rules were not run, or the replicas could not
-# be read.
-# This module has to recognize violations by their wording, which is Kubernetes' own: the API sends only
-# a path, a message and a reason for each.
+# be read. This module has to recognize violations by their wording, which is Kubernetes' own, because the API
+# sends only a path, a message and a reason for each.
 _CONSEQUENCES = ("some validation rules were not checked", " accessor error: ")
 
 
@@ -77,6 +76,7 @@ async def write_manifest(
         # A webhook's rejection does not name the object, so add the manifest's position.
         raise type(error)(f"{manifest.source}:{manifest.line}: {error.message}") from None
     unknown = [each for each in violations if each.reason == UNKNOWN]
+    # UNKNOWN is the reason for an unknown field, and a ParsedObject is a custom object.
     if unknown and isinstance(obj, ParsedObject) and _drop_unknown(obj, manifest.node, unknown):
         # The server has stopped validating at the unknown fields. Send the object again without them, so that
         # the user gets all errors at once.
@@ -84,6 +84,7 @@ async def write_manifest(
             session.warn_all(f"Warning: {line}" for line in violation_lines(manifest, unknown))
             return await write_manifest(session, loaded, obj, write, dry_run=dry_run)
         try:
+            # A dry run, only to collect the remaining errors.
             await write(True)
         except Invalid as error:
             violations += error.violations
@@ -169,6 +170,7 @@ def parse_field_path(node: TreeNode, text: str) -> TreePath:
         if rest.startswith("["):
             matching_keys = [key for key in keys if rest.startswith(f"[{key}]")]
             word = max(matching_keys, key=len) if matching_keys else rest[1:].partition("]")[0]
+            # A number of ten digits or more is too large for an index.
             is_index = not matching_keys and word.isascii() and word.isdecimal() and len(word) < 10
             step = int(word) if is_index else MapKey(word)
             rest = rest[len(word) + 2 :]

@@ -75,6 +75,7 @@ async def prune(
                     continue
                 try:
                     if not changes.is_client_dry_run:
+                        # `target_of` returns the object's kind, namespace and name.
                         await session.client.delete(
                             *target_of(obj), uid=obj.metadata.uid, dry_run=changes.is_server_dry_run
                         )

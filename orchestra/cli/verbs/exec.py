@@ -86,6 +86,7 @@ COMMANDS = (
         orchestra exec -i web-5d4f8-x2x9p -- sh -c 'cat > notes' < notes
         """,
         _exec,
+        # It accepts `-- COMMAND`. A "short read" is an invocation that runs on the blocking socket.
         takes_command=True,
         is_short_read=_can_run_without_event_loop,
     ),

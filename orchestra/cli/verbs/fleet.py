@@ -23,7 +23,9 @@ _COMMON_FLAGS = (
 _DRY_RUN = Flag("dry-run", "Only print what would be done.", type="bool")
 _SETTLE = Flag("settle", "How long a restarted host must stay healthy.", type="duration", default=10.0)
 _FORCE = Flag("force", "When draining, also delete pods that no controller replaces.", type="bool")
-_DELETE_DATA = Flag("delete-data", "Also delete the persistent volumes in the agent's folder.", type="bool")
+_DELETE_DATA = Flag(
+    "delete-data", "Also delete the persistent volumes in the agent's data directory.", type="bool"
+)
 _RELEASE_SOURCE_HELP = "a wheel or a checkout of Orchestra (default: the one that runs this command)."
 _LAUNCH_FLAGS = (
     *_COMMON_FLAGS,
@@ -55,7 +57,10 @@ COMMANDS = (
                     Flag(
                         "restore", "Restore this backup, with its images and volumes: FILE, FOLDER or s3://."
                     ),
-                    Flag("key-file", "The file with the keys of the backup (default: FILE.keys)."),
+                    Flag(
+                        "key-file",
+                        "The file with the keys that decrypt the backup's Secrets (default: FILE.keys).",
+                    ),
                     *S3_FLAGS,
                 ),
                 "orchestra fleet up -f fleet.yaml --dry-run",

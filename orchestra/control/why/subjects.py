@@ -4,6 +4,9 @@ The result is a *subject* (`SchedulingSubject`): the object in question (`source
 `placed` (on a node), `waiting` (for a node), and `outdated` (of an older template, to be replaced by a
 rollout). The pods that the workload's controller has yet to create are built here as *drafts*, and count as
 waiting.
+
+A pod is `is_active` if it has neither finished nor been deleted. `target_of` returns a name such as
+`deployment/web`, and `ClusterReader.note` adds a caveat to the answer that the user gets.
 """
 
 from collections.abc import Iterable, Sequence
@@ -84,6 +87,7 @@ class SubjectBuilder:
                         storage.add_claim(
                             stateful_set_claims.new_claim(stateful_set, template, pod.metadata.name)
                         )
+        # The flags with which the user has chosen the cluster, for the commands that the answer suggests.
         flags = self._reader.access.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
@@ -92,6 +96,7 @@ class SubjectBuilder:
         metadata = subject.source.metadata
         if not kind.scalable or not subject.waiting:
             return False
+        # These are the cluster's autoscalers, and those that exist only in the user's manifests.
         autoscalers = await self._reader.with_manifests(kinds.HORIZONTAL_POD_AUTOSCALER, metadata.namespace)
         targets = (each.spec.scaleTargetRef for each in autoscalers)
         return any((each.kind, each.name) == (kind.kind, metadata.name) for each in targets)
@@ -167,7 +172,7 @@ class SubjectBuilder:
         sets = owned_replica_sets(obj, await self._reader.stored(kinds.REPLICA_SET, obj.metadata.namespace))
         new = deployment_revisions.find_new(obj, sets)
         if new is None:
-            new = deployment_revisions.new_set(obj, 0)
+            new = deployment_revisions.new_set(obj, replicas=0)
             new.metadata.uid = f"new/{kinds.name_of(new)}"
         old = await self._owned_pods([each for each in sets if each is not new], obj.metadata.namespace)
         unavailable = (
@@ -175,6 +180,8 @@ class SubjectBuilder:
             if deployment_scaling.is_rolling(obj)
             else max(1, obj.spec.replicas)
         )
+        # `unavailable` is the rollout's maxUnavailable, and `rolls` means that a new template replaces the
+        # pods.
         subject = SchedulingSubject(obj, outdated=old, unavailable=unavailable, rolls=True)
         if obj.spec.paused:
             self._reader.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")
@@ -199,8 +206,8 @@ class SubjectBuilder:
             return _with_pods(subject, pods), revision
         for each in history:
             if same_template(each.template, obj.spec.template):
-                # A DaemonSet labels its pods with the ControllerRevision's hash, and a StatefulSet with its
-                # name.
+                # `holder` is the ControllerRevision. A DaemonSet labels its pods with that object's hash, and
+                # a StatefulSet with its name.
                 revision = (
                     hash_of(cast("apps.ControllerRevision", each.holder))
                     if subject.order is ReplacementOrder.BY_NODE
@@ -228,7 +235,7 @@ class SubjectBuilder:
         return await self._add_drafts(subject, [stateful_sets.new_pod(observed, n) for n in missing])
 
     async def _of_daemon_set(self, obj: apps.DaemonSet) -> SchedulingSubject:
-        daemon = DaemonSetGeneration(obj, "")
+        daemon = DaemonSetGeneration(obj, revision="")
         subject = SchedulingSubject(
             obj,
             order=ReplacementOrder.BY_NODE,

@@ -42,5 +42,7 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     # `managedFields: []` asks for a reset. `with_explicit_reset` keeps that request from being lost in
     # protobuf, where an empty list is the same as none.
     decoded = decode(form.message, with_explicit_reset(body), strict=strict)
+    # `clear_zeros` normalizes the message to what Kubernetes would see: no zero values in plain fields, for
+    # example. `adopt` records the kind in a custom object, because all custom kinds share one message class.
     clear_zeros(decoded.message)
     return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)

@@ -182,9 +182,8 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             elif b"PRIVATE KEY-----" in spec.request:
                 errors.forbidden("spec.request", "it has a private key in it: send only the request")
             else:
-                parse_certificate_request(
-                    spec.request
-                )  # Parses the PEM request, and raises ValueError if it is invalid.
+                # It raises ValueError if the request is invalid.
+                parse_certificate_request(spec.request)
         except ValueError as problem:
             errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
         errors.check_required(
@@ -204,9 +203,8 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
 
         _validate_conditions(errors, new, old)
         # Compare only the types. `prepare_status_update` has already restored the content of these
-        # conditions, but
-        # their timestamps may differ: release 0.5.0 stored conditions without timestamps, and an update adds
-        # them.
+        # conditions, but their timestamps may differ: release 0.5.0 stored conditions without timestamps, and
+        # an update adds them.
         if [each.type for each in decisions_of(new)] != [each.type for each in decisions_of(old)]:
             errors.forbidden("status.conditions", "only the subresource approval writes Approved and Denied")
         pem = new.status.certificate
@@ -235,16 +233,16 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         out.values("Usages", obj.spec.usages)
         out.field("Status", _condition_text(obj))
         for each in obj.status.conditions:
-            out.field(each.type, each.message or each.reason or each.status, 1)
+            out.field(each.type, each.message or each.reason or each.status, level=1)
         try:
-            applicant = parse_certificate_request(obj.spec.request)
+            subject = parse_certificate_request(obj.spec.request)
         except ValueError as problem:
             out.field("Subject", f"<the request {problem}>")
             return
         out.line("Subject:")
-        out.values("Common Name", _escape_control_characters(applicant.names), 1)
-        out.values("Organization", _escape_control_characters(applicant.groups), 1)
-        out.values("Alternative Names", _escape_control_characters(applicant.hosts), 1)
+        out.values("Common Name", _escape_control_characters(subject.names), level=1)
+        out.values("Organization", _escape_control_characters(subject.groups), level=1)
+        out.values("Alternative Names", _escape_control_characters(subject.hosts), level=1)
 
 
 STRATEGY = CertificateSigningRequestStrategy()

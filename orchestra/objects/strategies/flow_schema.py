@@ -4,7 +4,8 @@ A FlowSchema assigns API requests to a priority level (API Priority and Fairness
 `strategy.py` documents each attribute and hook of a strategy.
 
 `errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
-Syntax checks return an error message, or None if the text is valid.
+Syntax checks return an error message, or None if the text is valid. `check_wildcard_list` rejects a list that
+is empty or that has `*` beside other items, and returns whether the list has specific items to validate.
 """
 
 from collections.abc import Sequence

@@ -28,9 +28,8 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta, networking
 
-# Size limits that Orchestra adds to Kubernetes' validation.
-# The number of rules plus peers with a selector, each of which becomes packet filter rules in a node's
-# kernel.
+# Orchestra adds two size limits to Kubernetes' validation. This is the number of rules plus peers with a
+# selector, each of which becomes packet filter rules in a node's kernel.
 RULES_MAX: Final = 1000
 # The total number of ports, ipBlocks, `except` ranges, and labels and values in selectors.
 ENTRIES_MAX: Final = 10_000

@@ -315,7 +315,7 @@ def _describe_status(out: "Description", pod: core.Pod) -> None:
     if status.podIPs:
         out.line("IPs:")
         for address in status.podIPs:
-            out.field("IP", address.ip, 1)
+            out.field("IP", address.ip, level=1)
     else:
         out.field("IPs", "<none>")
 
@@ -325,14 +325,14 @@ def _describe_conditions(out: "Description", pod: core.Pod) -> None:
         known = {each.type: each.status for each in pod.status.conditions}
         gates = [gate.conditionType for gate in pod.spec.readinessGates]
         out.line("Readiness Gates:")
-        out.line("Type\tStatus", 1)
+        out.line("Type\tStatus", level=1)
         for gate in gates:
-            out.line(f"{gate} \t{known.get(gate, '<none>')} ", 1)
+            out.line(f"{gate} \t{known.get(gate, '<none>')} ", level=1)
     if pod.status.conditions:
         out.line("Conditions:")
-        out.line("Type\tStatus", 1)
+        out.line("Type\tStatus", level=1)
         for condition in pod.status.conditions:
-            out.line(f"{condition.type} \t{condition.status} ", 1)
+            out.line(f"{condition.type} \t{condition.status} ", level=1)
 
 
 class PodSummary(NamedTuple):

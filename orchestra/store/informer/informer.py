@@ -106,6 +106,7 @@ class Informer(ObjectCache[ObjectT_co]):
         fields = kind.message.DESCRIPTOR.fields_by_name
         super().__init__(
             is_namespaced=kind.namespaced,
+            # The cache can detect which parts have changed only if the spec is protobuf field 2, as in a Pod.
             has_spec="spec" in fields and fields["spec"].number == 2,
             decode=None if trim else decode,
             decoded_max=decoded_max,
@@ -317,6 +318,7 @@ class Informer(ObjectCache[ObjectT_co]):
         was_empty = not unlisted
         async for batch in watch:
             for event in batch.events:
+                # Yields to the event loop once the caches have used up their time in this iteration.
                 await yield_if_due(for_cache=True)
                 if (obj := self._decode_event(event)) is None:
                     # An unreadable object still exists, so its last good state stays cached.

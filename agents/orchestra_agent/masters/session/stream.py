@@ -6,7 +6,9 @@ master's Welcome it sends reports, Events and heartbeats. The master sends batch
 `agent_v1.proto`.
 
 A receipt is the leader's confirmation that it has stored all reported pod statuses. It lets the next Register
-omit them (see `outbox.py`).
+omit them (see `outbox.py`). The *pace* is the set of heartbeat and ping intervals, which are longer in a
+large cluster. The node's *lease* lets it run pods that must never run twice (see `registration.py`). A
+heartbeat with `asked_ns` asks to renew it, and the master's message Heard does so.
 """
 
 import asyncio
@@ -185,6 +187,7 @@ class SessionStream:
         return result
 
     async def _write(self, message: wire.AgentMessage) -> None:
+        # The time of sending, with which the master translates the message's times to its own clock.
         message.said_ns = self._context.wall_ns()
         await self._with_call(self._call.write(message))
 
@@ -253,7 +256,7 @@ class SessionStream:
         self._acknowledge()
 
     def _acknowledge(self, _: object = None) -> None:
-        """Has the sending task acknowledge the newest batch that is in effect along with all earlier ones."""
+        """Finds the newest batch that is in effect with all earlier ones, for `_send` to acknowledge."""
         while self._unacknowledged:
             sequence, task = self._unacknowledged[0]
             if task is not None and not task.done():
@@ -298,6 +301,7 @@ class SessionStream:
             if self._applied > self._applied_sent:
                 self._applied_sent = self._applied
                 await self._write(wire.AgentMessage(applied=wire.Applied(sequence=self._applied)))
+            # A short pause lets further reports share one message.
             await context.outbox.wait_for_more(closing=requests.goodbye is not None)
             await context.outbox.send(self._write)
             if context.masters.is_large_cluster and context.outbox.pod_report_count != reports:

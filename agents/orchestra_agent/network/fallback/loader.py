@@ -30,7 +30,8 @@ log = get_logger("agent.proxy")
 class Fallback:
     """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
 
-    `pods` returns the node's pods. The other arguments are passed on to LoopbackServices.
+    `pods` returns the node's pods, and `record` records an Event about a Service. `save` takes a function
+    that encodes the addresses, and persists its result for `restore`.
     """
 
     def __init__(
@@ -72,6 +73,7 @@ class Fallback:
 
         if self._services is None:
             name = self._settings.name
+            # The seed chooses the block of loopback addresses, and differs between the agents of a machine.
             seed = os.fsencode(self._settings.data_dir.absolute())
             try:
                 self._services = LoopbackServices(

@@ -73,7 +73,8 @@ class LinkSockets:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
             self.send(arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, payload))
-            # A ping only tests whether a holder's interface receives, so siblings need no copy.
+            # PING_BLOCKS marks a ping from an agent that holds no address. It only tests whether the
+            # interface of a silent holder of addresses still receives, so siblings need no copy.
             if advertisement.blocks != PING_BLOCKS:
                 self.send(
                     arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, self._link_tag + payload),
@@ -161,7 +162,6 @@ def _read(reader: socket.socket, device: str) -> Iterator[tuple[bytes, bytes]]:
             if error.errno in _TRANSIENT_ERRORS:
                 return
             raise
-        # Skip the frames of VLANs on this interface, and frames for other machines, which the socket also
-        # gets.
+        # The socket also gets the frames of VLANs on this interface, and frames for other machines.
         if arrival_device == device and packet_type != socket.PACKET_OTHERHOST:
             yield payload, mac

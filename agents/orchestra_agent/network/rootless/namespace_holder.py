@@ -1,8 +1,8 @@
 """The helper process `orchestra-net`, which holds the namespaces of an ordinary user's pod network.
 
 The user's agents of one cluster share a user namespace and a network namespace. The first agent starts this
-program from `setup.py`. It keeps slirp4netns running, which connects the network namespace to the machine's
-network, and it sends the file descriptors of both namespaces to each agent that connects.
+program from `setup.py`. It keeps slirp4netns (the "uplink") running, which connects the network namespace to
+the machine's network, and it sends the file descriptors of both namespaces to each agent that connects.
 
 It exits when the last connection is closed. Each agent's spawner, the process that is the parent of its
 containers and that outlives the agent, inherits that connection. So pods keep their network while agents
@@ -118,7 +118,7 @@ def main() -> None:
         os._exit(0)
     # An API server on this machine trusts local connections from its own user, but not from a process with
     # this tag. slirp4netns inherits the tag, so that the connections of pods get no such trust.
-    process_tags.tag_as_relay(True)
+    process_tags.tag_as_relay(is_relay=True)
     # slirp4netns needs a socket for each connection.
     raise_open_files_limit()
     syscalls.set_process_name("orchestra-net")

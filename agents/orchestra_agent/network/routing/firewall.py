@@ -114,6 +114,7 @@ class FirewallMonitor:
         if layout is None:
             self._check_needed.clear()
             return ""
+        # The test needs the agent's own nftables rules to be in the kernel, unchanged by other programs.
         if self._pods.rules.is_current:
             self._check_needed.clear()
             try:

@@ -5,7 +5,9 @@ datagrams, asks the leading master to wake it, and delivers them once a pod list
 how long each Service has been idle.
 
 A port is represented by its balancer. Its *gate* tracks whether traffic must be held, and holds the TCP
-connections; datagrams are queued here. `proxy.py` loads this module for the first Service that can sleep.
+connections; datagrams are queued here. A gate `is_asleep` while the port has no endpoint, `is_shut` until an
+endpoint accepts connections, and `holds` traffic until this module releases it. `proxy.py` loads this module
+for the first Service that can sleep.
 """
 
 import asyncio
@@ -37,6 +39,7 @@ class _Datagram(NamedTuple):
     expires_at: float
     # In bytes, including OVERHEAD_BYTES.
     size: int
+    # Sends it to an endpoint. Returns the UDP flow that it used, or None if there is no endpoint.
     send: Send
 
 
@@ -67,7 +70,10 @@ class SleepingPorts:
         waker.add_source(self.idle_ms)
 
     def update(self, port: PortBalancer, *, sleeps: bool) -> None:
-        """Creates or updates a port's gate after its route has changed. The port's Service can sleep."""
+        """Creates or updates the gate of a port whose Service can sleep, after the port's route has changed.
+
+        `sleeps` is whether the Service is scaled to zero now.
+        """
         if port.gate is None:
             opened = partial(self._release, port)
             port.gate = ConnectionGate(

@@ -86,6 +86,7 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, request.options.container)
     name = state.plan.name
+    # A run's number minus the number in the name of its log file.
     offset = worker.directory.log_offset
     runs = [number + offset for number in runs_of(worker.directory.logs / name)]
     # A run that is still starting has no log yet, so the previous run's log is the newest.

@@ -182,6 +182,8 @@ class ClientCall:
             self._writing = connection.loop.create_task(self._write_all(request))
         self._wake()
         if len(connection.http2.streams) == 1:
+            # The connection was idle, and the server may have closed it unnoticed. Polling first finds that
+            # out before the request is sent, so that the call can be retried.
             connection.flush_after_poll()
         else:
             connection.flush_soon()
@@ -225,6 +227,7 @@ class ClientCall:
             trailers = Trailers(block.fields, first=True)
         else:
             trailers = parse_trailers(block)
+        # The headers have a `code` only if the response is not gRPC, as with an HTTP error.
         if self._response_headers.code is not None and not trailers.has_status:
             self.end(self._response_headers.code, self._response_headers.details)
             return
@@ -276,6 +279,7 @@ class ClientCall:
                 # The server enforces the deadline too, and its timer has fired first.
                 self._expire()
                 return
+        # BY_RESET maps HTTP/2's error codes to gRPC's status codes.
         self.end(
             BY_RESET.get(code, Code.INTERNAL),
             f"the server has reset the call: {code.name}",

@@ -43,6 +43,7 @@ class Http1Handover(asyncio.Protocol):
 
     async def _hand_over(self) -> None:
         try:
+            # Keeps the import below from loading aiohttp's client, which is slow and not needed here.
             defer_aiohttp_client()
             module = await import_in_thread(f"{__package__}.http1")
         except (ImportError, OSError) as error:

@@ -59,8 +59,7 @@ class LocalCallers:
     def _check_most_recent(self, local_address: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
         """Checks only the most recent caller's process, on the event loop.
 
-        That is faster than a thread, which has to wait for the GIL after each system call if the loop is
-        busy.
+        That is faster than a thread, which has to wait for the GIL after each system call on a busy loop.
         """
         owner = peer_socket_owner(local_address, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
@@ -78,7 +77,8 @@ class LocalCallers:
             return None
         if owner.uid != os.geteuid():
             # The socket is root's, and this master cannot read the file descriptors of root's processes. So
-            # it trusts the socket only if all of them are host processes, or have exited since the listing.
+            # it trusts the socket only if all of root's processes are host processes, or have exited since
+            # the listing. The second number after "Uid:" is the effective user.
             roots = [pid for pid in _all_pids() if _proc_field(pid, "status", b"Uid:")[1:2] == [b"0"]]
             is_trusted = bool(roots) and all(_is_host_process(pid) or not _lock_limits(pid) for pid in roots)
             return _local_user(0) if is_trusted else None

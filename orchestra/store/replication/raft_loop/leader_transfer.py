@@ -3,7 +3,8 @@
 A member's "quorum latency" is the round-trip time to the nearest peers that form a majority with it. While
 that member leads, every write and every linearizable read takes at least that long. The leader measures its
 quorum latency with probes, which the peers answer with echoes. If it is high, the other members measure
-theirs too, and the leader transfers its leadership to a member whose quorum latency is much lower.
+theirs too, and the leader transfers its leadership to a member whose quorum latency is much lower. In a
+message, `frm` is the sender's member id. NO_NODE is 0, which is no member's id.
 
 `LeaderPlacement` decides without I/O. `LeaderTransferrer` carries out its decisions, and is called by the
 Raft loop (`driver.py`).
@@ -203,6 +204,7 @@ class LeaderTransferrer:
             self._transfer(successor, f"member {successor:x} has a lower latency")
 
     def _transfer(self, to: int, why: str) -> None:
+        """Starts a transfer to the member `to`, or with NO_NODE to the best available follower."""
         log.info("transferring leadership", why=why)
         try:
             self._core.transfer_leadership(to)

@@ -62,6 +62,7 @@ def choose_certificates(
         if not name or not HOST_NAME_PATTERN.fullmatch(name):
             continue
         candidates = [key for key in _matching_keys(name) if key in own]
+        # A front without a `target_port` is one of the nodes' own ports, which all namespaces share.
         if candidates and candidates[0][0] != name and not front.target_port:
             candidates = _inheritable(candidates, own, its_hosts)
         if candidates:
@@ -72,10 +73,9 @@ def choose_certificates(
 
 
 def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.Host]) -> list[_Key]:
-    """Returns those of the less specific hosts `keys` whose certificate `hosts` may inherit.
+    """Of the less specific hosts in `keys`, returns the ones whose certificate `hosts` may inherit.
 
-    All namespaces share the nodes' own ports, so one namespace's wildcard must not supply another's
-    certificate.
+    One namespace's wildcard must not supply the certificate for another namespace's host.
     """
     if not hosts:
         return keys
@@ -84,6 +84,7 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
     if trusted is None:
         # The name belongs to a Gateway API route. An Ingress's wildcard must not replace the certificate of
         # the Gateway's listener.
+        # That listener is the first host without `one_label`.
         listener = next((key for key in keys if not key[1]), keys[0])
         trusted = {namespaces[listener]}
     return [key for key in keys if namespaces[key] in trusted]

@@ -84,7 +84,8 @@ class PidNamespaces(Serializable):
     def new(self, tag: int = 0, users: UserNamespace | None = None) -> tuple[int, int]:
         """Returns the pid of a new pause process, and a descriptor of its namespace. Raises: OSError.
 
-        `tag` is passed to `set_tag` unless it is 0. `users` is to own the namespace, if it is given.
+        `tag` is passed to `set_tag` unless it is 0. If `users` is given, that user namespace owns the new
+        PID namespace.
         """
         if users is None:
             pid = self.spare or self._start()

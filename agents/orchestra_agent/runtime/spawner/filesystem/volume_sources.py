@@ -78,9 +78,11 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
         mount = MountSpec(*row)
         mount.in_image = config["base"] == "image"
         if mount.kind == "node":
+            # A hostPath. The value is the agent's directory in /proc, or "" unless it is root on the host.
             mount.source_proc = config["agent"]
         elif mount.is_bidirectional and mount.kind in _SHARED_IN_POD:
             mount.source_proc = config["spawner_proc"]
+        # Only a volume in /dev, or one that is a single file, is meant to give the container devices.
         if config["no_devices_in_volumes"] and not device_rules.gives_devices(mount.source, mount.volume):
             mount.flags |= syscalls.MS_NODEV
         mounts.append(mount)

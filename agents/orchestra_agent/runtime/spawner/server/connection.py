@@ -152,6 +152,7 @@ class AgentLink:
     def send_reply(self, request_id: int | None, reply: protocol.Reply) -> None:
         """Sends a reply if an agent is connected. Its file descriptors are closed in any case."""
         header: protocol.Header = {"id": request_id}
+        # `given` has the file descriptors for the agent. In the frame it is replaced by their number.
         fds = reply.get("given", [])
         if fds:
             header["given"] = len(fds)

@@ -74,8 +74,7 @@ def revisions_to_delete(
 ) -> list[apps.ControllerRevision]:
     """Returns the old revisions that exceed the limit. A negative limit keeps all.
 
-    `in_use` has the names or hashes of revisions that must stay. They do not count towards the
-    limit.
+    `in_use` has the names or hashes of revisions that must stay. They do not count towards the limit.
     """
     unused = [r for r in history[:-1] if r.metadata.name not in in_use and hash_of(r) not in in_use]
     return unused[: max(0, len(unused) - limit)] if limit >= 0 else []

@@ -62,7 +62,7 @@ class _ResourceMatcher:
         self.selectors = MatchSelectors(match)
 
     def matching_form(self, attributes: Attributes) -> Resource | None:
-        """Returns the form in which the rules match a request, or None. No rules at all match any request."""
+        """Returns the form in which the rules match a request, or None. Without rules, all requests match."""
         if self._excluded and matching_form(self._excluded, self._is_equivalent, attributes):
             return None
         return matching_form(self._rules, self._is_equivalent, attributes) if self._rules else attributes.form

@@ -3,6 +3,10 @@
 `WebhookReviewer` is the last dynamic admission step of a write (see `../reviewing.py`). It also applies the
 webhooks' patches and implements `reinvocationPolicy`. A "form" (a `Resource`) is the API group and version in
 which a webhook gets the request's objects.
+
+`attributes` describes the request, and its `author` is the user who writes. Inside `author.waiting()`, a
+worker pool may start another write in place of this one. `check_preconditions` restarts the write if the
+cached configurations are out of date. `Hook.is_equivalent` means `matchPolicy: Equivalent`.
 """
 
 import asyncio
@@ -96,6 +100,7 @@ class WebhookReviewer(Reviewer):
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
+                # The patch reveals content of a `quoted` kind, so it is audited only if such objects are.
                 attributes.annotate(
                     audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
                 )
@@ -113,6 +118,7 @@ class WebhookReviewer(Reviewer):
         if before is None:
             why = "attempted to modify the object, which is not supported for this operation"
             raise internal_error(f'admission webhook "{hook.name}" {why}')
+        # Whether the work may take so long that it has to run in a thread.
         is_long = (
             attributes.is_large
             or exceeds_size(operations, OFFLOAD_THRESHOLD_BYTES)
