@@ -37,13 +37,12 @@ _IDLE_INTERVAL_SECONDS: Final = 0.1
 # slow machine, firing every 2 ms costs so much CPU time that the loop would never count as idle.
 _LULL_INTERVAL_SECONDS: Final = 0.01
 _LULL_WORK_SECONDS: Final = 0.0005
-# A loop becomes idle once it has used less than _BUSY_SHARE of a core for _CALM_SECONDS. A short pause must
-# not be enough: on an overloaded machine SIGPROF arrives late, and all iterations until then are measured as
-# one.
+# A loop becomes idle once it has used less than _BUSY_SHARE of a core for _IDLE_AFTER_SECONDS. A short pause
+# must not be enough: on an overloaded machine SIGPROF arrives late, and all iterations until then are
+# measured as one.
 _BUSY_SHARE: Final = 0.05
 _IDLE_AFTER_SECONDS: Final = 0.5
-# A code location is logged again only after this time, or if its iteration is twice as long as the logged
-# one.
+# A code location is logged again only after this time, or for an iteration twice as long as the logged one.
 _LOG_AGAIN_SECONDS: Final = 60.0
 _LOGGED_LOCATIONS_MAX: Final = 100
 _FRAMES_MAX: Final = 14
@@ -95,7 +94,7 @@ class LoopMonitor:
         # The stack that the SIGPROF handler has recorded in the current iteration, or "".
         self._stack = ""
         # For each code location, the length of the iteration that was last logged. Cleared every
-        # _QUIET_SECONDS.
+        # _LOG_AGAIN_SECONDS.
         self._logged: dict[str, float] = {}
         self._logged_cleared_at = self._due
 

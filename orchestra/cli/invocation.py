@@ -46,6 +46,7 @@ class Invocation:
         """Whether `run_blocking` can run the command, because it only reads a few objects and prints them."""
         options = self.session.options
         is_short_read = self.command.is_short_read
+        # `options.v` is the verbosity flag -v.
         return (
             is_short_read is not None
             and not options.v

@@ -121,6 +121,7 @@ class BlockingReader:
 
             failed = CallError(failure.code, str(failure), trailing_metadata=failure.metadata)
             error = from_call_error(failed, self._target)
+            # `not_done` means that the request certainly had no effect.
             if error.not_done and not has_started:
                 raise
             raise error from None

@@ -149,7 +149,7 @@ class Connection:
 
     It dials all addresses in parallel and uses the first master that answers, until that master fails.
     A call is retried at the next address if it never left this process, or if the master reports that it had
-    no effect (`ApiError.had_no_effect`). A read is also retried if the connection broke. A write that a
+    no effect (`ApiError.not_done`). A read is also retried if the connection broke. A write that a
     master may have executed is never sent twice.
 
     Once all addresses were tried, retries back off with jitter. They end at the call's deadline or after
@@ -237,6 +237,7 @@ class Connection:
         try:
             return await Endpoint.connect(address, self._credentials)
         except ConnectionRefusedError as error:
+            # `advice` explains a TLS failure and how to fix it. It returns "" for any other cause.
             if advice := causes.advice(str(error).partition(f"{address}: ")[2]):
                 self._connect_problem = f"cannot connect to the master at {address}: {advice}"
             raise

@@ -37,7 +37,9 @@ class _FieldReader(NamedTuple):
 _DERIVED: Final = {
     ("Event", "source"): _FieldReader(lambda event: (event.source.component or event.reportingComponent,)),
     ("Job", "status.successful"): _FieldReader(lambda job: (str(job.status.succeeded),)),
-    ("Pod", "spec.host"): _FieldReader(lambda pod: (pod.spec.nodeName,), True, ("spec", "nodeName")),
+    ("Pod", "spec.host"): _FieldReader(
+        lambda pod: (pod.spec.nodeName,), is_stored_verbatim=True, steps=("spec", "nodeName")
+    ),
     # Kubernetes accepts this name, and gives it no value.
     ("Pod", "status.podIPs"): _FieldReader(lambda _: ("",)),
 }
@@ -283,6 +285,7 @@ def _field_reader(message_type: type[Message], path: str) -> _FieldReader:
         if found.is_list or found.is_map:
             raise _no_such_field(message_type, path, f'"{name}" is not a single value')
         field = found
+        # `inline_path` leads through the protobuf sub-messages that JSON inlines into their parent.
         steps.extend((*field.inline_path, name))
     if field is None or field.schema is not None or field.shape in (Shape.RAW, Shape.JSON_SCHEMA):
         raise _no_such_field(message_type, path, f'"{names[-1]}" is an object: name one of its fields')

@@ -60,6 +60,7 @@ _ERROR_MESSAGES: Final = {
 
 def check_selectable(resource: Resource, selector: FieldSelector) -> None:
     """Raises BadRequest, in Kubernetes' wording, for the first field that the resource does not support."""
+    # A resource is one API group and version in which a stored kind is served.
     kind = resource.stored
     fields: tuple[str, ...] | None
     if kind.is_built_in:

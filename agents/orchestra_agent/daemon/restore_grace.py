@@ -117,8 +117,9 @@ class RestoreGracePeriod:
         spec = pod.spec
         # The pods of the backup may need the same host ports.
         has_host_ports = spec.hostNetwork or any(port.hostPort for port in long_running_ports(spec))
-        # A pod that must not run twice (it is fenced, or has claims) may stay only if its data is on this
-        # node, because its replacement can then start on no other node.
+        # A pod that must not run twice (it is fenced by the at-most-one annotation, or has claims) may stay
+        # only if its data is on this node, because its replacement can then start on no other node.
+        # `last_known` has the volumes that are or were stored on this node.
         has_local_data = bool(self._volumes.used_by(uid) & self._volumes.last_known.keys())
         may_stay = not has_host_ports and (has_local_data or not (is_fenced(pod) or claim_names(pod)))
         is_serving = not self._serving.isdisjoint((uid, *addresses))

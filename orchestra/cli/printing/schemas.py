@@ -40,7 +40,7 @@ def explain_schema(
         each["description"] + "\n" for each in _with_element_schemas(node) if each.get("description")
     )
     lines += ["DESCRIPTION:", *_wrapped(text or "<empty>", 4)]
-    if listing := list(_field_lines(node, common_fields, recursive, 1)):
+    if listing := list(_field_lines(node, common_fields, recursive, level=1)):
         lines += ["FIELDS:", *listing]
     return [*lines, ""]
 
@@ -81,7 +81,7 @@ def _field_lines(node: JsonSchema, common_fields: JsonSchema, recursive: bool, l
             ellipsis = ", ...." if len(values) > 4 else ""
             yield f"{'  ' * level}enum: {', '.join(values[:4])}{ellipsis}"
         if recursive:
-            yield from _field_lines(field, common_fields, True, level + 1)
+            yield from _field_lines(field, common_fields, recursive, level + 1)
         else:
             yield from (*_wrapped(field.get("description") or "<no description>", 4), "")
 

@@ -35,12 +35,14 @@ async def _save(session: Session) -> int:
         with _open_replacement(file_to_replace(path)) as file:
             images = []
             for name in names:
+                # `source` is the name under which the image was found. It has no host if the masters have it.
                 source, image = await registries.find(name, platforms)
                 if name.digest not in ("", image.descriptor.digest):
                     raise UsageError(
                         f"the digest of {name} covers all of its platforms: leave --platform out"
                     )
                 size = size_text(sum(each.descriptor.size for each in image.all_blobs()))
+                # For a multi-platform index, `image.images` has the images that it lists.
                 has_all_platforms = len(image.images) > 1 and not platforms
                 note = ", for all platforms (--platform picks some)" if has_all_platforms else ""
                 session.print_line(f"{name}: {size} from {source.host or 'the masters'}{note}")
@@ -88,7 +90,8 @@ async def _load(session: Session) -> int:
                 f"warning: left out, since they have no name: {len(found) - len(named)} of the images"
             )
         for archive_name, image in named:
-            # The registry's host is dropped from the name, since nodes ask the masters only for such names.
+            # The registry's host is dropped from the name, since nodes ask the masters only for images whose
+            # names have no host.
             digest = image.descriptor.digest if archive_name.digest else ""
             name = name_in_masters_registry(archive_name)._replace(digest=digest)
             transfer_summary = await registries.send(image, name)

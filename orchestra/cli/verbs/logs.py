@@ -204,6 +204,7 @@ async def _follow_all(
         elif isinstance(answer, BaseException):
             raise answer
     if lines and not session.options.ignore_errors:
+        # `Reported` is an error for a partial failure, with one message for each line.
         raise Reported(lines)
     return 0
 

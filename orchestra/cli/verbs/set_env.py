@@ -32,6 +32,7 @@ _REFERENCE_FIELD_BY_KIND: dict[Kind, str] = {CONFIG_MAP: "configMapKeyRef", SECR
 
 async def _set_env(session: Session) -> int:
     options = session.options
+    # The arguments that name objects. The other arguments are edits.
     named = [word for word in session.arguments if "=" not in word and not word.endswith("-")]
     edits = [*options.env, *(word for word in session.arguments if word not in named)]
     if "-" in edits and "-" in options.filename:
@@ -83,6 +84,7 @@ async def _variables_from_source(session: Session) -> list[core.EnvVar]:
         if keys:
             raise UsageError("--keys needs --from=configmap/NAME or --from=secret/NAME")
         return []
+    # `select` parses arguments such as TYPE/NAME. Each target is a kind and a name.
     sources = select([source]).targets if "/" in source else ()
     if len(sources) != 1 or sources[0][0] not in _REFERENCE_FIELD_BY_KIND:
         raise UsageError(f'--from takes configmap/NAME or secret/NAME, not "{source}"')

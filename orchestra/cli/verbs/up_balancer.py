@@ -30,7 +30,7 @@ class _MasterBalancer(MasterRelay):
             client_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # The base class chooses a ready master's address, or "" if none answers.
             if master := await self._assign_master():
-                await relay_bytes(client_socket, b"", master)
+                await relay_bytes(client_socket, first=b"", master=master)
 
 
 async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
@@ -48,4 +48,5 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
 
 if __name__ == "__main__":
     raise_open_files_limit()
+    # `with_parent` makes this process stop when `up` ends.
     sys.exit(run_until_stopped(partial(_run, sys.argv[1], sys.argv[2:]), with_parent=True))

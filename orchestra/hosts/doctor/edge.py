@@ -35,6 +35,7 @@ def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
         if program and not re.match(r"haproxy\b", program):
             remedy = "stop that program, or give the agent other --proxy-ports"
             yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
+        # A chain's `web_ports` are those of the two ports that its table has a rule for.
         if closed := [each for each in input_chains if port.number not in each.web_ports]:
             problem = f"{closed[0].owner} has no rule for {port}, so other machines do not reach routes there"
             yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
@@ -74,7 +75,10 @@ def unreachable_port_findings(failures: Mapping[int, str]) -> Iterator[Finding]:
 
 
 def policy_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
-    """Yields a finding if some Ready nodes cannot enforce NetworkPolicies. Call it only if there are any."""
+    """Yields a finding if some Ready nodes cannot enforce NetworkPolicies.
+
+    Call it only if the cluster has NetworkPolicies.
+    """
     # The reason for each such node, by its name.
     unable = {}
     for node in filter(is_ready, nodes):

@@ -46,6 +46,7 @@ class SavedFleet:
     def __init__(self, name: str, given: Inventory, *, from_arguments: bool) -> None:
         self._folder = Path(config_path(os.environ)).parent / "fleets"
         self.name = name or given.name or self._current_name()
+        # `dns_subdomain` returns an error message, or None for a valid name.
         if problem := dns_subdomain(self.name):
             raise UsageError(f'the fleet\'s name "{self.name}" is not valid: {problem}')
         self._path = self._folder / f"{self.name}.yaml"
@@ -174,8 +175,9 @@ class SavedFleet:
             user = _new_admin_name()
             # The command prints a client configuration for the new user.
             printed = await cluster.run("user", "create", user, "--groups=system:masters")
+            # `read_value` parses YAML.
             token = read_value(printed.encode())["contexts"][user]["token"]
-            context = Context("", context.namespace, token=token)
+            context = Context(server="", namespace=context.namespace, token=token)
         server = ",".join(each.address for each in (await cluster.get_members()).values() if each.address)
         config = load_config()
         contexts = {**config.contexts, self.name: context._replace(server=server, authorities=authorities)}

@@ -42,6 +42,7 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
 
     show("waiting for the master" if len(cluster.masters) == 1 else "waiting for the masters")
     try:
+        # `cluster.failed` is set when so many masters have failed to start that no majority is left.
         await first_of(watch_objects_until(client, NODE, "", ready, READY_SECONDS), cluster.failed.wait())
         if cluster.failed.is_set():
             raise cluster.start_error()
@@ -92,7 +93,7 @@ async def wait_for_node_ports(
 
 
 async def _until_connected(host: str, port: int) -> None:
-    backoff = Backoff(5, 200)
+    backoff = Backoff(initial_ms=5, limit_ms=200)
     while True:
         try:
             _, writer = await asyncio.open_connection(host, port)

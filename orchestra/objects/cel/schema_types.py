@@ -149,6 +149,7 @@ class SchemaType(CelType):
         """The fewest bytes that a value takes in a request."""
         if self.kind in ("duration", "timestamp"):
             return _FORMAT_SIZES[self.schema["format"]][0]
+        # The shortest values are `true`, one digit, and two quotes or brackets.
         return {"bool": 4, "int": 1, "double": 1, "dyn": 1}.get(self.kind, 2)
 
     @property

@@ -130,6 +130,7 @@ def _new_encoder(key: tuple[Schema, _Form]) -> _Encoder:
 def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     schema, form = key
     served = form == "served"
+    # `direct` has the message's own protobuf fields, in which an inlined sub-message is one field.
     for number, field in schema.direct.items():
         # A plain field is no pointer in Go, so Go's `omitempty` leaves out its zero value.
         omits_zero = served and field.plain and not field.always_written

@@ -127,8 +127,8 @@ def _with_markers(
 ) -> bytes:  # fmt: skip
     """Returns the encoded message in data[at:end] with markers for its variable values.
 
-    Adds each replaced value to `holes`. `field_of` finds a field by its number. `is_entry_point` is True if
-    the message is an entry of a map, whose value is field 2.
+    Adds each replaced value to `holes`. `field_of` finds a field by its number. `is_entry` is True if the
+    message is an entry of a map, whose value is field 2.
     """
     parts = []
     while at < end:
@@ -183,6 +183,7 @@ def _value_json(shape: Shape, encoded: bytes) -> bytes:
 
 @cache
 def _json_cache_of(shape: Shape) -> Memo[bytes, bytes]:
+    # Memo's function returns the result, and an estimate of the entry's size in bytes.
     return Memo(lambda encoded: (_value_json(shape, encoded), 2 * len(encoded)), _MEMO_BYTES)
 
 

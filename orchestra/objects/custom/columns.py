@@ -64,6 +64,7 @@ class Columns:
 
     def cells(self, obj: "custom.CustomObject", now_ns: int) -> list[Any]:
         """Returns the cells of an object's row. A missing or mistyped value gives None."""
+        # A stored object has its managedFields in a packed form, which `with_expanded_fields` unpacks.
         served = copy_of(with_expanded_fields(obj) if self._needs_managed_fields else obj)
         if not self._needs_managed_fields:
             served.metadata.ClearField("managedFields")

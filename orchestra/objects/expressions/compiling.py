@@ -152,8 +152,10 @@ def compile_all(obj: Any) -> dict[int, AdmissionPrograms]:
     spent = 0
 
     def spend(instructions: int) -> None:
+        """Counts the RE2 instructions of each regular expression that is compiled."""
         nonlocal spent
         spent = spent + instructions
+        # IS_INLINE is true while this runs on the event loop, which may be blocked only for QUICK_COST.
         if spent > QUICK_COST and IS_INLINE.get():
             raise TooSlowForInline
         if spent > INSTRUCTIONS_MAX:

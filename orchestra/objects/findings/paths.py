@@ -52,9 +52,7 @@ _LOSS_OF_A_PAIR: Final = (
 def send_only_nodes(ready: Sequence[core.Node]) -> list[str]:
     """Returns the names of the nodes that are not ready, and that can send packets but receive none."""
     senders = {
-        fault.peer
-        for _, fault in _reported_faults(ready)
-        if fault.trouble is PathFaultType.PacketsDoNotArrive
+        fault.peer for _, fault in _reported_faults(ready) if fault.type is PathFaultType.PacketsDoNotArrive
     }
     return sorted(senders - {node.metadata.name for node in ready})
 
@@ -79,7 +77,7 @@ def path_findings(ready: Sequence[core.Node]) -> Iterator[Finding]:
     explained: set[frozenset[str]] = set()
     for fault_type in PathFaultType:
         unexplained = [
-            each for each in reports if each[1].trouble is fault_type and _pair(*each) not in explained
+            each for each in reports if each[1].type is fault_type and _pair(*each) not in explained
         ]
         explained.update(_pair(*each) for each in unexplained)
         yield from _findings(fault_type, unexplained)

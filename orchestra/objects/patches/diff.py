@@ -4,6 +4,9 @@ The three inputs are `original` (the last applied configuration), `modified` (th
 `current` (the live object). In the helpers, `wanted` is a part of `modified`, and `present` the same part of
 `current`. The helpers that return nothing add their result to `patch` under `key`.
 
+`plain_copy` copies a value without its nulls and patch directives, and `clone` copies it exactly. `same`
+compares JSON values, and `identity` returns a hashable key for one.
+
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go (CreateThreeWayMergePatch), with two
 differences: the patch has no changes without effect, and a list in which two items have the same merge key
 (two ports of one number) is replaced as a whole instead of being merged wrongly.

@@ -31,7 +31,7 @@ class PathFaultType(Enum):
 class PathFault(NamedTuple):
     """A fault that a node has detected on its path to another node."""
 
-    trouble: PathFaultType
+    type: PathFaultType
     # The name of the other node.
     peer: str
     # Only for PacketLoss: the percentage of probes that got no answer.
@@ -42,27 +42,27 @@ def describe_faults(faults: Iterable[PathFault]) -> tuple[str, str]:
     """Returns the condition's reason and message for one or more faults."""
     by_type: dict[PathFaultType, list[PathFault]] = {}
     for fault in faults:
-        by_type.setdefault(fault.trouble, []).append(fault)
-    types = [trouble for trouble in PathFaultType if trouble in by_type]
-    return types[0].name, "; ".join(_sentence(trouble, by_type[trouble]) for trouble in types)
+        by_type.setdefault(fault.type, []).append(fault)
+    types = [fault_type for fault_type in PathFaultType if fault_type in by_type]
+    return types[0].name, "; ".join(_sentence(fault_type, by_type[fault_type]) for fault_type in types)
 
 
-def _sentence(trouble: PathFaultType, faults: list[PathFault]) -> str:
+def _sentence(fault_type: PathFaultType, faults: list[PathFault]) -> str:
     names = sorted({fault.peer for fault in faults})
     nodes = ", ".join(names[:_NAMES_SHOWN])
     if len(names) > _NAMES_SHOWN:
         nodes += _OTHERS
-    return trouble.value.format(nodes=nodes, percent=max(fault.percent for fault in faults))
+    return fault_type.value.format(nodes=nodes, percent=max(fault.percent for fault in faults))
 
 
 def faults_in(message: str) -> Iterator[PathFault]:
     """Parses a condition's message, and yields the faults in it."""
-    for trouble in PathFaultType:
+    for fault_type in PathFaultType:
         # The sentences need no escaping, since they have no characters that are special in a regex.
-        pattern = trouble.value.format(nodes="(?P<nodes>.+?)", percent="(?P<percent>[0-9]{1,3})")
+        pattern = fault_type.value.format(nodes="(?P<nodes>.+?)", percent="(?P<percent>[0-9]{1,3})")
         for sentence in message.split("; "):
             match = re.fullmatch(pattern, sentence)
             if match is None:
                 continue
             for peer in match["nodes"].removesuffix(_OTHERS).split(", "):
-                yield PathFault(trouble, peer, int(match.groupdict().get("percent", 0)))
+                yield PathFault(fault_type, peer, int(match.groupdict().get("percent", 0)))

@@ -56,7 +56,7 @@ class SchemaFault(NamedTuple):
 
 
 class CombinatorFault(SchemaFault):
-    """A value fails `allOf`, `anyOf`, `oneOf` or `not`."""
+    """A value fails `allOf`, `anyOf`, `oneOf` or `not`. The REST API reports such a fault without a path."""
 
     __slots__ = ()
 

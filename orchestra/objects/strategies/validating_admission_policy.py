@@ -3,7 +3,8 @@
 A ValidatingAdmissionPolicy holds CEL rules that API writes must satisfy. The base class in `strategy.py`
 documents each attribute and hook of a strategy.
 
-Syntax checks return an error message, or None if the text is valid.
+Syntax checks return an error message, or None if the text is valid. The module `webhooks` has the defaults
+and checks for webhook configurations and for policies.
 """
 
 import re

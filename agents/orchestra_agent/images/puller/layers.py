@@ -144,6 +144,7 @@ class LayerFetcher:
 
     async def _fetch(self, layer: ImageLayer, path: Path, chunks: AsyncGenerator[bytes, None]) -> None:
         path.touch()
+        # The layer is unpacked into a new temporary folder, which `publish` renames into place.
         staged = self._layout.stage()
         file = _Download(path, layer.blob.size, self._disk_budget)
         fetching = asyncio.create_task(file.append(chunks))
@@ -201,7 +202,9 @@ async def _from_peer(
     )
     deadline = asyncio.get_running_loop().time() + _PEER_RESPONSE_TIMEOUT_S
     try:
-        async with aclosing(download(session, session.url(blob.digest), "", blob, offset)) as chunks:
+        async with aclosing(
+            download(session, session.url(blob.digest), scope="", blob=blob, offset=offset)
+        ) as chunks:
             while True:
                 async with asyncio.timeout_at(deadline):
                     chunk = await anext(chunks, b"")

@@ -2,6 +2,9 @@
 
 `jobs.py` calls it after it has fetched both documents. There is no I/O here. The config is parsed as
 leniently as by Go's encoding/json, so that every image that containerd accepts is accepted.
+
+`member` and `members` read a value or a list from a JSON object and check its type. An absent or null member
+gives the type's zero value.
 """
 
 import re
@@ -64,7 +67,7 @@ class PullPlan(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The name of the image's folders in records/ and flat/."""
+        """The name of the image's folders in the node's image store, below records/ and flat/."""
         return hex_of(digest_of(self.id.encode()))
 
     @property

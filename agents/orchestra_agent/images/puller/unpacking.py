@@ -51,12 +51,14 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     disk_budget = DiskBudget(folder, thresholds)
 
     def count_work() -> None:
+        """Counts a tar entry, or other work that costs about as much, and checks the limits."""
         nonlocal entries
         entries += 1
         check_entries(entries, blob.byte_count)
         disk_budget.check()
 
     def check() -> None:
+        """Checks the expansion so far, against decompression bombs, and the free disk space."""
         check_bytes(archive.byte_count, blob.byte_count)
         disk_budget.check()
 
@@ -77,5 +79,6 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     if archive.digester.digest() != layer.diff_id:
         raise LayerRejected("it does not match the diff id in the image's config")
     with (folder / METADATA_FILE).open("w") as file:
+        # `tree.finish` sets the directories' modes and times, and returns further keys for the metadata.
         # Release 0.4.0 requires the key `is_opaque`, and may find this layer after a downgrade.
         json.dump({"size_bytes": size_bytes, "is_opaque": False, **tree.finish()}, file)

@@ -24,15 +24,17 @@ def encode_call(
     authority: str, method: str, message: bytes, metadata: Iterable[tuple[str, str]] = ()
 ) -> bytes:
     """Returns all bytes that a client sends for one unary gRPC call on a new connection."""
+    # The call has no deadline, so its timeout is None.
     block = fixed_request_block(method, authority, b"http", "orchestra") + per_call_request_block(
         None, tuple(metadata)
     )
+    stream_id = 1
     return b"".join(
         (
             frames.PREFACE,
             frames.settings({}),
-            frames.frame(frames.HEADERS, frames.END_HEADERS, 1, block),
-            frames.frame(frames.DATA, frames.END_STREAM, 1, framed(message, compress=False)),
+            frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, block),
+            frames.frame(frames.DATA, frames.END_STREAM, stream_id, framed(message, compress=False)),
         )
     )
 
@@ -66,6 +68,7 @@ class DeathNoticeUpdater:
         # The values from which the spawner's current notice was made.
         current: tuple[str, bool, Sequence[str]] | None = None
         while True:
+            # The version counts the changes of the registration.
             seen = registration.version
             if (
                 registration.master

@@ -20,7 +20,7 @@ class Topology:
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
-        # The nodes that are ready and whose agents answer path probes (`answers_probes` in the protocol).
+        # The nodes that are ready and whose agents answer path probes (`is_awake` in the protocol).
         # `dump` leaves this out, because it would soon be out of date.
         self.ready_nodes: set[str] = set()
         # The updates of a snapshot that is not complete yet; None outside of a snapshot.

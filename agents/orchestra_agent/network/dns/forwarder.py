@@ -49,6 +49,7 @@ class DnsForwarder:
     def cached(self, question: DnsQuestion) -> DnsAnswer | None:
         """Returns the cached answer, or None if the caller must use `resolve`."""
         now = self._settings.now()
+        # `reload` reads resolv.conf again, and returns whether its list of resolvers has changed.
         if self._resolvers.reload():
             # The new resolvers may give different answers, for example after a VPN has connected.
             self._cache.expire_all(now)

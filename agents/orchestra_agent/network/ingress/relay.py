@@ -33,6 +33,7 @@ class RelayController:
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._current = folder / "current"
         self._program = program
+        # The client of HAProxy's runtime API. Its `stamp` returns None if no HAProxy runs.
         self._sockets = RuntimeApiClient(folder, version)
 
     def command(self) -> list[str]:
@@ -81,6 +82,7 @@ def config_behind_relay(desired: DesiredConfig) -> DesiredConfig:
 
 
 def _socket(front: str) -> Address:
+    """Returns the address of a front's Unix socket, which has the port 0."""
     return f"unix@{RELAY_SOCKETS_PATH}/{front_id(front)}", 0
 
 

@@ -59,6 +59,7 @@ def unsupported_pod_failure(
         return "AppArmor", f"Cannot enforce AppArmor: {unsupported.apparmor}"
     if unsupported.user_namespaces and has_user_namespace(pod.spec):
         return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {unsupported.user_namespaces}"
+    # The check takes these facts as the node's labels have them: strings, and no user id for root.
     missing = first_unmet_requirement(
         runtime_requirements(pod), isolation, str(agent_uid) if agent_uid else "", str(id_count)
     )

@@ -67,7 +67,8 @@ class Allocatable:
                 control_groups=runtime.cgroups.version or "none", why=runtime.cgroups.missing,
             )  # fmt: skip
         try:
+            limits = ResourceLimits(cpu_request=self.amounts["cpu"], memory=self.amounts["memory"])
             # The empty name stands for the parent cgroup of all pods.
-            await runtime.set_limits("", ResourceLimits(self.amounts["cpu"], 0, self.amounts["memory"]))
+            await runtime.set_limits("", limits)
         except RuntimeFailure as error:
             log.warning("cannot limit the pods to the node's allocatable memory", why=error)

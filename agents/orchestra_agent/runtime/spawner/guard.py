@@ -1,8 +1,12 @@
 """The guard: a shell that kills the node's containers when their parent process, the spawner, has died.
 
-Containers must not outlive the spawner, because it kills the pods that may run elsewhere once the node's
-lease expires. A container with a pause process as PID 1 dies by PR_SET_PDEATHSIG. But an image's program is
-PID 1 itself, and the kernel clears that setting when a process changes its user, as PostgreSQL's does.
+Containers must not outlive the spawner: when the node's lease expires, the spawner has to kill the pods that
+the cluster may then start on another node. A container with a pause process as PID 1 dies by
+PR_SET_PDEATHSIG. But an image's program is PID 1 itself, and the kernel clears that setting when a process
+changes its user, as PostgreSQL's does.
+
+The "node tag" is a random number for the node. The spawner and its descendants inherit a mark that is derived
+from it, by which they can be found among the machine's processes (see `process_tags`).
 """
 
 # The guards of older versions import `sweep` from this path, so neither may be moved or renamed.
@@ -25,7 +29,7 @@ _SWEEP = (
 
 
 class GuardProcess:
-    """Manages the guard's process. The next agent finds it by the spawner's mark (see `process_tags`)."""
+    """Manages the guard's process, which inherits the spawner's mark, so that the next agent finds it."""
 
     def __init__(self) -> None:
         # 0 while no guard runs.

@@ -32,9 +32,10 @@ def main(arguments: list[str]) -> int:
     #     BUILD resume STATE_FD      take over from an older version
     #     BUILD rehearse STATE_FD    only check that the state can be read
     #
-    # RUNTIME is `auto`, `host` or `namespaces`. READY_FD gets "+", or "!" and an error message. P1 to P3 are
-    # the directories of Orchestra and of its Python, which containers can see, and the HIDDEN ones they
-    # cannot.
+    # NODE_TAG is a random number that marks the node's processes. RUNTIME is `auto`, `host` or `namespaces`.
+    # LINGER_SECONDS is how long containers keep running without an agent. READY_FD gets "+", or "!" and an
+    # error message. P1 to P3 are the directories of Orchestra and of its Python, which containers can see.
+    # The HIDDEN directories are hidden from containers.
     build, mode, *words = arguments
     # Files for a pod have to be readable by its containers' users.
     os.umask(0o022)
@@ -50,8 +51,9 @@ def main(arguments: list[str]) -> int:
             return 1
         node_rootfs = None
         if not why_no_namespaces:
+            # The spawner enters a mount namespace of its own, so that its mounts do not appear on the host.
             namespaces.enter_own()
-            node_rootfs = NodeRootfs.make(directory, paths[:3], paths[3:])
+            node_rootfs = NodeRootfs.make(directory, programs=paths[:3], hidden=paths[3:])
         forker = Forker(int(node_tag), node_rootfs, directory).open()
         spawner = Spawner(build, int(listener_fd), forker, float(linger_s))
         _prepare_process()
@@ -63,6 +65,7 @@ def main(arguments: list[str]) -> int:
         if mode == "rehearse":
             return 0
         if spawner.is_isolated:
+            # Runs the interpreter from a read-only mount, so that no container can overwrite it.
             own_program.protect(has_own_mounts=True)
         for fd in open_descriptors():
             os.set_inheritable(fd, False)

@@ -1,5 +1,7 @@
 """The messages between the agent and its spawner, as TypedDicts that mypy checks on both sides.
 
+The spawner is the parent process of all containers of a node, and outlives the node's agent.
+
 Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`.
 
 **Framing.** A frame on the Unix socket is a big-endian length of 4 bytes, followed by one JSON object. File
@@ -125,7 +127,7 @@ class OpenOptions(TypedDict):
     tmpfs: Sequence[tuple[str, int]]
     # The limits of the pod's cgroup.
     limits: LimitValues
-    # Whether the pod is killed when the node's lease expires.
+    # Whether the pod is killed when the node's lease expires, after which it may run on another node.
     leased: bool
     # Files that every container of the pod sees, such as /etc/hosts: the text of each, by its path.
     files: Mapping[str, str]

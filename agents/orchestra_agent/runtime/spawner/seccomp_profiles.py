@@ -12,6 +12,7 @@ Source: the OCI runtime specification, "Seccomp"; seccomp_rule_add(3).
 from __future__ import annotations
 
 import ctypes
+import errno
 import json
 import os
 
@@ -32,7 +33,6 @@ _COMPARISONS = (
     "", "SCMP_CMP_NE", "SCMP_CMP_LT", "SCMP_CMP_LE", "SCMP_CMP_EQ", "SCMP_CMP_GE", "SCMP_CMP_GT",
     "SCMP_CMP_MASKED_EQ",
 )  # fmt: skip
-_EPERM = 1
 _BYTES_MAX = 1 << 20
 
 
@@ -64,7 +64,7 @@ def compiled(path: str) -> bytes:
         result = pipe.read()
     os.waitpid(pid, 0)
     if result[:1] != b"+":
-        raise OSError(22, f"seccomp profile {path}: {result[1:].decode(errors='replace')}")
+        raise OSError(errno.EINVAL, f"seccomp profile {path}: {result[1:].decode(errors='replace')}")
     return result[1:]
 
 
@@ -77,14 +77,14 @@ def _action(profile: dict[str, Any], action_key: str, errno_key: str) -> int:
         return _ACTIONS[name]
     # An errno of 0 is valid: the call is skipped, and reports success.
     number = profile.get(errno_key)
-    return _ACTIONS[name] | (_EPERM if number is None else int(number))
+    return _ACTIONS[name] | (errno.EPERM if number is None else int(number))
 
 
 def _compile(profile: dict[str, Any]) -> bytes:
     try:
         library = ctypes.CDLL(_LIBRARY, use_errno=True)
     except OSError:
-        raise OSError(2, f"{_LIBRARY} is missing: install libseccomp2") from None
+        raise OSError(errno.ENOENT, f"{_LIBRARY} is missing: install libseccomp2") from None
     library.seccomp_init.restype = ctypes.c_void_p
     default = _action(profile, "defaultAction", "defaultErrnoRet")
     context = ctypes.c_void_p(library.seccomp_init(ctypes.c_uint32(default)))

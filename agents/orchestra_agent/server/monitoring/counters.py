@@ -1,10 +1,9 @@
 """Reads the cumulative counters of the node, its pods and their containers, when a master requests them.
 
-`metering.py` calls `read_counters`. The masters turn the result into the kubelet's monitoring endpoints, such
-as
-/stats/summary and /metrics/cadvisor. Each `Counters` message describes the node, a pod, a container or a
-network interface; metrics_v1.proto defines the keys of its values. A value that this machine does not count
-is left out.
+`metering.py` calls `read_counters`. The masters turn the result into the kubelet's monitoring endpoints,
+such as /stats/summary and /metrics/cadvisor. Each `Counters` message describes the node, a pod, a container
+or a network interface; metrics_v1.proto defines the keys of its values. A value that this machine does not
+count is left out.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}, and proc(5).
 """
@@ -94,10 +93,13 @@ async def read_counters(
     directories: list[tuple[Counters, PodDirectory]] = []
     for worker in list(pods):
         uid = worker.uid
+        # The usage of each of the pod's running containers.
         parts = []
+        # The pod's manifest with the allocated resources, which differ from the desired ones during a resize.
         allocated = worker.resizer.allocated()
         for state in worker.state.containers:
             name = state.plan.name
+            # The number of the container's current start.
             run = state.run
             if (used := usage.get(worker.runner.name(name, run))) is not None:
                 parts.append(used)
@@ -115,7 +117,7 @@ async def read_counters(
         found.append(Counters(uid=uid, values=_totals(*([usage[uid]] if uid in usage else parts))))
         found[-1].namespace = allocated.metadata.namespace
         found[-1].name = allocated.metadata.name
-        _add_available(found[-1], limits_of_pod(allocated, 0).memory)
+        _add_available(found[-1], limits_of_pod(allocated, pids=0).memory)
         details.append((found[-1], uid, {}))
         directories.append((found[-1], worker.directory))
         if worker.network.has_own_namespace and not is_brief:

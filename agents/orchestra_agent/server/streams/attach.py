@@ -35,8 +35,7 @@ class _Input:
     """One client's input to a container. With stdinOnce, the container's stdin is closed when the input ends.
 
     With `detach_at_end`, the client is detached when its input ends, unless that closes the container's
-    stdin.
-    Source: containerd's ContainerIO.Attach.
+    stdin. Source: containerd's ContainerIO.Attach.
     """
 
     def __init__(
@@ -85,6 +84,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     options = request.attach
     container = request.container
     state = worker.state.container(container)
+    # `state.run` numbers the container's starts from 1, and is 0 before the first.
     if state is None or state.is_active or not (options.from_start and state.run):
         name = running_container_name(worker, container)
     else:

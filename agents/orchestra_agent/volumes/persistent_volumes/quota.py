@@ -61,7 +61,7 @@ def limit_folder(folder: Path, size: int) -> bool:
     try:
         if not _enforces_projects(fd):
             return False
-        project = _attributes(fd)[2]
+        _, _, project, _ = _attributes(fd)
         if project < _FIRST_PROJECT:
             project = _unused_project(fd, zlib.crc32(os.fsencode(folder)))
             # A moved or restored volume has files already. The folder itself gets the id last, so that an
@@ -97,6 +97,7 @@ def _unused_project(fd: int, start: int) -> int:
     for step in range(_TRIES_MAX):
         project = _FIRST_PROJECT + (start + step) % _FIRST_PROJECT
         try:
+            # Field 5 is the number of used inodes.
             files = _QUOTA.unpack(_quotactl(fd, _GET_QUOTA, project, bytes(_QUOTA.size)))[5]
         except FileNotFoundError:
             # XFS answers ENOENT for a project that it has never seen.

@@ -1,12 +1,13 @@
 """The queue of everything that the leader has yet to send to one agent.
 
-The feeds push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream.
-Terms:
+The leader is the master that runs the controllers. Its *feeds*, which follow the objects that nodes need,
+push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream. Terms:
 
 - An *update* is a new, changed or removed object, encoded as an entry of `Orders.orders` (`agent_v1.proto`).
   Updates are sent in *batches*, which have sequence numbers that the agent acknowledges.
 - *Shared* objects, such as Services, go to all agents. They are not queued here: the outbox keeps only the
   agent's *position* in `shared_table.SharedTable`, and fetches the *chunks* of changes since that position.
+- A *round* *seals* the latest changes of shared objects into a chunk, and wakes every outbox (`rounds.py`).
 - A *preview* is a change of a shared object that is not in a chunk yet, and is sent early because a queued
   pod may depend on it.
 - A *bookmark* is an encoded position, with which an agent resumes in its next session.
@@ -112,12 +113,11 @@ class Outbox:
         self._wake = asyncio.Event()
         # The last sequence number that was sent.
         self._sequence = 0
-        # For each batch that the agent has yet to acknowledge: its last sequence number, the version of
-        # endpoint removals that it contains (`TablePosition.drain_version`), and the futures that wait for
-        # it.
+        # For each batch that the agent has yet to acknowledge: its last sequence number, its drain version,
+        # and the futures that wait for it. The drain version counts the removals of endpoints that the batch
+        # includes. A deleted pod is stopped only once all agents have applied its removal.
         self._unacknowledged: deque[tuple[int, int, list[asyncio.Future[None]]]] = deque()
-        # The futures of applied() that belong to no batch yet, each after the number of the position it
-        # needs.
+        # The futures of applied() that belong to no batch yet, as (number of the position needed, future).
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         # Whether the agent was asked to acknowledge the last batch.
         self._is_ack_requested = False
@@ -187,6 +187,7 @@ class Outbox:
         else:
             self._waiters = [each for each in self._waiters if not each[1].done()]
             self._waiters.append((table.next_position_number(), done))
+            # Asks for the next round without the usual slowdown.
             self._rounds.expedite()
             self._rounds.wake(self._wake)
         return done
@@ -274,6 +275,7 @@ class Outbox:
         if supports_packs:
             if is_resumed:
                 common_fields += _RESUMED
+            # How much later than in a small cluster a change may reach the last agent.
             if delay_ms := self._rounds.delay_ms():
                 common_fields += _DRAIN_DELAY + varint(delay_ms)
             if chunks or previews:

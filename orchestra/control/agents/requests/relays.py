@@ -21,7 +21,8 @@ DIAL_SECONDS: Final = 5.0
 RELAYS_MAX: Final = 1024
 # The separate limit for the masters' own connections to webhooks and aggregated API servers.
 MASTERS_RELAYS_MAX: Final = 4096
-# The first byte of an agent's last message: the tag of StreamOutput.end and LogChunk.end.
+# The first byte of an agent's last message: the protobuf tag of StreamOutput.end and LogChunk.end. The 2 is
+# the wire type of a sub-message.
 _END: Final = bytes([streams.StreamOutput.END_FIELD_NUMBER << 3 | 2])
 
 

@@ -55,14 +55,16 @@ class ScaleTargets:
         namespace = autoscaler.metadata.namespace
         reference = autoscaler.spec.scaleTargetRef
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
-            # The kind may have been defined so recently that this master has not seen it yet.
+            # The kind may have been defined so recently that `defined`, this master's cache of the
+            # CustomResourceDefinitions, has not seen it yet.
             await self._objects.defined.catch_up()
         resource = self.resource(reference)
         # Otherwise the right to create an autoscaler would reach beyond its namespace.
         if not resource.namespaced:
             raise NotFound(f"a {reference.kind} is in no namespace, so an autoscaler cannot scale it")
         if isinstance(resource, RemoteKind):
-            # `waiting` makes the controller start another worker while this one waits for the remote server.
+            # AUTHOR has the controller on whose behalf this task runs. `waiting` makes that controller start
+            # another worker while this one waits for the remote server.
             with AUTHOR.get().waiting():
                 return await self._apis.client.scale(resource, namespace, reference.name)
         return await self._objects.scale(resource.stored, namespace, reference.name, _version(resource))
@@ -81,6 +83,7 @@ class ScaleTargets:
         # The precondition is the old number of replicas, so that a write of the target's status is no
         # conflict.
         wanted.metadata.ClearField("resourceVersion")
+        # `view` is the API version in which the write is made.
         options = WriteOptions(manager=_MANAGER, view=_version(resource))
         await self._objects.update_scale(resource.stored, wanted, scale.spec.replicas, write_options=options)
 

@@ -56,6 +56,7 @@ def validate_pod_annotations(
 
 def _seccomp_problem(text: str) -> str | None:
     if text.startswith(_LOCALHOST):
+        # `local_path` returns an error message, or None for a valid relative path.
         return names.local_path(text.removeprefix(_LOCALHOST))
     return None if text in _PROFILE_TYPES else "must be a valid seccomp profile"
 

@@ -1,6 +1,7 @@
 """Validates a Job's spec and its updates, for the strategies of Jobs and CronJobs.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning. The functions
+of `names` return an error message, or None for a valid name.
 """
 
 import re

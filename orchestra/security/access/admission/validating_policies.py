@@ -40,6 +40,7 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
         check.subresource,
         path=check.path,
     )
+    # Kubernetes' controllers have fixed roles, which `allows_controller` evaluates.
     if allows_controller(user, attributes):
         return AccessDecision(True, "allowed by the role of this controller in Kubernetes")
     try:
@@ -54,6 +55,7 @@ class ReadableParameters(Plugin[Any]):
 
     kinds = (VALIDATING_ADMISSION_POLICY, VALIDATING_ADMISSION_POLICY_BINDING)
     operations = (CREATE, UPDATE)
+    # The plugin applies only to API requests, and not to Orchestra's own writes.
     needs_caller = True
 
     def __init__(self, gate: Gate) -> None:
@@ -84,7 +86,8 @@ class ReadableParameters(Plugin[Any]):
     ) -> tuple[Attributes, str]:
         """Returns the permission that a policy's author needs, and the message for its absence."""
         kind = policy.spec.paramKind
-        return Attributes("get", *_parameter_resource(self._gate.authorizer.kinds, policy), "*", "*"), (
+        group, resource = _parameter_resource(self._gate.authorizer.kinds, policy)
+        return Attributes("get", group, resource, namespace="*", name="*"), (
             'must have "get" permission on all objects of the referenced paramKind '
             f"(kind={kind.kind}, apiVersion={kind.apiVersion})"
         )
@@ -95,6 +98,7 @@ class ReadableParameters(Plugin[Any]):
         """Returns the permission that a binding's author needs, and the message for its absence."""
         reference = spec.paramRef
         policies = self._gate.authorizer.cache(VALIDATING_ADMISSION_POLICY)
+        # Waits until the gate's caches have every write so far.
         await self._gate.catch_up()
         group, resource = _parameter_resource(self._gate.authorizer.kinds, policies.get("", spec.policyName))
         verb = "get" if reference.name else "list"
@@ -114,5 +118,5 @@ def _parameter_resource(
     if policy is None or not policy.spec.HasField("paramKind"):
         return "*", "*"
     kind = policy.spec.paramKind
-    form = kinds.named(kind.apiVersion, kind.kind)
-    return kind.apiVersion.rpartition("/")[0], "*" if form is None else form.plural
+    resource = kinds.named(kind.apiVersion, kind.kind)
+    return kind.apiVersion.rpartition("/")[0], "*" if resource is None else resource.plural

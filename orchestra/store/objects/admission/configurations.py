@@ -32,8 +32,8 @@ from orchestra.store.objects.reservations import ReservationSet
 log = get_logger("admission")
 
 T = TypeVar("T")
-# Implements the CEL variable `authorizer`. It takes the user and an `AccessCheck`, and returns a `Decision`.
-# Both classes are in `orchestra.objects.cel`, which is loaded only when it is needed.
+# Implements the CEL variable `authorizer`. It takes the user and an `AccessCheck`, and returns an
+# `AccessDecision`. Both classes are in `orchestra.objects.cel`, which is loaded only when it is needed.
 Authorize = Callable[[Author, Any], Awaitable[Any]]
 
 # Writes of these kinds bypass webhooks and policies, so that a broken configuration can always be removed.
@@ -44,7 +44,8 @@ CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP_KEY: Final = b"/registry/ranges/admission"
-# The operation that the write of a configuration adds to its transaction.
+# The operation that the write of a configuration adds to its transaction. Nothing is reserved or released:
+# `released` is the field for operations that need no comparison.
 STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
 
 

@@ -2,6 +2,11 @@
 
 As in Kubernetes, admission webhooks and policies see a binding as the CREATE of a Binding, and an eviction as
 the CREATE of an Eviction. They do not see the write of the pod that follows.
+
+`_retrier` reads the stored pod, passes it to a function `request` that returns the write, and repeats that
+after a conflict. `run_optimistically` first tries with this master's local, possibly stale, copy of the pod.
+`review_dispatcher` calls the webhooks and policies. The module `strict` has checks that Kubernetes makes, and
+`write_options.strict` asks for exactly Kubernetes' validation, as the REST API does.
 """
 
 from collections.abc import Callable, Mapping
@@ -35,6 +40,7 @@ class PodWriter(ApplyingWriter):
 
         Do not change the template meanwhile.
         """
+        # `_suffix` generates the random suffix of a pod's name.
         return PodSeries(template, self._retrier, self.clock, self.new_uid, self._suffix)
 
     async def report_status(
@@ -70,6 +76,7 @@ class PodWriter(ApplyingWriter):
 
         Raises: the errors of `delete`, and TooManyRequests if a budget forbids the eviction.
         """
+        # With `is_delete`, webhooks see a DELETE of the pod instead of an Eviction.
         if not cause.is_delete:
             # Webhooks run before the budgets are checked, because some operators use an eviction webhook as
             # the signal to move the pod themselves.
@@ -156,8 +163,8 @@ class PodWriter(ApplyingWriter):
                 strict.annotate(bound.metadata, added)
             return BindWrite(POD, bound, old, "binding", dry_run, write_options, is_reviewed=True)
 
-        # The scheduler's bindings may start from a possibly stale local read of the pod, but only if no
-        # webhook could be called for that stale pod.
+        # The scheduler's bindings, which have no field manager, may start from a possibly stale local read of
+        # the pod, but only if no webhook could be called for that stale pod.
         is_optimistic = (
             not dry_run
             and not write_options.manager

@@ -178,7 +178,7 @@ class KindFeed:
     def __init__(self, cache: "WatchCache", kind: Kind) -> None:
         self.kind = kind
         self.revision = cache.store.revision
-        self._feeds = cache
+        self._cache = cache
         self._groups: WatcherIndex[_WatcherGroup] = WatcherIndex(kind, cache.events.decoder)
         # Every change of the kind after `_recent_since` is in `_recent`.
         self._recent: deque[Event] = deque()
@@ -220,7 +220,7 @@ class KindFeed:
 
     def _recent_events_after(self, revision: int, object_filter: Filter) -> list[ObjectEvent]:
         keys = object_filter.keys()
-        event_of = self._feeds.events.of
+        event_of = self._cache.events.of
         changes = [c for c in self._recent if c.kv.mod_revision > revision and in_range(c.kv.key, *keys)]
         return [event for change in changes if (event := event_of(change, object_filter)) is not None]
 
@@ -230,7 +230,7 @@ class KindFeed:
         self._bookmark_requesters.pop(cursor, None)
         if not group.cursors:
             self._groups.remove(group.object_filter)
-            if not self._groups.by_filter and self._feeds.has(self):
+            if not self._groups.by_filter and self._cache.has(self):
                 self._linger_timer = self._loop.call_later(LINGER_SECONDS, self._stop)
 
     def request_progress(self, cursor: Cursor) -> None:
@@ -239,7 +239,7 @@ class KindFeed:
         self._source.request_progress()
 
     def _stop(self) -> None:
-        self._feeds.forget(self)
+        self._cache.forget(self)
         self._linger_timer.cancel()
         self._source.close()
 
@@ -264,7 +264,7 @@ class KindFeed:
 
         It yields to the event loop at times, but only between revisions.
         """
-        event_of = self._feeds.events.of
+        event_of = self._cache.events.of
         new_events: dict[_WatcherGroup, list[ObjectEvent]] = {}
         revision = weight = filters_evaluated = 0
         for change in batch.events:
@@ -349,6 +349,7 @@ class WatchCache:
 
     def __init__(self, store: Store, decoder: ObjectDecoder) -> None:
         self.store = store
+        # Its method `of` returns the event that a filter sees for a change, or None.
         self.events = CachingEventFactory(decoder)
         self._feeds: dict[Kind, KindFeed] = {}
         self._catch_up_lock = asyncio.Lock()

@@ -8,7 +8,7 @@ Restored members form a new cluster with a new membership, and keep the keys, re
 All of them are restored from the same file, so that their logs begin after the same entry.
 
 A file that `etcdctl snapshot save` fetched from Orchestra is accepted too. It has the same bytes, padded to
-whole pages, and their SHA-256.
+whole pages, and followed by their SHA-256.
 
 The command line and `master/backups` call this module. All functions but `backup_parts` block.
 """
@@ -197,7 +197,8 @@ def copy_without(file: Path, prefixes: Iterable[bytes], copy: Path) -> None:
     mark, machine, _ = _read(SystemDisk(), file)
     # The deletion is applied as one more log entry.
     mark = replace(mark, index=mark.index + 1)
-    machine.apply(mark.index, encode(Txn((), [DeleteRange(each, prefix_end(each)) for each in prefixes])))
+    deletions = [DeleteRange(each, prefix_end(each)) for each in prefixes]
+    machine.apply(mark.index, encode(Txn(success=deletions)))
     write_backup(backup_parts(identity_of(single_member("copy"), mark), mark, snapshot(machine)), copy)
 
 
@@ -225,6 +226,7 @@ def _write_data_directory(
     disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info: BackupInfo
 ) -> BackupInfo:
     """Writes the snapshot and an empty log, and then the identity file, which makes the directory valid."""
+    # This empty file marks the directory as incomplete until the end of this function.
     replace_file(disk, data_dir / RESTORING, b"")
     mark = SnapshotMark(info.index, info.term, bootstrap.configuration)
     identity = identity_of(bootstrap, mark)
@@ -233,7 +235,7 @@ def _write_data_directory(
     writer = snapshots.begin(mark.index)
     try:
         writer.write(encode_snapshot_header(mark))
-        chunks = read_chunks(disk, file, None, _REMEDY, _store_end(disk, file))
+        chunks = read_chunks(disk, file, identity=None, remedy=_REMEDY, end=_store_end(disk, file))
         # Skips the mark, which has the membership of the old cluster.
         next(chunks)
         for chunk in chunks:
@@ -267,6 +269,7 @@ def _store_end(disk: Disk, path: Path) -> int | None:
 
     The annex may follow the store, or the SHA-256 that etcdctl appends.
     """
+    # `store_bytes` returns the store's length only if the backup has an annex.
     if (length := store_bytes(disk, path)) is not None:
         return length
     size = disk.size(path)
@@ -290,7 +293,7 @@ def _read(disk: Disk, path: Path) -> tuple[SnapshotMark, KvStateMachine, str]:
     digest = blake2b(digest_size=16)
 
     def hashed_chunks() -> Iterator[bytes]:
-        chunks = read_chunks(disk, path, None, _REMEDY, _store_end(disk, path))
+        chunks = read_chunks(disk, path, identity=None, remedy=_REMEDY, end=_store_end(disk, path))
         # The first chunk, the mark, is not hashed: a restored cluster has the same state but other members.
         yield from islice(chunks, 1)
         for chunk in chunks:

@@ -116,8 +116,7 @@ class PathHealth:
 
     def _packet_loss_fault(self) -> PathFault | None:
         has_enough_samples = len(self._window) >= _LOSS_SAMPLES_MIN
-        # `trouble` is the type of the fault.
-        if self.fault is not None and self.fault.trouble is PathFaultType.PacketLoss:
+        if self.fault is not None and self.fault.type is PathFaultType.PacketLoss:
             # The percentage is not updated, because each change would cause a write of the Node object.
             latest = list(self._window)[-_LOSS_SAMPLES_MIN:]
             has_ended = has_enough_samples and all(all(routed) for routed in latest)

@@ -4,6 +4,9 @@ The spawner is the parent of every container on the node, and outlives the agent
 and processes, and `ProcessSupervisor` watches the processes until they have ended. The spawner also holds
 what must survive a restart of the agent: the pods' checkpoints, listening sockets, and the time at which the
 node's lease expires (see `lease`).
+
+`_supervisor.limit_memory` enforces a memory limit on nodes where no cgroup does. A process has a
+`parent_container` if it is a command that was executed in a container.
 """
 
 from __future__ import annotations
@@ -49,7 +52,8 @@ _LINGER_EMPTY_S = 1.0
 class Spawner(state.Serializable):
     """The containers of one node. Everything runs in the one thread that calls `run`."""
 
-    # How this object is handed over at an upgrade (see `state`).
+    # How this object is handed over at an upgrade (see `state`). TRANSIENT attributes are left out, and
+    # STATE_FIELDS maps attributes to the keys under which they are stored.
     TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "build")
     STATE_FIELDS: ClassVar = {
         "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
@@ -69,6 +73,7 @@ class Spawner(state.Serializable):
         self._agent = AgentLink(self._poller, self._handle_request, self._on_agent_disconnect)
         # Decides when to prepare the next container in advance, and when to free memory.
         self._standby = Standby()
+        # Unmounts the spawner's copies of file systems that the node has unmounted.
         self._stale_mounts = StaleMounts(self._poller)
         self._supervisor = ProcessSupervisor(
             self._poller, self._agent, forker, self._standby.expect_more, self._close_sandbox_if_empty
@@ -397,7 +402,8 @@ class Spawner(state.Serializable):
         try:
             reexec.reexec(request["program"], state.pack(self), self._own_fds | self._agent.descriptors())
         finally:
-            # Only reached if the upgrade has failed. `undo_preparation` has ended the guard.
+            # Only reached if the upgrade has failed. `undo_preparation` has ended the guard, the process that
+            # kills the containers if the spawner dies.
             self._supervisor.guard_containers()
 
     def _do_shutdown(self, request: protocol.Envelope) -> protocol.Reply:
