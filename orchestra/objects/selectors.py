@@ -184,6 +184,7 @@ def requirement(key: str, operator: str, values: Iterable[str] = ()) -> Requirem
     operator: In, NotIn, Exists, DoesNotExist, Gt or Lt. Raises: BadRequest.
     """
     distinct = tuple(sorted(set(values)))
+    # `qualified_name` and `label_value` return what is wrong with a string, or None if it is valid.
     problem = qualified_name(key)
     if problem:
         raise BadRequest(f'label key "{key[:64]}": {problem}')

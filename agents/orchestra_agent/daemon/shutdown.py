@@ -1,8 +1,9 @@
 """Shuts an agent down, and decides what happens to its pods. `agent.py` calls it after a stop signal.
 
-There are three cases. If the machine is shutting down, the pods move to other nodes. With --stop-pods, they
-stop with the agent. Otherwise they keep running under the spawner, the parent process of all containers,
-until the next agent takes them over.
+The agent is Orchestra's kubelet, and a master is a control plane server. There are three cases. If the
+machine is shutting down, the pods move to other nodes. With --stop-pods, they stop with the agent. Otherwise
+they keep running under the spawner, the parent process of all containers, until the next agent takes them
+over.
 """
 
 import asyncio
@@ -36,6 +37,7 @@ class AgentShutdown:
     registry: PodRegistry
     volumes: VolumeCatalog
     store: NodeStateStore
+    # Prepares the "death notice": the spawner's call that tells a master that the pods run without an agent.
     death_notice: DeathNoticeUpdater
     # Called before the agent stops its pods. The agent starts and reports no pods from then on.
     close: Callable[[], None]
@@ -55,7 +57,7 @@ class AgentShutdown:
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
         await self._flush()
-        # Whether the spawner will hold a call to the master open while the pods run without an agent.
+        # Whether the spawner will keep the death notice's call open, as proof that the machine is still up.
         attended = self.death_notice.stays_open and self._is_any_running()
         await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=attended)
         if len(self.registry):
@@ -72,6 +74,7 @@ class AgentShutdown:
         began = loop.time()
         critical_s = self.settings.shutdown_critical_seconds
         seconds = self.settings.shutdown_seconds
+        # Ask the service manager for more time before it kills this process.
         notify.extend_stop_timeout(seconds + critical_s)
         moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)

@@ -1,7 +1,7 @@
 """Finds the node's IP address (its InternalIP), and follows changes of the machine's addresses and routes.
 
-Unless the user sets an address, it is the source address of the route to the masters. The agent creates one
-`NodeAddress`, which the network code and the Node's status read.
+Unless the user sets an address, it is the source address of the route to the masters (control plane servers).
+The agent creates one `NodeAddress`, which the network code and the Node's status read.
 
 Source: rtnetlink(7); ipv6(7) and RFC 5014 for the choice between stable and temporary IPv6 addresses.
 """

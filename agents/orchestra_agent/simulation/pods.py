@@ -27,6 +27,8 @@ from orchestra_agent.server.autoscaling.simulated import SimulatedContainer
 
 # The offset of the first pod address in a CIDR. Offset 0 is the network address, and 1 is the node's bridge.
 _FIRST_HOST = 2
+# The runs of a container are numbered from 1. A simulated container never restarts.
+_FIRST_RUN = 1
 
 
 class SimulatedPods:
@@ -86,7 +88,7 @@ class SimulatedPods:
             status = wire.PodReport.FromString(self.running[uid]).status
             for each in (*status.initContainerStatuses, *status.containerStatuses):
                 if each.state.HasField("running"):
-                    yield pod, each.name, 1, ns_of(each.state.running.startedAt)
+                    yield pod, each.name, _FIRST_RUN, ns_of(each.state.running.startedAt)
 
     def _take_address(self, pod: core.Pod) -> str:
         """Assigns the next free address of the CIDR. Without one, the pod gets the node's address."""
@@ -125,7 +127,7 @@ _network = lru_cache(maxsize=8192)(ip_network)
 
 def _fill_container_status(container: core.ContainerStatus, uid: str, address: str, seconds: int) -> None:
     """Fills in the fields of a container's status that differ between the pods of one prototype."""
-    container.containerID = container_id(uid, container.name, 1)
+    container.containerID = container_id(uid, container.name, _FIRST_RUN)
     state = container.state
     if state.HasField("running"):
         state.running.startedAt.seconds = seconds
@@ -155,6 +157,7 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     """Runs a pod through the real state machine, and answers each of its instructions with a success."""
     pod = core.Pod(spec=core.PodSpec.FromString(spec))
     pod.metadata.generation = generation
+    # An arbitrary time, for both the monotonic and the wall clock. `start` fills in the real timestamps.
     now_ns = NS_PER_SECOND
     now = events.Moment(now_ns, now_ns)
     correlator = EventCorrelator("", SystemClock())
@@ -168,14 +171,15 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
                 pending += machine.step(events.Started(start.container, start.run, now_ns), now)
                 state = machine.state.container(start.container)
                 if state is not None and state.plan.is_regular_init:
-                    pending += machine.step(events.Exited(start.container, start.run, 0, 0, now_ns), now)
+                    exited = events.Exited(start.container, start.run, code=0, signal=0, at_ns=now_ns)
+                    pending += machine.step(exited, now)
             case instructions.StartProbes() as probes:
                 state = machine.state.container(probes.container)
                 if state is None:
                     continue
                 for kind, plan in state.plan.probes.items():
                     for _ in range(plan.success_threshold):
-                        result = events.ProbeResult(probes.container, probes.run, kind, True)
+                        result = events.ProbeResult(probes.container, probes.run, kind, passed=True)
                         # This loop already passes all probes, so further StartProbes are dropped.
                         pending += [
                             each
@@ -188,5 +192,5 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
                 recorded.append(correlator.event(pod, event))
             case _:
                 pass
-    facts = StatusFacts("", listening_ports(pod, ""))
+    facts = StatusFacts(address="", ports=listening_ports(pod, address=""))
     return _Prototype(status_of(machine.state, pod, facts, pod.status, now_ns), recorded)

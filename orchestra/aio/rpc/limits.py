@@ -29,7 +29,8 @@ UNARY_SECONDS_DEFAULT: Final = 10.0
 # The server's limit for a unary call, whatever deadline the caller has set.
 UNARY_SECONDS_MAX: Final = 60.0
 
-# The back-off between attempts to connect. The minimum is the lowest that grpcio accepts. Engines add jitter.
+# The back-off between attempts to connect. The minimum is the lowest that grpcio accepts. The gRPC
+# implementations add jitter.
 RECONNECT_MS_MIN: Final = 100
 RECONNECT_MS_MAX: Final = 1000
 # The default timeout of one attempt to connect.
@@ -76,8 +77,7 @@ SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_
 # For the agent's side. The agent applies a shorter connect timeout of its own, which depends on the cluster's
 # size.
 AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=60_000)
-# For sessions in the largest clusters, and for the connections that relay sessions. It detects a loss within
-# 10 s.
+# For sessions in the largest clusters, and for connections that relay sessions. It detects a loss in 10 s.
 LARGE_CLUSTER_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
 # Between masters. Raft's own timeouts decide what a silent peer means.
 PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)

@@ -51,6 +51,7 @@ def run_agent_command(session: Session) -> int:
         from orchestra_agent.network.rootless import user_namespace
 
         options = sources.read().options
+        # -v is the verbosity. A reset logs one level more than a running agent.
         logging.configure(options.v + 1)
         # The files and processes of a rootless agent belong to its user namespace.
         user_namespace.enter_for(_data_dir(options))
@@ -65,12 +66,13 @@ def run_agent_command(session: Session) -> int:
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
-    # A master trusts local processes of its own system user. Exempt the agent, which relays connections of
-    # others.
+    # A master trusts local processes of its own system user without credentials. The tag excludes the agent
+    # from that trust, because the agent relays other users' connections.
     tag_as_relay(True)
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
 
+        # A rootless agent needs namespaces of its own. `config.live.value` is the current AgentSettings.
         enter_namespaces(config.live.value)
 
     async def main(stop: asyncio.Event) -> int:
@@ -139,6 +141,7 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         registries=Path(options.registries).absolute(),
         manifest_dir=Path(options.manifest_dir).absolute() if options.manifest_dir else None,
         join=join,
+        # Without a join string, the node requests its certificate from a master on this machine.
         joins_locally=True,
         reboot_command=_reboot_command(options),
         port_range=_port_range(options.port_range),

@@ -50,11 +50,12 @@ def backup_settings(options: Any) -> BackupSettings | None:
     if isinstance(location, Path):
         _reject_flags(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
         location = location.absolute()
+        # The master's secret keys are in --key-file, which by default is in the data directory.
         if Path(options.key_file or options.data_dir).absolute().is_relative_to(location):
             raise UsageError(f"--backup-to: {location} holds the master's keys: name a folder without them")
     elif not location.credentials_file:
-        # Fail now if the environment has no credentials. Unlike a file, it cannot be fixed while the master
-        # runs.
+        # Without a file name, this reads the environment. Fail now if it has no credentials, because unlike a
+        # file, the environment cannot be fixed while the master runs.
         load_credentials("")
     return BackupSettings(
         _schedule(options), location, options.backup_keep, options.backup_images, options.backup_volumes

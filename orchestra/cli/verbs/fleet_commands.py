@@ -78,16 +78,22 @@ async def add(session: Session) -> int:
 
 
 async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_added: bool = False) -> int:
-    """Runs `fleet up`, or with `are_added` `fleet add`. `masters` is their wanted number, or 0 by default."""
+    """Runs `fleet up`, or with `are_added` `fleet add`.
+
+    `masters` is the wanted number of masters, or 0 for the default.
+    """
     options = session.options
     saved.check_context_is_free()
     async with (
         backup_to_restore(session) as restore,
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
+        # Inspect the hosts, and match each with its saved entry by the node name that is installed there.
         await saved.recognize(fleet, are_added=are_added)
+        # A bundle is a release, packed for installation on a host.
         bundles = BundleBuilder(options.release, say=fleet.print_line)
         inventory_hosts = {*map(target_and_port, saved.given)} if options.filename else set()
+        # --settle is how long a restarted host must stay healthy before the next one is changed.
         launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, inventory_hosts)
         await launch.check(masters, fix=options.fix and not options.dry_run)
         if options.dry_run:
@@ -99,6 +105,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
             [each.host for each in fleet.remotes if not each.failure or target_and_port(each.host) in known]
         )
         await launch.install()
+        # Make the cluster the current context of this computer. `user` is the context's administrator.
         user = await saved.write_context(fleet, use=True)
         await _warn_of_unlisted_machines(fleet)
     context = load_config().contexts[saved.name]

@@ -118,7 +118,9 @@ def _check_watch_flags(session: Session) -> None:
     if not options.agents or options.images == "ignore":
         raise UsageError("--watch needs a node that runs images: not --agents=0 or --images=ignore")
     if options.data_dir and Path(options.data_dir).resolve().is_relative_to(folder):
-        raise UsageError("--data-dir has the cluster's keys and logs: put it outside of the watched folder")
+        raise UsageError(
+            "--data-dir has the cluster's private keys and logs: put it outside of the watched folder"
+        )
     if not 0 < options.app_port < 65536:
         raise UsageError("--app-port must be between 1 and 65535")
 
@@ -163,6 +165,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
             "--node-log-dir=log",
             *([f"--registries={registries_file(session)}"] if "registries" in session.given_flags else []),
         ],
+        # A temporary data directory is not removed if persistent volumes have data in it.
         keeps_volumes=True,
         # With several masters, a load balancer (`up_balancer.py`) gives them one common port.
         balanced=True,
@@ -209,12 +212,14 @@ async def _bring_up(
         # Missing features of the nodes are reported first, because applications may fail for these reasons.
         for text in await find_node_limitations(client, cluster.data_dir):
             progress.say(f"warning: {text}")
-        names = LocalhostIngresses(client, haproxy, progress.say, creates_ingresses=session.options.localhost)
+        localhost_ingresses = LocalhostIngresses(
+            client, haproxy, progress.say, creates_ingresses=session.options.localhost
+        )
         # The first Ingress starts the ingress proxy. That comes last, so that the proxy takes no host port
         # that an application needs.
         services = await deploy(client, cluster, objects, progress.show, progress.say)
-        await names.create_for(services)
-        host_name_lines = await names.report_urls() if cluster.agents else []
+        await localhost_ingresses.create_for(services)
+        host_name_lines = await localhost_ingresses.report_urls() if cluster.agents else []
         progress.clear()
         await print_state(client, cluster, host_name_lines)
 
@@ -231,10 +236,10 @@ async def _maintain(
 
     async with Client(cluster.server, credentials=Credentials()) as client:
         if session.options.watch:
-            names = LocalhostIngresses(
+            localhost_ingresses = LocalhostIngresses(
                 client, haproxy, progress.say, creates_ingresses=session.options.localhost
             )
-            work = _run_watched_folder(session, cluster, progress, client, names)
+            work = _run_watched_folder(session, cluster, progress, client, localhost_ingresses)
         else:
             work = hibernate_when_idle(
                 cluster, haproxy, stop, began=progress.began, verbosity=session.options.v
@@ -247,7 +252,7 @@ async def _run_watched_folder(
     cluster: LocalCluster,
     progress: ProgressPrinter,
     client: "Client",
-    names: LocalhostIngresses,
+    localhost_ingresses: LocalhostIngresses,
 ) -> None:
     """Builds and deploys the folder of --watch, and does so again whenever one of its files changes."""
     from orchestra.cli.errors import format_error
@@ -262,7 +267,7 @@ async def _run_watched_folder(
         progress.say, session.write, lambda error: progress.say("\n".join(format_error(error)))
     )
     open_registries = partial(open_registry_access, session, progress.say, cluster.server, client)
-    await WatchedFolder(app, cluster, client, open_registries, output).run(names)
+    await WatchedFolder(app, cluster, client, open_registries, output).run(localhost_ingresses)
 
 
 def _pluralize(number: int, noun: str) -> str:

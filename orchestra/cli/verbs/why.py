@@ -50,8 +50,7 @@ from orchestra.pb.insight_v1_pb2 import BAD
 # The exit code if a pod gets no node, or another subject is unhealthy. 1 and 2 mean that there is no answer.
 _EXIT_UNHEALTHY: Final = 3
 _SUBJECTS_MAX: Final = 100
-# Matches the start of a host name, an address or a URL. But names of pods and resource types may have dots
-# too.
+# Matches the start of a host name, an address or a URL. The names of some pods and resource types match too.
 _LIKE_A_HOST: Final = re.compile(r"[^/]*[.:]|localhost(/|$)")
 
 
@@ -95,6 +94,7 @@ def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
     for name in expand_paths(filenames(session), session.options.recursive):
         loaded = load([name], custom=True)
         if loaded.problems:
+            # The command fails, and prints each problem as an error message.
             raise Reported(loaded.problems)
         objects = [obj for obj in loaded.objects if not isinstance(obj, dict)]
         set_namespaces(objects, session.settings.namespace, session.settings.is_namespace_explicit)
@@ -192,6 +192,7 @@ class _SubjectAnswer(NamedTuple):
             return placement
         if self.placement.fits and not session.options.node:
             return f"{summary_sentence(self.placement)}\n\n{chain}"
+        # Whether the diagnosis shows a cause besides scheduling: a container, or a broken claim.
         has_other_cause = any(
             step.container or (step.ref.kind == "PersistentVolumeClaim" and step.state == BAD)
             for step in self.diagnosis.steps

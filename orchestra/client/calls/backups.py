@@ -1,7 +1,8 @@
 """The methods of `Client` for the bulk data in a cluster backup: container images and volume contents.
 
 The images are those that users have pushed to the registry built into the masters (API servers). The API
-objects of a backup come from `Client.snapshot`.
+objects of a backup come from `Client.snapshot`. An `Endpoint` is the gRPC channel to one master, which counts
+its open calls with `call_began` and `call_ended`.
 """
 
 import asyncio

@@ -23,8 +23,10 @@ _OUTCOMES: dict[int, Outcome] = {
 class WriteCalls(KindCalls):
     """A base class of Client. Objects are protobuf messages, or manifests as dictionaries.
 
+    A request carries its object in an "envelope", the message `api.Object`, which can hold any kind.
+
     If this client has just written a CustomResourceDefinition, a write of such a custom resource waits until
-    it is served.
+    it is served. `_remember_if_definition` records those definitions, and returns its argument.
     """
 
     _field_manager: str

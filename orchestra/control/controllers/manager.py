@@ -160,6 +160,7 @@ class ControllerGroup:
                 availability.WORKERS,
             ),
         )
+        # Whether to maintain the built-in objects, such as the default roles and the default StorageClass.
         if settings.default_objects:
             self.controllers += (
                 Controller("storageclass", StorageClassesReconciler(context), 1),
@@ -189,6 +190,7 @@ class ControllerGroup:
         """Starts every controller under the supervisor, which restarts those that crash."""
         supervisor.start("aggregated-apis", self._apis.run)
         supervisor.start("autoscaling", self.autoscaling.run)
+        # The controller that scales idle workloads to zero replicas.
         supervisor.start("sleep", self._run_scale_to_zero)
         for controller in self.controllers:
             queue_length = partial(len, controller.queue)

@@ -48,18 +48,20 @@ class SchedulingResult:
     def fits(self) -> bool | None:
         """Whether each pod in question has a node or would get one. None means that this is unknown."""
         answer = self.answer
+        # The pods in question that still need a node.
         waiting = answer.subject.waiting
         if self.is_about_pod:
             waiting = [] if answer.pod.spec.nodeName else [answer.pod]
         if not waiting:
             return True
-        # `holds` are the reasons that keep the pod off all nodes. This one is that it names another
-        # scheduler.
+        # `holds` are the reasons that keep the pod off all nodes. A hold of the kind "scheduler" means that
+        # the pod names another scheduler.
         if any(each.kind == "scheduler" for each in answer.holds):
             return None
         if not self.hidden:
+            # `is_stuck` is about the named pod. `outcome.stuck` is the workload's first stuck pod, or None.
             return not (answer.is_stuck if self.is_about_pod else answer.outcome.stuck)
-        # The simulation is incomplete, so only these reasons and the real scheduler's verdict can be trusted.
+        # The simulation is incomplete, so only the holds and the real scheduler's verdict can be trusted.
         return False if answer.holds or any(map(unscheduled_message, waiting)) else None
 
 
@@ -103,6 +105,7 @@ async def explain_scheduling(
                 usages = await reader.usages(obj.metadata.namespace, _selector(subject), full_nodes)
             await compute(partial(advise, model, answer, usages))
         if subject.file:
+            # Leave this manifest's pods in the model, so that later objects compete with them.
             simulate(model, subject)
         results.append(SchedulingResult(obj, answer, model.snapshot.hidden))
     return results
@@ -111,6 +114,7 @@ async def explain_scheduling(
 def _selector(subject: SchedulingSubject) -> str:
     """Returns the label selector of a workload whose running pods are worth measuring, or ""."""
     source = subject.source
+    # The pods of the current template that have a node, and the pods of older templates.
     running = len(subject.placed) + len(subject.outdated)
     if kind_of(source) is POD or not 0 < running <= _MEASURED_MAX:
         return ""

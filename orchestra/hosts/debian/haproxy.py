@@ -4,7 +4,7 @@ Nodes need HAProxy to serve Ingresses and Gateways. `orchestra fleet` sends the 
 nodes that lack it, and `orchestra up` unpacks the file into the user's cache.
 
 In this module, `arch` is Linux's name of an architecture, such as "aarch64". `workspace` provides a download
-cache, a scratch folder, and a callback for messages to the user.
+cache, a scratch folder, and a callback for messages to the user. A `DebianArchive` is a package repository.
 """
 
 import asyncio

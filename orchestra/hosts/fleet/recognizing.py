@@ -1,8 +1,9 @@
 """Pure functions that recognize a host by what is installed on it, for `orchestra fleet up`.
 
-The user's computer saves a list of the fleet's hosts, with their SSH targets. But a host may since have got
-another address, or may have been installed from another computer. Its configuration files still have its node
-name and its "settings", which are the flags of its master and its agent.
+A "fleet" is a set of hosts that Orchestra manages over SSH. The user's computer saves a list of these hosts,
+with their SSH targets. But a host may since have got another address, or may have been installed from another
+computer. Its configuration files still have its node name and its "settings", which are the flags of its two
+possible "roles": master (control plane server) and agent (node).
 """
 
 from collections.abc import Sequence

@@ -44,7 +44,8 @@ _WRITE_SCRIPT: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 # Runs a command against the host's own master. Root's client configuration is ignored, because its current
 # context may point to another cluster.
 _ORCHESTRA_SCRIPT: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
-# Asks the host's master whose token is on standard input. It is not an argument, because ps shows those.
+# Asks the host's master which user a token belongs to. The token comes on standard input, because ps would
+# show an argument.
 _WHOAMI_SCRIPT: Final = f"""set -e; export ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT}
 file=$(mktemp); trap 'rm "$file"' EXIT; "$1" cluster authority >"$file" </dev/null
 ORCHESTRA_TOKEN=$(cat) ORCHESTRA_CA_FILE=$file "$1" auth whoami -o json"""
@@ -61,7 +62,7 @@ def settings_path(role: str) -> str:
 async def poll_until_ok(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:
     """Polls `why_not`, which returns what is still wrong, until it returns "".
 
-    Raises: OrchestraError with the last reason, after `timeout_seconds`.
+    Raises: OrchestraError with the last reason, after `seconds`.
     """
     now = asyncio.get_running_loop().time
     deadline = now() + seconds

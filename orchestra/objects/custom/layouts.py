@@ -50,9 +50,9 @@ class _LayoutBuilder:
         fields = node.items.properties if node.items else {}
         keys = {name: fields[name].default if name in fields else None for name in node.list_keys}
         return Layout(
-            (list,),
-            "list",
-            node.list_type == "atomic",
+            types=(list,),
+            expected="list",
+            atomic=node.list_type == "atomic",
             items=self.for_node(node.items, keep_unknown),
             keys=keys,
         )
@@ -65,9 +65,11 @@ class _LayoutBuilder:
             fields.update(apiVersion=STRING, kind=STRING)
         if node.is_embedded_resource or node is self._root:
             fields["metadata"] = layout_of(meta.ObjectMeta)
+        # The allowed Python types, and the type's name in error messages.
         types, expected = ((dict,), "map") if node.type else (DEDUCED.types, DEDUCED.expected)
-        others = self.for_node(node.map_values, keep_unknown) if is_open else None
-        return Layout(types, expected, node.map_type == "atomic" and node is not self._root, fields, others)
+        undeclared = self.for_node(node.map_values, keep_unknown) if is_open else None
+        is_atomic = node.map_type == "atomic" and node is not self._root
+        return Layout(types, expected, atomic=is_atomic, fields=fields, items=undeclared)
 
 
 def disallowed_nulls(node: SchemaNode, applied: Any, merged: Any, path: str) -> Iterator[Violation]:

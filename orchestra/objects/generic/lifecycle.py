@@ -5,6 +5,10 @@ The object store (`orchestra.store.objects`) calls these functions. A create run
 `validate_update` or `validate_status_update`. The rules that are specific to a kind are in its strategy, its
 module in `orchestra.objects.strategies`. No function here changes the object that it is given.
 
+A protobuf field can be unset or hold its zero value, and to Kubernetes both often mean the same. `same`
+compares messages while ignoring that difference. `keep_form` removes the difference, by giving the new object
+the stored object's representation, so that `==` finds only real changes.
+
 Large objects are prepared in a worker thread. Each copy or comparison of one holds the GIL for tens of
 milliseconds, so `yield_to_loop_thread` lets the event loop's thread run in between.
 """
@@ -207,14 +211,13 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
         copy_field(field, metadata, old.metadata)
     if kind.has_status:
         copy_field("status", updated, old)
-    # An unset field and its zero value often mean the same. Taking the stored form lets `==` find real
-    # changes.
     keep_form(updated, old)
     yield_to_loop_thread()
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SLEEPING_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
-        # The workload was scaled to zero because it was idle, and this update may wake it.
+        # The annotation ASLEEP marks a workload that was scaled to zero because it was idle. This update may
+        # wake it. SLEEPING_KINDS are the kinds that support this.
         from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state
 
         update_sleep_state(updated, old)

@@ -1,7 +1,8 @@
 """Finds the ConfigMaps and Secrets that a pod refers to.
 
-The masters use this to send each node only the objects that its own pods need, and agents use it to know
-which pods depend on an object. Loops run over slices (`[:]`), which is faster than over repeated fields.
+The masters (control plane servers) use this to send each node only the objects that its own pods need. The
+agents (Orchestra's kubelets) use it to know which pods depend on an object. Loops run over slices (`[:]`),
+which is faster than over protobuf's repeated fields.
 """
 
 from collections.abc import Iterator
@@ -26,6 +27,7 @@ def config_references(pod: core.Pod) -> frozenset[Reference]:
     get any Secret by naming it.
     """
     references = volume_and_env_references(pod)
+    # Only a mirror pod has a `mirrored_hash`.
     if not pod.spec.imagePullSecrets or mirrored_hash(pod):
         return references
     return references | {(SECRET, each.name) for each in pod.spec.imagePullSecrets if each.name}
@@ -60,7 +62,8 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
 
 
 def _references_in_volumes(spec: core.PodSpec) -> Iterator[Reference]:
-    # The agent provides the files of the ServiceAccount's token volume without its ConfigMap.
+    # Skip the ServiceAccount token volume if it is exactly as admission has added it. The agent provides the
+    # files of that volume without reading its ConfigMap.
     token_volume_name = removable_volume_name(spec)
     for volume in spec.volumes[:]:
         if volume.name != token_volume_name:

@@ -21,6 +21,7 @@ from orchestra.objects.schemas.work_limit import ValidationBudget
 
 _MESSAGE_BYTES_MAX: Final = 5 * 1024
 _NO_FURTHER: Final = "no further validation rules will be run"
+# The work that each rule is charged to the `ValidationBudget`, which counts abstract steps.
 _STEPS_PER_RULE: Final = 4
 
 # The (node, new value, old value) of the current value or of its nearest ancestor that has an old value. It
@@ -52,6 +53,7 @@ class RuleRunner:
             return
 
     def _walk(self, node: SchemaNode, value: Any, link: PathLink, old: Any, correlated: _Correlated) -> None:
+        # `python_types` is empty if the schema does not declare a type.
         if value is None or not node.python_types:
             return
         if old is not ABSENT and link is not None:
@@ -59,7 +61,8 @@ class RuleRunner:
         if node.rules:
             # Charge each rule, because a skipped or constant rule takes time but has no CEL cost.
             self._budget.spend(_STEPS_PER_RULE * len(node.rules))
-            for compiled in compiled_rules(node, link is None, self._budget):
+            is_root = link is None
+            for compiled in compiled_rules(node, is_root, self._budget):
                 self._evaluate(compiled, node, value, link, old, correlated)
         if type(value) is dict:
             properties = node.properties

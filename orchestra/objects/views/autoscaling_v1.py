@@ -143,19 +143,19 @@ class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscale
 
 def _common_fields(obj: Any) -> _Json:
     """Returns the fields that both versions have, as constructor arguments for either message."""
-    fields = _set_fields(obj, ("metadata",))
+    fields = _present_fields(obj, ("metadata",))
     if obj.HasField("spec"):
-        fields["spec"] = _set_fields(obj.spec, ("minReplicas", "maxReplicas"))
+        fields["spec"] = _present_fields(obj.spec, ("minReplicas", "maxReplicas"))
         if obj.spec.HasField("scaleTargetRef"):
-            fields["spec"]["scaleTargetRef"] = _set_fields(
+            fields["spec"]["scaleTargetRef"] = _present_fields(
                 obj.spec.scaleTargetRef, ("kind", "name", "apiVersion")
             )
     if obj.HasField("status"):
-        fields["status"] = _set_fields(obj.status, _SAME_IN_STATUS)
+        fields["status"] = _present_fields(obj.status, _SAME_IN_STATUS)
     return fields
 
 
-def _set_fields(message: Any, names: tuple[str, ...]) -> _Json:
+def _present_fields(message: Any, names: tuple[str, ...]) -> _Json:
     return {name: getattr(message, name) for name in names if message.HasField(name)}
 
 

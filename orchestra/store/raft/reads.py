@@ -8,6 +8,8 @@ recent confirmation.
 `RaftCore` and `output.py` call these functions, and `state.ReadIndexState` documents the queues. Results are
 collected in `answers`, where an index of None means that the read has to be requested again. Source: Ongaro's
 Raft thesis, §6.4 (read index) and §6.4.1 (leases).
+
+`state.node` is this member's id, and `frm` is the id of a message's sender.
 """
 
 from orchestra.store.raft.model import (

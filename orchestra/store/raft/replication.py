@@ -2,6 +2,8 @@
 
 `RaftCore` passes messages to the `handle_*` functions, and `output.py` calls `send_entries`. Nothing is sent
 here: messages are queued in `state.outbox`. `progress.py` explains what the leader tracks for each follower.
+In a message, `frm` is the sender's id, and `state.node` is this member's id.
+
 Sources: the Raft paper, §5.3 and §5.4.2; Ongaro's thesis, §10.2 (pipelining).
 """
 
@@ -66,7 +68,11 @@ def _accept(state: RaftState, message: AppendRequest, index: int) -> None:
 
 
 def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
-    """Advances the commit index to that of the heartbeat, and responds with this follower's condition."""
+    """Advances the commit index to that of the heartbeat, and responds with this follower's condition.
+
+    The follower is `stalled` if its disk is full or hangs, and `cold` while its server is still filling its
+    caches. The heartbeat's `round` is echoed to confirm linearizable reads (see `reads.py`).
+    """
     if state.pending_snapshot is None:
         state.log.commit_to(message.commit)
     # The leader learns of durable entries from AppendResponses. This reports those that are only in memory.
@@ -210,6 +216,7 @@ def _send_append(state: RaftState, node: int, progress: Progress, *, empty: bool
     prev_index = progress.next - 1
     prev_term = log.term_at(prev_index)
     if prev_term is None:
+        # `snapshot_after_tick` delays the next attempt after a snapshot has failed.
         if progress.is_active and state.now_tick >= progress.snapshot_after_tick:
             progress.become_snapshot()
             state.snapshots_wanted.append(node)

@@ -7,7 +7,7 @@ A *pull* takes these steps:
 
 1. The agent sends `pull` (the image name), `masters` and `tls_files` (how to reach the masters' built-in
    registry, which is asked first for a name without a host), `registries` (the path of the file with
-   mirrors), `secrets` (pull secrets by digest), `local_id` (the id of the local image of that name), and two
+   mirrors), `secrets` (pull secrets by digest), `known` (the id of the local image of that name), and two
    flags. `only_masters` forbids other registries. `only_folders` also accepts only a *pushed folder*: an
    image of `orchestra push` without a base image, which runs on the node's own files.
 2. The puller resolves the name, and replies with the image's `id` and its `parts`: the names of its files
@@ -138,6 +138,7 @@ class JobRunner:
                         raise
                     _reply(job, unanswered=str(error))
                     return
+                # The label BASE has the value NODE on a pushed folder.
                 if plan and (
                     not request["only_folders"] or plan.config.labels.get(labels.BASE) == labels.NODE
                 ):
@@ -240,7 +241,10 @@ class JobRunner:
 
 
 def _report_resolved(job: int, plan: PullPlan, source: PullSource) -> None:
-    """Reports to the agent which image the name has resolved to: step 2 of a pull."""
+    """Reports to the agent which image the name has resolved to: step 2 of a pull.
+
+    `key` is the name of the image's record folder. `secret` is the digest of the pull secret that was used.
+    """
     _reply(
         job,
         id=plan.id,
@@ -289,6 +293,7 @@ async def _resolve(registry: RegistryClient, source: PullSource) -> PullPlan:
     platform = platform_of(os.uname().machine)
     try:
         async with asyncio.timeout(_RESOLVE_TIMEOUT_S):
+            # `own_target` is this node's platform, Python version and C library.
             digest, manifest = await registry.resolve(
                 source.repository, source.reference.version, platform, own_target()
             )

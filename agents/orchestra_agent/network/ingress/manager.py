@@ -76,6 +76,7 @@ class IngressManager:
         # Holds requests for Services that are scaled to zero. It is created with the first route to such a
         # Service.
         self._sleeping: SleepingRoutes | None = None
+        # Records an Event. Its first argument is the involved object, where None stands for the node.
         self._record = record
         self._node = context.settings.name
         self._now = asyncio.get_running_loop().time
@@ -87,8 +88,10 @@ class IngressManager:
         self._listening = ListeningPorts(
             context.settings, self._folder / "ports", network.firewall, self._record_event
         )
+        # The HAProxy binary, or None if it has to be looked up.
         self._program: HAProxyProgram | None = None
         self._endpoints = EndpointCache(network.catalog)
+        # Counts the changes that were requested, and those that the proxy has applied.
         self._progress = ProxyProgress()
         self._node_facts = NodeRoutingFacts("", "")
         # The desired configuration is cached with its inputs: the number of changes so far, the ports, and
@@ -113,8 +116,9 @@ class IngressManager:
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Applies the routes in a batch of updates from the master.
 
-        Returns a task that ends when `pending` has ended and the proxy has caught up, or None if both are
-        already so. The agent acknowledges the batch only then.
+        `pending` is the task that the batch already has to wait for, or None. Returns a task that ends when
+        `pending` has ended and the proxy has caught up, or None if there is nothing to wait for. The agent
+        acknowledges the batch only then.
         """
         if not self.pieces:
             self._starting_since = self._now()
@@ -122,8 +126,8 @@ class IngressManager:
             self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
-            # A new leader may send its routes long after the rest of its snapshot. Meanwhile, changes of
-            # endpoints still have to wait for the proxy.
+            # The full list of routes is still incomplete. A new leader may send it long after its snapshot of
+            # all other objects (`is_synced`). Meanwhile, changes of endpoints still wait for the proxy.
             return (
                 self._progress.task_until_applied(pending)
                 if self.pieces.is_synced and self._is_current
@@ -186,6 +190,7 @@ class IngressManager:
     @property
     def _pods(self) -> tuple[ProxyPod, ...]:
         """The pods that the node needs. The last one listens on the machine's ports."""
+        # The layout, which has the node's address ranges, is None while the node has no pod network.
         needs_relay = netns.pod_network.is_rootless and self._network.pods.layout is not None
         return (self._proxy, self._relay) if needs_relay else (self._proxy,)
 
@@ -212,6 +217,7 @@ class IngressManager:
         return True
 
     async def _apply(self, pod: ProxyPod, desired: DesiredConfig) -> None:
+        # The holder keeps requests for Services that are scaled to zero, until HAProxy has their endpoints.
         holder = self._sleeping.holder if self._sleeping is not None and pod is self._proxy else None
         if holder is not None:
             await holder.listen(desired)
@@ -243,6 +249,7 @@ class IngressManager:
         if program is None or self._now() > self._program_found_at + _TICK_S:
             program = await self._find_program()
         environment = self._environment(program)
+        # This call updates `pod.is_outdated`.
         pod.desired_manifest(program, environment)
         if pod.is_outdated:
             await pod.stop(at_once=True)
@@ -294,6 +301,7 @@ class IngressManager:
         )
 
     async def _choose(self, *, is_bound: bool) -> PortAssignment:
+        """Chooses the port of each front. `is_bound` means that a proxy listens on the last chosen ports."""
         fronts = self.pieces.fronts.values()
         address = self._context.node.address
         return await self._listening.choose(fronts, address, self._registry.pods(), is_bound=is_bound)

@@ -1,7 +1,10 @@
 """Builds what a node reports about its ingress proxy: the ProxyReport for the master, and Events for users.
 
 A front is one port that Ingresses or a Gateway need. If that port is not available on the node, the front is
-either unserved or moved to a substitute port (see `ports.py`). This module does no I/O.
+either unserved or moved to a substitute port (see `ports.py`). In a `PortAssignment`, `listening` has each
+front's (host, port) pairs, and `unserved` and `moved` have the reasons. This module does no I/O.
+
+The last argument of `RecordEvent` is a container's name, and "" because these Events are about the node.
 """
 
 from collections.abc import Iterator, Mapping

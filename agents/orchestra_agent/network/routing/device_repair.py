@@ -3,7 +3,8 @@
 `node_routes.py` calls `repair` after each change of the machine's network. Only what is wrong is written,
 because each write causes a netlink notification, and so another call. All functions block, and raise OSError.
 
-The gateway device has the node's own addresses in its pod CIDRs. Each pod has a veth pair, whose name and
+The gateway device has the node's own addresses in its pod CIDRs: for each IP family the pods' gateway, and
+the `proxy_address` from which the ingress proxy connects to pods. Each pod has a veth pair, whose name and
 addresses follow from its pod number: the offset of the pod's address in the node's CIDR.
 """
 
@@ -32,8 +33,8 @@ class KernelSnapshot(NamedTuple):
         return cls({link.name: link for link in kernel.links()}, kernel.routes(), kernel.neighbours())
 
     def links_with_address(self, ip: Ip) -> set[int]:
-        """Returns the ifindex of each device that has an address."""
-        # The kernel adds a route of the type "local" for each address.
+        """Returns the ifindex of each device that has the address `ip`."""
+        # The kernel adds a route of the type "local" for each address. `route.to` is its destination network.
         return {route.link for route in self.routes if route.kind == LOCAL and ip in route.to}
 
     def is_up_with_gateway_addresses(self, link: Link | None, layout: NetworkLayout) -> bool:
@@ -94,6 +95,7 @@ def _repair_forwarding(kernel: Rtnetlink, layout: NetworkLayout, snapshot: Kerne
     if layout.family(4):
         # IPv4 also has a sysctl for each device, which network managers reset.
         not_forwarding = kernel.links_without_forwarding()
+        # The devices that have the node's own IP address.
         uplinks = snapshot.links_with_address(layout.address) if not_forwarding else set()
         own_prefixes = (layout.names.pod_device_prefix, layout.names.tunnel_device)
         for name, link in snapshot.links.items():

@@ -44,7 +44,8 @@ class NodePortListeners:
         self._accept = accept
         self._receive = receive
         self._on_port = on_port
-        # Provides the TCP sockets. The agent sets a provider that keeps them open across its own restarts.
+        # Provides the TCP sockets. The default, `OwnSockets`, opens them in this process. The agent sets a
+        # provider that keeps them open across its own restarts.
         self.sockets: SocketProvider = OwnSockets()
         self._wanted: set[ProxyPort] = set()
         # The open ports. After an update, a wanted place is missing only if binding it has failed.
@@ -93,8 +94,7 @@ class NodePortListeners:
             (host or self._address, port) for port, protocol, host in self._wanted if protocol == "TCP"
         )
         if places != self._kept:
-            # This also closes sockets from before the agent's restart, whose Services have been deleted
-            # since.
+            # This also closes the sockets of Services that were deleted while the agent was restarting.
             await self.sockets.close_others(places)
             self._kept = places
         failed = False

@@ -1,7 +1,7 @@
 """Relays one TCP connection between a master and a port of a pod or of the node. `dispatcher.py` calls it.
 
-It serves port-forward, the API's proxy subresources, and the masters' own calls to webhooks and aggregated
-API servers.
+A master is a control plane server. The relay serves port-forward, the API's proxy subresources, and the
+masters' own calls to webhooks and aggregated API servers. A pod's `PodWorker` is the object that runs it.
 """
 
 import asyncio

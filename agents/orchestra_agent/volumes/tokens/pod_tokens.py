@@ -5,7 +5,8 @@ A pod never waits long for the automounted token: if no master answers, it start
 filled later. A token is renewed after half of its lifetime, so a wrong wall clock on the node does not
 matter.
 
-The *spawner* is the node's container runtime, a separate process with its own mount namespace.
+The *spawner* is the node's container runtime, a separate process with its own mount namespace. A *master* is
+a control plane server, and the `NodeIdentity` has the node's credentials and its connection to a master.
 """
 
 import asyncio
@@ -72,6 +73,7 @@ class PodTokens:
         self._path = f"{spawner_root}{self._folder_in_spawner}"
         # Without a mount namespace the folder is on disk, where other users of the node must not read it.
         self._mode = 0o755 if spawner_root else 0o700
+        # Whether the files get exactly the kubelet's modes and layout, which applies to pods with images.
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         self._changed = changed
         self._warn = warn
@@ -160,6 +162,7 @@ class PodTokens:
         if self._is_automatic:
             is_implicit = not self._pod.spec.HasField("automountServiceAccountToken")
             try:
+                # A master may have sent a first token along with the pod, which saves the request.
                 token = self._node.take_offered(self._pod.metadata.uid, identity.state)
                 token = token or (await self._request_token(identity, automatic=is_implicit)).token.encode()
             except CallError:

@@ -1,7 +1,8 @@
 """The TCP connections from a master to webhooks and aggregated servers, which `pools.py` keeps for reuse.
 
-`dial` connects directly. A connection to a pod is instead a tunnel through its node's agent, which the
-leading master relays. `BackgroundConnection` keeps either type open beyond the request that created it.
+A master is a control plane server. `dial` connects directly. A connection to a pod is instead a tunnel
+through its node's agent (Orchestra's kubelet), which the leading master relays. `BackgroundConnection` keeps
+either type open beyond the request that created it.
 """
 
 import asyncio
@@ -79,6 +80,7 @@ class BackgroundConnection:
         self._connect_finished.set()
 
     async def _run(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
+        # The API caller of this task is the master itself, and not a user.
         CALLER.set(MasterCaller())
         try:
             if leader_changed is None:

@@ -1,5 +1,7 @@
 """Limits the rate at which the leader sends changes of shared objects, such as Services, to all agents.
 
+The leader is the leading control plane server, and an agent is Orchestra's kubelet and kube-proxy.
+
 Changes collect in a `SharedTable`. A *round* first *seals* them, which closes them into one chunk for all
 agents. It then wakes the outbox (the send queue) of each agent, which fetches the chunks that its agent
 lacks.
@@ -58,7 +60,7 @@ class Rounds:
         self.is_burst: Callable[[], bool] = lambda: False
         # The table's position in the last completed round.
         self._last_round_position = self.table.position
-        # The number of the newest position that a caller of hurry() waits for.
+        # The number of the newest position that a caller of expedite() waits for.
         self._awaited_number = 0
 
     @property
@@ -73,7 +75,11 @@ class Rounds:
         return round(max(0, agents - AT_ONCE) * AGENT_SECONDS * _ROUNDS_TO_ARRIVE * 1000)
 
     def put(self, key: Hashable, update: bytes, revision: int, precedes: str | None = None) -> bool:
-        """Records an object's encoded update, and returns whether it is a change. See `SharedTable.put`."""
+        """Records an object's encoded update, and returns whether it is a change.
+
+        `precedes` is the namespace whose pods must not reach their nodes before this change (see
+        `SharedTable.put`).
+        """
         return self._change(key, SharedEntry(update, revision), precedes)
 
     def remove(self, key: Hashable, update: bytes, precedes: str | None = None) -> bool:
@@ -147,6 +153,7 @@ class Rounds:
         store_revision = self._store.revision
         complete_revision = store_revision
         for source in self._informers:
+            # An informer that has listed its objects again may have missed removals before that revision.
             self.table.record_list(source.listed_revision)
             if not source.has_seen(store_revision):
                 complete_revision = min(complete_revision, source.revision)

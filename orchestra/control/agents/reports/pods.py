@@ -1,8 +1,9 @@
-"""Writes an agent's pod reports to the API, on the leader.
+"""Writes the pod reports of an agent (Orchestra's kubelet) to the API, on the leading control plane server.
 
-Unlike a kubelet, an agent does not call the API for its pods. It sends PodReports in its session, and the
-session's `PodReportWriter` updates each pod's status, removes a terminating pod once it has stopped, and
-maintains the mirror pods of static pods.
+Unlike a kubelet, an agent does not call the API for its pods. It sends PodReports in its session, a
+long-lived gRPC stream. The session's `PodReportWriter` updates each pod's status, removes a terminating pod
+once it has stopped, and maintains the mirror pods of static pods. `mirrored_hash` returns the hash of the
+static pod that a mirror pod shows, and "" for any other pod.
 """
 
 import asyncio
@@ -144,9 +145,9 @@ class PodReportWriter:
     async def run(self) -> None:
         """Writes until cancelled, from begin() on."""
         await self._begun.wait()
-        await run_workers(
-            self._step, 1, replace(authors.node_author(self._node), waiting=self._release_write_slot)
-        )
+        # The author is the identity with which the writes pass admission.
+        author = replace(authors.node_author(self._node), waiting=self._release_write_slot)
+        await run_workers(self._step, count=1, author=author)
 
     async def _step(self) -> None:
         """Writes the queued reports as one batch.
@@ -173,6 +174,7 @@ class PodReportWriter:
             else:
                 self._pending.setdefault(uid, report)
                 backoff = self._backoffs.setdefault(uid, Backoff(50, 2000, rng=self._objects.rng))
+                # Another worker runs `_step` during this sleep.
                 await sleep_with_replacement(backoff.next_ms() / 1000)
         finally:
             self._writing.discard(uid)

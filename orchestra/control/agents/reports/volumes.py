@@ -1,5 +1,8 @@
 """Writes an agent's VolumeReports to the annotations of PersistentVolumes, on the leader.
 
+An agent is Orchestra's kubelet. It sends the reports in its session, a gRPC stream to the leading master
+(control plane server).
+
 A node *holds* a volume if the volume's data, or a copy, is on its disk. Its agent reports that it has
 *provided* the volume (created its folder at the requested size), that it has erased it, or why it has failed.
 
@@ -105,7 +108,7 @@ class VolumeReportWriter:
 
     async def run(self) -> None:
         """Writes until cancelled; retries what cannot be written."""
-        await run_workers(self._step, 1, authors.node_author(self._node))
+        await run_workers(self._step, count=1, author=authors.node_author(self._node))
 
     async def _step(self) -> None:
         while (name := next((each for each in self._waiting if each not in self._writing), None)) is None:
@@ -123,6 +126,7 @@ class VolumeReportWriter:
             else:
                 log.debug("cannot write a volume report yet", node=self._node, why=error)
                 self._waiting.setdefault(name, report)
+                # Another worker runs `_step` during this sleep.
                 await sleep_with_replacement(self._backoff.next_ms() / 1000)
         else:
             self._backoff.reset()
@@ -149,6 +153,7 @@ class VolumeReportWriter:
             volume = await objects.create(restored)
         else:
             return
+        # The annotation FOUND tells the user what was recovered from the node's disk.
         notice = volume.metadata.annotations.get(FOUND)
         if notice and (before is None or notice != before.metadata.annotations.get(FOUND)):
             log.warning(notice, volume=name)

@@ -1,7 +1,9 @@
 """Asks agents on demand for their pods' CPU and memory usage, or for their pods' listening sockets.
 
-The usage serves the metrics API, and the sockets serve the diagnosis of Services. The leader sends a Measure
-message in the agent's session. The agent answers with a UsageReport in a separate call, PushUsage.
+An agent is Orchestra's kubelet. The usage serves the metrics API, and the sockets serve the diagnosis of
+Services. The leading control plane server sends a Measure message in the agent's session, a long-lived gRPC
+stream. The agent answers with a UsageReport in a separate call, PushUsage. A query's `detail` selects what is
+measured: RATES for the pods' current usage, or TOTALS for the raw counters.
 """
 
 import asyncio

@@ -1,9 +1,10 @@
 """The pod garbage collector, which removes pods that no node's agent will finish, and surplus finished pods.
 
-`plans/pod_garbage_collector.py` has the rules. A *fenced* pod must never run twice at once, so it stays in
-the store until it has certainly stopped. Most fenced pods are killed by their agent when the node's lease
-expires, and can be removed after that. A *pinned* pod is a fenced pod whose termination only its agent can
-confirm.
+An agent is Orchestra's kubelet. `plans/pod_garbage_collector.py` has the rules.
+
+A *fenced* pod must never run twice at once, so it stays in the store until it has certainly stopped. Most
+fenced pods are killed by their agent when the node's lease expires, and can be removed after that. A *pinned*
+pod is a fenced pod whose termination only its agent can confirm.
 """
 
 from functools import partial
@@ -76,6 +77,7 @@ class PodGarbageCollector:
         return is_deleting(pod)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        # `changed` records the change, and returns whether there are now too many finished pods.
         if self._finished.changed(old, new):
             self.queue.add(FINISHED)
         if new is None:

@@ -1,7 +1,9 @@
 """Pod Security admission: checks a pod against the level that its namespace's labels choose.
 
 The admission plugins call `level_of` and `violations`. Version labels are ignored: the latest rules always
-apply. Orchestra's own annotations for host devices and for the node's live files need the level privileged.
+apply. Two annotations of Orchestra's own need the level privileged: DEVICES, which passes host devices to a
+container, and NODE_FILES with the value "live", which shows the node's current files to the pod.
+
 Source: Kubernetes, "Pod Security Standards".
 """
 
@@ -228,7 +230,7 @@ def _check_restricted(spec: core.PodSpec) -> Iterator[_CheckResult]:
         ),
         'must set securityContext.capabilities.drop=["ALL"]',
     )
-    # The checks of baseline have already reported the capabilities that are not in _CAPABILITIES.
+    # The checks of baseline have already reported the capabilities that are not in _BASELINE_CAPABILITIES.
     yield from _check_added_capabilities(
         spec, "unrestricted capabilities", lambda name: name in _BASELINE_CAPABILITIES - {"NET_BIND_SERVICE"}
     )

@@ -55,7 +55,7 @@ def validate_field_ref(
         return
     # spec.host is the old name of spec.nodeName.
     field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
-    # 0.4.0 also accepted the fields of variables in files.
+    # Orchestra 0.4.0 also accepted VARIABLE_FIELDS in a volume's file, so that error is only lenient.
     field_errors = errors.lenient if field in VARIABLE_FIELDS else errors
     field_errors.with_kubernetes_reason(INVALID).one_of(
         item_path, field, _FILE_FIELDS if in_file else VARIABLE_FIELDS

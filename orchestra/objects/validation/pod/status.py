@@ -1,7 +1,7 @@
 """Validates writes to a pod's status, most of which come from its node's agent. The Pod strategy calls it.
 
-This runs very often, so it iterates over slices (`[:]`), which is faster than over protobuf's repeated
-fields.
+An agent is Orchestra's kubelet, and AGENT_CONDITIONS are the pod conditions that it sets. This code runs very
+often, so it iterates over slices (`[:]`), which is faster than over protobuf's repeated fields.
 
 A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
 """

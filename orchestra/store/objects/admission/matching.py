@@ -85,14 +85,16 @@ class MatchSelectors:
 
     async def matches(self, attributes: Attributes) -> bool:
         """Returns whether both selectors match. Raises: NotFound if the namespace is needed and missing."""
+        # `attributes.labels` has the label maps of the new and of the old object. One match is enough.
         if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
             return False
+        # `form.stored` is the kind of the request's object. A Namespace is matched by its own labels.
         is_namespace = attributes.form.stored is NAMESPACE
         if self.namespaces.everything or not (is_namespace or attributes.namespace):
             return True
         if is_namespace:
-            is_stored = attributes.subresource or attributes.operation == DELETE
-            namespace = attributes.old if is_stored else attributes.obj
+            uses_old_labels = attributes.subresource or attributes.operation == DELETE
+            namespace = attributes.old if uses_old_labels else attributes.obj
         elif (namespace := await attributes.namespace_object()) is None:
             raise not_found(NAMESPACE.resource, attributes.namespace)
         return self.namespaces.matches(namespace.metadata.labels)

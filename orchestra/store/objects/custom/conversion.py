@@ -61,7 +61,7 @@ class Converter:
                 for stored_version, obj in pairs
                 if obj.schemaHash != stored_version.schema_hash
             ]
-            read = await run_pure(_is_long(stale), partial(_prune_and_default, pairs))
+            read = await run_pure(_needs_thread(stale), partial(_prune_and_default, pairs))
             found += await self.converted(read, form)
         return found
 
@@ -77,7 +77,7 @@ class Converter:
             return objects
         copies = await self.by_webhook(others, form) if form.definition.webhook else [*map(copy_of, others)]
         stale = [(form, obj) for obj in copies if obj.schemaHash != form.schema_hash]
-        finished = iter(await run_pure(_is_long(stale), lambda: [*map(form.finish_conversion, copies)]))
+        finished = iter(await run_pure(_needs_thread(stale), lambda: [*map(form.finish_conversion, copies)]))
         return [obj if obj.apiVersion == form.api_version else next(finished) for obj in objects]
 
     async def by_webhook(
@@ -92,6 +92,7 @@ class Converter:
             body = await run_pure(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
+            # Signal that this write waits for a webhook, so that a worker pool can start another worker.
             with AUTHOR.get().waiting():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
@@ -117,7 +118,7 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
             size = 0
 
 
-def _is_long(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") -> bool:
+def _needs_thread(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") -> bool:
     """Returns whether pruning these objects, each by its version, is slow enough to need a thread."""
     size = sum(obj.ByteSize() for _, obj in pairs)
     return size > OFFLOAD_THRESHOLD_BYTES or any(form.is_slow_to_load for form, _ in pairs)
@@ -126,6 +127,7 @@ def _is_long(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") -> bo
 def _prune_and_default(
     pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]",
 ) -> "list[custom.CustomObject]":
+    """Prunes and defaults each object in its version. `adopt` only relabels an object with that version."""
     return [
         stored_version.read(
             obj if obj.apiVersion == stored_version.api_version else stored_version.adopt(copy_of(obj))
@@ -138,7 +140,8 @@ def _stored_version(obj: "custom.CustomObject", form: CustomVersion) -> CustomVe
     """Returns the version in which an object is stored. Raises: InternalError if the CRD no longer has it."""
     definition = form.definition
     stored_version: CustomVersion | None = definition.versions.get(obj.apiVersion)
-    # The placeholder for a deleted object in a watch event has only its name, and no real version.
+    # The placeholder for a deleted object in a watch event has only its name, and no real version. It has
+    # the apiVersion of `form.stored`, the Kind under which the objects are stored.
     if stored_version is None and definition.webhook and obj.apiVersion != form.stored.api_version:
         raise InternalError(
             f"request to convert CR from an invalid group/version: {obj.apiVersion}. {form.resource} "

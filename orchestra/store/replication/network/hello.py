@@ -48,7 +48,7 @@ async def ask_hello(
     """Calls Hello at all addresses concurrently, and returns the response or the error of each.
 
     A member of a cluster other than `cluster` answers with PreconditionFailed; "" accepts any cluster.
-    `member` is a member id that is passed along in the request, or 0.
+    `member` is a member id, or 0. It is sent in the request, but the server does not read it.
     """
     request = pb.HelloRequest(cluster=cluster, member=member)
     answers = await asyncio.gather(*(_ask(address, request, timeout_seconds, tls) for address in addresses))

@@ -92,5 +92,6 @@ def _configuration(members: Sequence[tuple[int, str, Sequence[str]]]) -> Configu
     )
     return Configuration(
         voters=frozenset(member_id for member_id, _, _ in members),
+        # Raft does not interpret the context. It carries the members' names and addresses.
         context=membership.SerializeToString(deterministic=True),
     )

@@ -1,7 +1,8 @@
 """The spawner's record of a process that it has forked: a container's main process, or a command.
 
+The spawner is the parent process of all containers on a node, and works for the agent (Orchestra's kubelet).
 A "command" is executed in a running container. An interactive command (`kubectl exec`) has streams that go to
-the agent, and of any other (a probe or a hook) the spawner collects the output. `forker` creates these
+the agent. For any other command (a probe or a hook), the spawner collects the output. `forker` creates these
 records, and `supervisor` updates them.
 """
 
@@ -40,7 +41,8 @@ class SpawnedProcess(Serializable):
     #     ending     `wait_status` is set, because the process is reaped; others of its container may remain
     #     ended      `ended` is set, because all these are gone and the log is complete (only for a container)
 
-    # The names in the state that is handed over at an upgrade of the spawner (see `state`).
+    # At an upgrade, the spawner hands its state to its new version (see `state`). These are the names there
+    # of this class, and of the attributes that have been renamed since.
     STATE_NAME = "Process"
     STATE_FIELDS: ClassVar = {
         "has_pid_namespace": "apart", "pause_pid": "pause", "client_fds": "given", "request_id": "request",
@@ -63,8 +65,8 @@ class SpawnedProcess(Serializable):
         # Whether the main process is PID 1 of that namespace itself.
         self.is_pid_1 = False
         self.started_ns = time.time_ns()
-        # A pipe from the process, which a successful exec closes, or which carries the error; -1 once it is
-        # read.
+        # A pipe from the process. A successful exec closes it, and a failed one writes the error to it. It is
+        # -1 once it has been read.
         self.status_fd = status_fd
         # Text from that pipe that is not yet a whole message.
         self.status_text = ""

@@ -69,8 +69,11 @@ def rules_of(devices: Sequence[str], mounts: Sequence[MountRow]) -> list[Rule]:
 def gives_devices(source: str, volume: str) -> bool:
     """Whether a volume mount is meant to give the container the devices at its source.
 
-    That is so for a volume in /dev (but not all of /dev), and for a volume that is a single file. In any
-    other volume, a pod may have created the device files itself.
+    `volume` is the volume's path on the node, and `source` is the path that is mounted: the same, or a
+    subPath in it.
+
+    The result is true for a volume in /dev (but not all of /dev), and for a volume that is a single file. In
+    any other volume, a pod may have created the device files itself.
     """
     is_device_volume = _is_in_dev(volume) and os.path.realpath(source) != "/dev"
     return is_device_volume or (source == volume and not os.path.isdir(source))
@@ -95,8 +98,7 @@ def _rules_for(path: str, disk_access: str) -> Iterator[Rule]:
         if stat.S_ISBLK(status.st_mode):
             yield "b", major, minor, disk_access
         elif stat.S_ISCHR(status.st_mode):
-            # For a directory, allow every minor number, because devices that are plugged in later appear in
-            # it.
+            # For a directory, allow every minor number, because more devices may be plugged in later.
             yield "c", major, minor if each == path or major in _SHARED_MAJORS else ANY, "rwm"
 
 

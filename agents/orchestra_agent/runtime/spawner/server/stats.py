@@ -1,4 +1,8 @@
-"""Measures the resources that containers and pods use: by their cgroups, or by adding up their processes."""
+"""Measures the resources that containers and pods use: by their cgroups, or by adding up their processes.
+
+This runs in the spawner, the parent process of all containers on a node. It has a `SpawnedProcess` for each
+container's main process, and for each command (exec, probe or hook) that runs in a `parent_container`.
+"""
 
 from collections.abc import Iterable
 
@@ -18,10 +22,11 @@ def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups) -> dict[str,
         for pod in {process.pod for process in running}:
             by_group[pod] = list(cgroups.usage(pod))
         return by_group
-    # Without cgroups, a container's processes are recognized by a mark that they inherit (see
-    # `process_tags`).
+    # Without cgroups, each container has a number, its `tag`. Its processes inherit a mark that is derived
+    # from the tag, and are recognized by that mark (see `process_tags`).
     containers = {process_tags.mark_of(process.tag): process.id for process in running}
     usage: dict[str, Usage] = {name: [0, 0, 0] for name in containers.values()}
+    # The pause process, PID 1 of a container's PID namespace, does not count as the container's.
     pause_pids = {process.pause_pid for process in running}
     for pid, mark in process_tags.tagged_processes():
         if mark in containers and pid not in pause_pids:

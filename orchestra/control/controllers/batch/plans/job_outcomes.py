@@ -40,6 +40,7 @@ def decide_outcome(
 
 def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     """Returns the reason and the message if the Job has failed."""
+    # `new_endings` describes the pods that have ended, and that the Job's status does not record yet.
     for ending in tally.new_endings:
         if ending.verdict is PodVerdict.FAIL_JOB:
             return "PodFailurePolicy", ending.matched_rule

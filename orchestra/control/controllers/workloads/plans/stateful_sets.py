@@ -1,9 +1,8 @@
 """Decides which pods a StatefulSet (the "set") creates, deletes and replaces, and computes its status.
 
 The StatefulSet controller calls the pure functions `plan` and `status`. A set has one pod for each ordinal.
-An
-*ordered* set, with the podManagementPolicy OrderedReady, starts and stops its pods one at a time. A *surplus*
-pod has an ordinal outside the desired range, after a scale-down.
+An *ordered* set, with the podManagementPolicy OrderedReady, starts and stops its pods one at a time. A
+*surplus* pod has an ordinal outside the desired range, after a scale-down.
 
 An ordinal's pod always has the same name, so its replacement cannot be created while it exists.
 `objects/pods/fencing.py` defines when the object of a pod may be removed from the store.
@@ -87,6 +86,7 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
     """Plans the next step at the wall time `now_ns`. Its cost grows with the pods, not with spec.replicas."""
     owner = observed.owner
     min_ready_seconds = observed.owner.spec.minReadySeconds
+    # `split_ordinal` splits a pod's name into the set's name and the ordinal.
     members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
     ownership = plan_ownership(owner, members)
     ordinals = _Ordinals(
@@ -107,6 +107,7 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
         create=tuple(new_pod(observed, ordinal) for ordinal in create),
         delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
         remove=tuple(finished[:PODS_PER_RECONCILE_MAX]),
+        # Pods whose Ready time is in the future, because of a fast clock, get that time reset.
         reset_ready=ready_in_future(active, min_ready_seconds, now_ns),
     )
     return StatefulSetPlan(actions, next_available_at(active, min_ready_seconds, now_ns), waiting)

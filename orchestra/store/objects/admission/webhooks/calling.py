@@ -1,7 +1,8 @@
 """Calls one admission webhook, applies its failurePolicy, and keeps statistics for metrics and diagnosis.
 
 `dispatching.py` decides which webhooks to call. A "form" (a `Resource`) is the API group and version in which
-a webhook gets the request's objects.
+a webhook gets the request's objects. `Attributes` describes the request, and its `author` is the user or
+component that makes the write. A master is a control plane server.
 """
 
 import asyncio
@@ -104,7 +105,9 @@ class WebhookCaller:
             # A timeout caused by the caller's deadline is never ignored, or a caller could bypass the webhook
             # by setting a short deadline.
             may_pass = hook.fails_open and not (is_cut_short and why is FailureCause.TIMEOUT)
+            # A node's write that the webhook's own pod needs must pass, or the webhook could never recover.
             is_needed = attributes.snapshot.memoized(WebhookIndex).is_needed_by_webhook_pod(attributes)
+            # For an author with a time budget for webhooks, failures are ignored whatever the failurePolicy.
             if not (may_pass or is_needed) and attributes.author.webhook_budget_seconds is None:
                 raise _call_failed_error(hook, failure) from None
             outcome = "ignored"
@@ -180,6 +183,7 @@ def internal_error(why: str) -> ApiError:
     """Returns Kubernetes' error for a webhook that has failed, as opposed to having denied the request."""
     error = InternalError(f"Internal error occurred: {why}")
     details = {"causes": [{"message": why}]}
+    # The REST API returns these fields unchanged as the Status object.
     error.given_status = {"message": error.message, "reason": error.reason, "code": 500, "details": details}
     return error
 
