@@ -46,7 +46,7 @@ _REQUEST_BLOCKS: Final = 1_500_000
 # A heap that is expected to have more blocks than this may grow by the larger factor.
 _LARGE_HEAP_BLOCKS: Final = 2_000_000
 _LARGE_GROWTH_FACTOR: Final = 3.0
-# Estimates of legitimate heap growth.
+# Estimates of legitimate heap growth, in blocks. A record is an item that `count_records` counts.
 _BLOCKS_PER_RECORD: Final = 12
 _BLOCKS_PER_CONNECTION: Final = 400
 # Tasks count too, because a node agent whose stream is relayed by another master has no connection here.
@@ -115,6 +115,7 @@ class CycleCollector:
                 return
             self._high_measurements = 0
             began = time.monotonic()
+            # The full pass, which also visits the frozen objects.
             found = collect_all()
             self.full_passes += 1
             log.info("collected old cycles", objects=found, ms=round((time.monotonic() - began) * 1000))

@@ -200,6 +200,7 @@ def family_of(ip: Ip | IpNetwork) -> int:
 def link_of_neighbour(notification: bytes) -> int | None:
     """Returns the ifindex in a notification about a neighbour, or None for any other notification."""
     is_neighbour = message_type(notification) in (_NEWNEIGH, _DELNEIGH)
+    # The ifindex is 4 bytes into struct ndmsg, which follows the netlink header of 16 bytes.
     return int.from_bytes(notification[20:24], sys.byteorder) if is_neighbour else None
 
 
@@ -268,6 +269,7 @@ class Rtnetlink(Netlink):
         data += encode_attribute(_VXLAN_LOCAL if local.version == 4 else _VXLAN_LOCAL6, local.packed)
         data += encode_attribute(_VXLAN_PORT, port.to_bytes(2, "big"))
         if fixed_source_port:
+            # The end of the range is exclusive, so the only source port is `port + 1`.
             data += encode_attribute(_VXLAN_PORT_RANGE, struct.pack("!HH", port + 1, port + 2))
         self._add_link(_link_by_name(name) + encode_attribute(_IFLA_ADDRESS, mac), "vxlan", data)
 

@@ -18,6 +18,7 @@ from typing import Any, Final
 from orchestra_agent.images.contract import ImageFailure
 
 PullerMessage = dict[str, Any]
+# The longest line that either process accepts.
 LINE_BYTES_MAX: Final = 16 << 20
 # How long the puller keeps running after its last job.
 _IDLE_TIMEOUT_S: Final = 5.0

@@ -157,6 +157,7 @@ class NodeImages:
         wanted = _parse(reference)
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
         problem = "is not present"
+        # `record.secrets` has the digests of the accepted pull secrets. "" means that none is needed.
         if record and "" not in record.secrets and not any(digest_of(s) in record.secrets for s in secrets):
             record = None
             problem = "was pulled with a secret that this pod lacks, and cannot be used"
@@ -166,7 +167,7 @@ class NodeImages:
                     f'Container image "{reference}" {problem} with pull policy of Never', NEVER_PULL
                 )
         elif record is None or policy == "Always":
-            record = await self._join_pull(wanted, secrets, progress, None)
+            record = await self._join_pull(wanted, secrets, progress, present=None)
         elif self._is_outdated(record, wanted):
             record = await self._join_pull(wanted, secrets, progress, record)
         return self._hold(record, holder)
@@ -247,7 +248,7 @@ class NodeImages:
             async with self._folders_lock, self._save_lock:
                 if self._is_needed(record) or self._records.get(record.image.id) is not record:
                     continue
-                removed.append(_to_listed_image(record, False))
+                removed.append(_to_listed_image(record, is_held=False))
                 self._drop(record)
             self._notify_subscribers()
             await self._collect_garbage()
@@ -278,6 +279,7 @@ class NodeImages:
             self._pulls.append(pull)
         pull.callers.append(progress)
         try:
+            # (0 bytes downloaded, 0 in total) tells the caller that a pull has begun.
             progress(0, 0)
             return await asyncio.shield(pull.task)
         finally:
@@ -364,6 +366,7 @@ class NodeImages:
         if found["from_masters"]:
             self._puller.linger(_LINGER_S)
         if found["id"] not in self._records:
+            # Sending the peers starts the download. The last reply has no `progress`.
             job.send(peers=await self._peers_of(found["id"]) if found["from_masters"] else [])
             while arrived := (await job.receive()).get("progress"):
                 for progress in list(pull.callers):

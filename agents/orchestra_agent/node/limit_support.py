@@ -20,8 +20,8 @@ def remedy(missing_controllers: Sequence[str], controllers: str, command_line: s
     """Returns advice on enabling the memory controller if the kernel has it disabled, and otherwise "".
 
     `missing_controllers` are the controllers that the agent cannot use. `controllers` and `command_line` are
-    the texts of /proc/cgroups and /proc/cmdline. `file` is the Raspberry Pi's file with the command line, or
-    "".
+    the texts of /proc/cgroups and /proc/cmdline. `file` is the Raspberry Pi's file with the command line. It
+    is "" on other machines.
     """
     # The columns are: name, hierarchy, number of cgroups, enabled.
     rows = [line.split() for line in controllers.splitlines()]
@@ -43,6 +43,7 @@ def why_not_enforced(groups: ControlGroups) -> str:
     file = next((path for path in _COMMAND_LINES if Path(path).exists()), "")
     controllers = _read("/proc/cgroups")
     command_line = _read("/proc/cmdline")
+    # `groups.missing` is the container runtime's explanation of why controllers are missing.
     return remedy(groups.missing_controllers, controllers, command_line, file) or groups.missing
 
 
@@ -59,6 +60,7 @@ def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeConditio
     found = core.NodeCondition(type="LimitsEnforced", lastHeartbeatTime=now, lastTransitionTime=now)
     if groups.missing_controllers:
         found.status = "False"
+        # The cgroup version is 0 on a node without cgroups.
         found.reason = "MissingControllers" if groups.version else "NoControlGroups"
         found.message = f"the kernel enforces no limits of {', '.join(groups.missing_controllers)}: {why}"
         if "memory" in groups.missing_controllers:

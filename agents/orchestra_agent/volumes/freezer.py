@@ -3,8 +3,8 @@
 `copier/pause.py` pauses the pods of a PersistentVolume briefly, to get a consistent copy of the volume.
 
 A container's *freezer file* is `freezer.state` in its cgroup with cgroup v1, and `cgroup.freeze` with v2. The
-node has one lock file, which serializes pauses. It also lists the freezer files of the running pause, so that
-the containers can be thawed if the process that froze them is killed.
+node has one lock file, which serializes pauses. That file also lists the freezer files of the running pause,
+so that the containers can be thawed if the process that froze them is killed.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1/freezer-subsystem,cgroup-v2}.
 """

@@ -23,6 +23,7 @@ from orchestra_agent.volumes.sources.contents import has_generated_files, is_sec
 from orchestra_agent.volumes.sources.empty_dir import MEMORY
 from orchestra_agent.volumes.sources.host_path import check_shared, check_visible
 
+# The allowed values of a volumeMount's bindMountOptions.
 _OPTIONS = ("nodev", "noexec", "nosuid")
 
 
@@ -61,6 +62,7 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     if source.HasField("hostPath"):
         return resolve_host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
+        # The pod's directory has a symlink to each volume that outlives the pod.
         return directory.link(volume.name).readlink()
     kinds = ", ".join(field.name for field, _ in source.ListFields())
     raise VolumeFailure(f"this node does not support {kinds or 'a volume without a source'}")
@@ -69,7 +71,9 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
 def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirectory) -> str:
     """Returns the `VolumeMount.kind` of a volume whose directory is `root`.
 
-    In particular, "node" is a directory of the node itself, and "" is an image volume.
+    "secrets" and "files" are volumes whose files the agent generates, such as Secrets and ConfigMaps.
+    "memory" and "disk" are emptyDirs. "remote" is an NFS export or a block device that is mounted for the
+    pod, "node" is a directory of the node itself, and "" is an image volume.
     """
     source = volume.volumeSource
     if has_generated_files(source):
@@ -114,10 +118,10 @@ def mounts_of(
         read_only = mount.readOnly or bool(image) or has_generated_files(volume.volumeSource)
         found.append(
             VolumeMount(
-                str(root / subpath),
-                mount.mountPath,
-                read_only or volume.volumeSource.persistentVolumeClaim.readOnly,
-                str(root),
+                source=str(root / subpath),
+                target=mount.mountPath,
+                read_only=read_only or volume.volumeSource.persistentVolumeClaim.readOnly,
+                volume=str(root),
                 follows_host=mount.mountPropagation == "HostToContainer",
                 kind=kind,
                 is_bidirectional=mount.mountPropagation == "Bidirectional",
@@ -138,6 +142,7 @@ def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
     if subpath.startswith("/") or ".." in subpath.split("/"):
         raise VolumeFailure(f"subPath {subpath} leads out of the volume")
     if kind == "node":
+        # Fails if containers would see another folder at this path than the agent does.
         check_visible(root, spawner_root)
     path_for_agent = str(root) if kind == "node" else f"{spawner_root}{root}"
     if subpath and not os.path.lexists(f"{path_for_agent}/{subpath}"):
@@ -165,7 +170,7 @@ def devices_of(pod: core.Pod, container: core.Container, directory: PodDirectory
             # A read-only mount does not stop writes to a device.
             raise VolumeFailure(f'volumeDevice "{device.name}": a block device cannot be readOnly')
         path = str(volume_root(volumes[device.name], directory))
-        found[device.name] = VolumeMount(path, device.devicePath, False, path, kind="node")
+        found[device.name] = VolumeMount(path, device.devicePath, read_only=False, volume=path, kind="node")
     return found
 
 

@@ -2,6 +2,9 @@
 
 `api/grpc/cluster_info.py` runs these checks. They send each admission or conversion webhook a synthetic
 review, over the same path as a real write, and read the conditions of the APIServices. They write nothing.
+
+A `Hook` is one admission webhook of a webhook configuration. A "form" (`Resource`) is a resource in one
+version of one API group.
 """
 
 import asyncio
@@ -54,7 +57,9 @@ class ExtensionChecks:
     async def faults(self) -> list[Fault]:
         """Returns the faults of admission webhooks, conversion webhooks and APIServices."""
         objects = self._objects
+        # All admission webhooks of the current configurations.
         hooks = (await objects.review_dispatcher.configurations.refresh()).memoized(WebhookIndex).all
+        # The definition of each custom kind, whose `webhook` converts its versions. None for a built-in kind.
         definitions: list[Any] = [objects.kinds.definition(kind) for kind in objects.kinds.stored()]
         webhook_faults = await asyncio.gather(
             *(self._check_admission(each) for each in hooks if each.rules),
@@ -151,7 +156,7 @@ class ExtensionChecks:
             form
             for form in self._objects.kinds.resources()
             if any(
-                rule.matches_form(form) and rule.matches_operation("CREATE", form.plural, "")
+                rule.matches_form(form) and rule.matches_operation("CREATE", form.plural, subresource="")
                 for rule in hook.rules
             )
         )
@@ -175,6 +180,7 @@ class ExtensionChecks:
             _UID,
             request,
             json.dumps(obj).encode(),
+            # The review's oldObject.
             b"null",
         )
 

@@ -43,18 +43,18 @@ class Insight:
         self._forwarding = forwarding
         self.history = ClusterHistory(self._now())
         # The object that answers requests while this master leads, and None while it does not.
-        self._term: InsightLeader | None = None
+        self._leader: InsightLeader | None = None
 
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
-    async def lead(self, term: "InsightLeader", interval_seconds: float) -> None:
-        """Serves requests and records history with `term`, until this master stops leading and cancels it."""
-        self._term = term
+    async def lead(self, leader: "InsightLeader", interval_seconds: float) -> None:
+        """Serves requests and records history with `leader`, until the leadership ends and cancels this."""
+        self._leader = leader
         try:
-            await term.run(interval_seconds)
+            await leader.run(interval_seconds)
         finally:
-            self._term = None
+            self._leader = None
 
     async def follow(self, leader_changed: Callable[[], Awaitable[None]]) -> None:
         """Copies the history of whichever master leads, until it is cancelled."""
@@ -82,37 +82,37 @@ class Insight:
         self, request: pb.OverviewRequest, context: Context | None = None
     ) -> AsyncGenerator[bytes, None]:
         """Yields encoded updates of the cluster's overview. Raises: ApiError."""
-        if self._term is None:
+        if self._leader is None:
             async with aclosing(self._stream("Overview", request, context)) as forwarded:
                 async for encoded in forwarded:
                     yield encoded
             return
-        async with aclosing(self._term.overview(request)) as updates:
+        async with aclosing(self._leader.overview(request)) as updates:
             async for update in updates:
                 yield update.SerializeToString(deterministic=True)
 
     async def Why(self, request: pb.Ref, context: Context | None = None) -> pb.Explanation:
         """Explains the state of an object. Raises: ApiError."""
-        if self._term is None:
+        if self._leader is None:
             return pb.Explanation.FromString(await self._forward("Why", request, context))
-        return await self._term.why(request)
+        return await self._leader.why(request)
 
     async def WhyUrl(self, request: pb.UrlRequest, context: Context | None = None) -> pb.Explanation:
         """Explains how the cluster's routing rules handle a URL. Raises: ApiError."""
-        if self._term is None:
+        if self._leader is None:
             return pb.Explanation.FromString(await self._forward("WhyUrl", request, context))
-        return await self._term.why_url(request.url)
+        return await self._leader.why_url(request.url)
 
     async def History(self, request: pb.HistoryRequest, context: Context | None = None) -> pb.HistoryResponse:
         """Returns samples and marks. Raises: ApiError."""
-        if self._term is None:
+        if self._leader is None:
             return pb.HistoryResponse.FromString(await self._forward("History", request, context))
-        return await self._term.query_history(request, self._now())
+        return await self._leader.query_history(request, self._now())
 
     async def CopyHistory(self, request: pb.CopyRequest, context: Context) -> AsyncGenerator[Any, None]:
         """Streams the leader's history to a follower, which ends the call when the leader changes."""
         _require_master()
-        if self._term is None:
+        if self._leader is None:
             raise Unavailable("this master does not lead", retry_after_ms=1000, not_done=True)
         async with aclosing(self.history.parts(request.since)) as parts:
             async for part in parts:
@@ -121,11 +121,12 @@ class Insight:
     async def AddMarks(self, request: pb.HistoryPart, context: Context | None = None) -> pb.AddMarksResponse:
         """Adds another master's marks to the history. Raises: ApiError."""
         _require_master()
-        if self._term is None:
+        if self._leader is None:
             await self._forward("AddMarks", request, context)
         else:
             for mark in request.marks:
-                self._term.marker.add(mark)
+                # `marker` records marks in the history.
+                self._leader.marker.add(mark)
         return pb.AddMarksResponse()
 
     def _stream(self, method: str, request: Message, context: Context | None) -> AsyncGenerator[bytes, None]:
@@ -139,6 +140,8 @@ class Insight:
 
 def _require_master() -> None:
     """Raises Forbidden unless a master calls on its own behalf. Users must not forge the history."""
+    # `actor` is the authenticated caller, and `user` is the user that it impersonates. A master's own calls
+    # have the user API_SERVER.
     actor = CALLER.get().actor
     user = CALLER.get().user
     # In a cluster without access control, every caller is UNSECURED, including the masters.

@@ -138,7 +138,8 @@ class PodStreams:
                     async for message in outputs:
                         yield message
         except Unavailable as error:
-            # `not_done` makes the master retry its own call while the agent restarts, as the pod still runs.
+            # `not_done` means that the request had no effect. It makes the master retry its own call while
+            # the agent restarts, as the pod still runs.
             error.not_done |= for_master and hub.is_about_to_reconnect(node)
             raise
 
@@ -150,6 +151,8 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     master may claim that, because any other caller could send arbitrary traffic over the connection.
     """
     port = request.port
+    # `actor` is the authenticated caller, before any impersonation. An `Attributes` is a verb, an API group,
+    # a resource, a namespace, a name and a subresource.
     is_master = CALLER.get().actor.is_superuser
     if port.for_master and not is_master:
         raise BadRequest("only a master may set for_master")
@@ -278,6 +281,7 @@ def complete_stream_request(request: streams.StreamRequest, pod: "core.Pod") -> 
     name = pod.metadata.name
     if request.HasField("port"):
         return f'port {_validated_port(request)} of pod "{name}"'
+    # An attach with `from_start` also gets earlier output, so it is useful after the pod has finished.
     if pod.status.phase in FINISHED and not request.attach.from_start:
         raise BadRequest(
             f"cannot exec into a container in a completed pod; current phase is {pod.status.phase}",

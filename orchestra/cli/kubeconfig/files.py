@@ -29,6 +29,7 @@ _MARK: Final = {"name": MARK_NAME, "extension": {"written-by": "orchestra config
 # The name of the extension in which a cluster's entry keeps its Origin.
 _ORIGIN: Final = f"{MARK_NAME}/origin"
 _PARTS: Final = ("cluster", "user", "context")
+# How long to wait for another program's lock on the file.
 _LOCK_SECONDS: Final = 5.0
 
 
@@ -39,7 +40,8 @@ class Origin(NamedTuple):
     local_master: str = ""
     # The context in Orchestra's own configuration file from which the credentials were taken.
     context: str = ""
-    # The flags --direct and --master of `orchestra config kubeconfig`.
+    # The flags of `orchestra config kubeconfig`: --direct (name only the first master, and use no credential
+    # plugin), and --master (the masters' addresses).
     direct: bool = False
     masters: Sequence[str] = ()
 
@@ -155,6 +157,7 @@ def _read(file: str) -> dict[str, Any]:
         with open(os.path.expanduser(file), "rb") as opened:
             return _validated_kubeconfig(read_value(opened.read(BYTES_MAX + 1)))
     except Unreadable as problem:
+        # The file is not valid YAML or JSON.
         raise OrchestraError(f"{file}:{problem.line}: {problem.message}") from None
     except (OSError, ValueError) as problem:
         raise OrchestraError(f"cannot read {file}: {problem}") from None

@@ -12,7 +12,9 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 
+# The folder of the profiles.
 FOLDER: Final = "~/.orchestra/kubeconfig"
+# The address on which forwarders listen.
 HOST: Final = "127.0.0.1"
 # The credentials expire after this time. The client then runs the plugin again, which restarts a forwarder
 # that has died.
@@ -20,7 +22,10 @@ RENEWAL_SECONDS: Final = 60
 
 
 class Profile(NamedTuple):
-    """A cluster's masters, and a user's credentials. The field names are the file's keys. Keys are PEM."""
+    """A cluster's masters, and a user's credentials.
+
+    The field names are the keys of the JSON file. Certificates and private keys are in PEM format.
+    """
 
     masters: list[str]
     # The forwarder's port, or 0 if clients connect to a master directly.

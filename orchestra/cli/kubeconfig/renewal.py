@@ -159,6 +159,8 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
     """Whether the entries trust the CA of the client's cluster, and name a server that belongs to it."""
     profile = saved_profiles().get(_profile_path(entries))
     if (await client.whoami()).name == UNSECURED.name:
+        # The cluster has no access control and no TLS. A profile for such a cluster has `own_key`, the
+        # TLS key of its local proxy.
         is_trusted = bool(profile.own_key) if profile else "certificate-authority-data" not in entries.cluster
     else:
         is_trusted = _trusts_one_of(entries, await client.authorities())
@@ -169,6 +171,7 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
 
 
 def _server(entries: Entries) -> str:
+    """Returns the HOST:PORT of the entries' server."""
     return str(entries.cluster.get("server")).partition("://")[2]
 
 

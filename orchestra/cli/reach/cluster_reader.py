@@ -1,6 +1,7 @@
 """Reads the objects that `orchestra can-reach` needs, and records which of them the user may not read.
 
-A missing permission does not fail the command. It makes a verdict unknown, or adds a note to the answer.
+That command reports whether network policies allow a connection. A missing permission does not fail it, but
+makes a verdict unknown, or adds a note to the answer.
 """
 
 from collections.abc import Iterable
@@ -46,6 +47,7 @@ class ReachabilityReader:
     async def read_api_servers(self) -> None:
         """Reads the endpoints of the `kubernetes` Service, if the user may."""
         with suppress(Forbidden, NotFound):
+            # API_SERVICE is that Service's namespace and name.
             self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *API_SERVICE))
 
     async def list_all_namespaces(self, kind: Kind[ObjectT]) -> list[ObjectT]:

@@ -85,6 +85,7 @@ async def find_targets(session: Session, arguments: Sequence[str]) -> FoundObjec
     loaded = load(options.filename, recursive=options.recursive)
     selector = parse_label_selector(options.selector)
     if loaded.problems:
+        # This error has one message for each problem in the files.
         raise Reported(loaded.problems)
     options.dry_run = "client"
     return FoundObjects([obj for obj in loaded.objects if selector.matches(obj.metadata.labels)])
@@ -119,6 +120,7 @@ async def _change(
 ) -> None:
     before = to_json(obj)
     change(obj)
+    # A strategic merge patch. `before` is both the original and the current state of the three-way diff.
     patch = three_way(type(obj), before, to_json(obj), before)
     if patch and not changes.is_client_dry_run:
         if version := getattr(session.options, "resource_version", ""):

@@ -61,11 +61,12 @@ def print_contents(session: Session, file: Path) -> Contents:
         session.warn(f"Warning: the backup lacks {problem}")
     if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
+    # The number of objects of each custom kind.
     if object_counts := contents.custom:
         kinds = _pluralize(len(object_counts), "custom kind")
         objects = _pluralize(sum(object_counts.values()), "object")
         session.print_line(f"It holds {kinds} with {objects}")
-    # `count.held` items are in the backup, of the `count.known` items that its store has records of.
+    # `count.known` is how many items the cluster had, and `count.held` how many of them are in the backup.
     for noun, count, advice in (
         ("pushed images", contents.images, "`snapshot save` and --backup-images take them"),
         ("volumes", contents.volumes, "--volumes and --backup-volumes take them from a running cluster"),

@@ -161,6 +161,7 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
     if not arguments:
         if current.startswith("-"):
             return _complete_flag_names(GLOBALS, current)
+        # Each verb maps to its module, its heading in the help, and its summary.
         return [f"{verb}\t{summary}" for verb, (_, _, summary) in VERBS.items() if verb.startswith(current)]
     try:
         command, rest = find_command(before)
@@ -193,7 +194,10 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
 
 
 def _takes_value(flag: Flag) -> bool:
-    """Whether a flag requires a value. `bare` is the default of a flag that may be given without one."""
+    """Whether a flag requires a value.
+
+    A "level" flag (`-v`) can be repeated instead, and a flag with an `implied_value` may stand alone.
+    """
     return flag.type not in ("bool", "level") and flag.implied_value is None
 
 
@@ -272,6 +276,7 @@ async def _custom_kinds(session: Session) -> Sequence[Kind]:
 
 
 async def _resolve_kind(session: Session, word: str) -> Kind | None:
+    """Returns the built-in kind that `word` names, or else the custom kind, or None."""
     return kind_named(word) or served_named(await _custom_kinds(session), word)
 
 
@@ -315,6 +320,7 @@ COMMANDS = (
         "Print completions, for the completion scripts.",
         "-- WORD...",
         run=_print_completions,
+        # The words after `--` arrive in `session.trailing_arguments`.
         takes_command=True,
     ),
 )

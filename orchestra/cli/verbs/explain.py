@@ -1,8 +1,9 @@
 """Implements `orchestra explain`, which prints the documentation of a kind or a field, like kubectl's.
 
 A built-in kind needs no server. Its fields come from a `Schema`, which describes a protobuf message, and in
-which a field's "shape" is its type, `many` marks a list, and `mapping` marks a map. A custom kind is
-explained from the JSON schema in its CustomResourceDefinition, which is fetched from the server.
+which a field's "shape" is its type. A custom kind is explained from the JSON schema in its
+CustomResourceDefinition, which is fetched from the server. "Served" describes a kind as the server offers it:
+with its names, version and schema.
 """
 
 import difflib
@@ -69,7 +70,8 @@ def _resolve_path(kind: Kind, path: Sequence[str]) -> tuple[Schema, Field | None
     child: Schema | None = parent
     for step in path:
         if child is None or step not in child.by_name:
-            suggestions = difflib.get_close_matches(step, list(child.by_name) if child else [], 1, 0.6)
+            field_names = list(child.by_name) if child else []
+            suggestions = difflib.get_close_matches(step, field_names, n=1, cutoff=0.6)
             hint = f', did you mean "{suggestions[0]}"?' if suggestions else ""
             raise OrchestraError(f'field "{step}" does not exist{hint}')
         parent = child
@@ -156,8 +158,8 @@ def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) ->
         else:
             for name, field_type, required in _field_rows(child, is_top_level=is_top_level):
                 doc = field_doc(kind, _short_name(child), name)
-                lines += _heading_lines(child, name, field_type, required, 1)
-                lines += [_paragraph(doc or "<no description>", 4), ""]
+                lines += _heading_lines(child, name, field_type, required, level=1)
+                lines += [_paragraph(doc or "<no description>", indent=4), ""]
     return "\n".join(lines) + "\n"
 
 
@@ -185,6 +187,7 @@ async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str
     schema = json.loads(served.schema or "{}")
     recursive = session.options.recursive
     lines = [*_header_lines(kind), *explain_schema(schema, every_object, path, recursive=recursive)]
+    # The text comes from the cluster, so `printable` escapes characters that would control the terminal.
     return "".join(printable(line) + "\n" for line in lines)
 
 
@@ -204,6 +207,7 @@ def _split_kind_and_path(
         return path[len(steps) :] if path[: len(steps)] == steps else None
 
     # A custom kind may have the name of a built-in one, so its group or its version decides first.
+    # `served_named` finds a kind by any of its names, including the short ones.
     matching_kinds = [
         each for each in custom if api_version in ("", each.api_version) and served_named([each], name)
     ]

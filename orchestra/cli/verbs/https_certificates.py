@@ -51,8 +51,7 @@ async def list_ingresses_and_gateways(
 
 def _certificate_row(obj: ApiObject, status: https.CertificateStatus, now_seconds: int) -> list[str]:
     """Returns the cells of one certificate: the namespace, and then the columns of _HEADER."""
-    # The times are seconds since the epoch, or 0 if there is none. `next` is that of the renewal or the
-    # retry.
+    # The times are seconds since the epoch, or 0 for none. `next` is the time of the renewal or the retry.
     expires = (
         f"in {human_duration(status.expires - now_seconds)}" if status.expires > now_seconds else "expired"
     )
@@ -138,6 +137,7 @@ async def _retry(session: Session) -> int:
     """Ends the back-off after a failure, by writing a new value (the time) into the retry annotation."""
     if not session.arguments:
         raise UsageError("an Ingress or a Gateway must be specified: certificate retry ingress/NAME")
+    # Gateway is a custom kind.
     found = await find(session, custom=True)
     patch = {
         "metadata": {"annotations": {https.RETRY: format_micros(*divmod(time.time_ns(), NS_PER_SECOND))}}

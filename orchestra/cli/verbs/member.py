@@ -2,8 +2,7 @@
 
 It resembles `etcdctl member`. The masters (control plane servers) form one Raft group, of which each is a
 "member". A "learner" is a member that receives the log but does not vote. A member is `active` if the leader
-has heard from it recently, and only the leader sets that field. `cluster-info` and `doctor` reuse the
-listing.
+has heard from it recently, and only the leader sets that field. `cluster-info` and `doctor` reuse the list.
 """
 
 import asyncio
@@ -108,6 +107,7 @@ async def fetch_members_with_health(session: Session) -> api.MembersResponse:
         member.active = view is not None
         own_entry = next((each for each in view.members if each.id == member.id), None) if view else None
         if own_entry is not None:
+            # A member's own report of its trouble, such as a full disk.
             member.reason = own_entry.reason
             member.problem = own_entry.problem
     return response

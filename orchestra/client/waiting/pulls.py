@@ -47,7 +47,10 @@ class PullReporter:
         self._next_progress_at = 0.0
 
     async def watch(self, client: "Client", namespace: str, labels: str = "") -> None:
-        """Watches the pods until it is cancelled. It raises no ApiError, since this is only a display."""
+        """Watches the pods that match the selector `labels`, until it is cancelled.
+
+        It raises no ApiError, since this is only a display.
+        """
         while True:
             try:
                 async with client.watch("pods", namespace, labels=labels) as events:

@@ -57,9 +57,11 @@ class Inbox:
     leases: LeaseRenewer
     # Issues digests of a node's pods, with which an agent can reconnect without exchanging them all again.
     receipts: Receipts
+    # Sends each agent the pods and other objects that its node needs.
     feed: ObjectFeed
     # Notifies an agent when no node routes to its terminating pod any more.
     drain_notifier: DrainNotifier
+    # Receives the nodes' disk measurements.
     resources: ResourceFeed
     # Receives the status of the nodes' ingress proxies.
     routes: RouteFeed
@@ -102,6 +104,8 @@ class Inbox:
             self.liveness.mark_leaving(node)
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
+                # Whether the node's container runtime will call to confirm that the machine is
+                # still up.
                 session.spawner_calls = goodbye.attended
         elif kind == "leaving":
             self._leaving(node, message.leaving)
@@ -112,6 +116,7 @@ class Inbox:
         elif kind == "volume_report":
             session.queue_volume_report(message.volume_report)
         elif kind == "wake":
+            # Clients are waiting for these Services, which are scaled to zero.
             for service in message.wake.services:
                 self.service_use.record_use(service)
         elif kind == "idle_report":
@@ -135,6 +140,7 @@ class Inbox:
     def _heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
         session.heartbeat = heartbeat
         self.resources.record_heartbeat(session, heartbeat)
+        # The agent has answered a request to test its connection to every master.
         if heartbeat.tried_masters and session.has_tried_masters is not None:
             session.has_tried_masters.set()
         self.liveness.heartbeat(session.node, self.clock.monotonic_ns())
@@ -149,6 +155,7 @@ class Inbox:
 
         Before that the node may still count as lost, and the controllers may be waiting for its lease to end.
         """
+        # `asked_ns` is when the agent sent the request, by its own clock, or 0 if it asks for no renewal.
         if session.synced and session.heartbeat is not None and session.heartbeat.asked_ns:
             self.leases.renew(session.outbox, session.heartbeat.asked_ns)
 

@@ -47,7 +47,7 @@ def duration_ns(text: str) -> int:
 def rfc3339(text: str) -> Timestamp:
     """Parses an RFC 3339 timestamp, and keeps its offset from UTC."""
     seconds, nanos = parse_rfc3339(text)
-    # The text ends with `Z` or `±hh:mm`. The sign applies to both the hours and the minutes.
+    # The text ends with `Z` or `±hh:mm`. The offset is in minutes, and its sign applies to both parts.
     offset = 0 if text.endswith("Z") else int(text[-6:-3]) * 60 + int(text[-6] + text[-2:])
     return Timestamp(seconds * NS_PER_SECOND + nanos, offset)
 

@@ -9,8 +9,10 @@ one call to slice it, and one lookup for each field. A cached layout is only a g
 that the bytes it gets are entirely its own. Anything unusual falls back to the normal encoder.
 
 An object's metadata, spec and status as a whole are seldom seen twice, so caching them does not help. If
-their layout recurs, they get a template (see `json_templates.py`) into which the differing values are
-inserted.
+their layout recurs, they get a template (see `json_templates.py`), which is filled with the differing values.
+
+The fields of an `inline` message appear directly in its parent's JSON. An `always_written` field appears even
+if it is unset. The functions `served_*` give the values that Kubernetes' API server would write.
 """
 
 from collections.abc import Callable
@@ -136,6 +138,7 @@ class _FieldCache(dict[bytes, str]):
         # A plain field is no pointer in Go, so Go's `omitempty` leaves out its zero value.
         self._omits_zero = field.plain and not field.always_written
         self._write: Callable[[bytes], str] = self._write_by_decoding
+        # The items of FIELD_WITH_TYPE_META (volumeClaimTemplates) need an apiVersion and a kind.
         if field.schema is not None and not field.is_map and field.name != FIELD_WITH_TYPE_META:
             if field.is_list:
                 self._write = self._write_message_list
@@ -323,4 +326,5 @@ _writer_of = cache(_Writer)
 @cache
 def _top_level_writer(schema: Schema) -> _Writer | None:
     """Returns the writer of a top-level message type, or None if the type may hold a secret."""
+    # `parts` returns the schema itself and those of all nested messages.
     return None if any(field.sensitive for part in schema.parts() for field in part) else _writer_of(schema)

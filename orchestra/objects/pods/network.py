@@ -23,7 +23,7 @@ POD_NETWORK: Final = "PodNetwork"
 FIREWALL: Final = "Firewall"
 # The reason of that condition on a rootless node, whose pod network is unreachable from the host's programs.
 USER_NAMESPACE: Final = "UserNamespace"
-# The condition's message has this while the node cannot set up its pod network yet.
+# The condition's message contains this text while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
 # The explanation that rootless agents of version 0.4.0 gave. Later versions name what the machine lacks.
 NOT_ROOT: Final = "the agent does not run as root"
@@ -39,6 +39,7 @@ ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 def gives_pods_addresses(node: core.Node) -> bool:
     """Whether new pods on a node get their own addresses, even if some of their traffic is being dropped."""
     conditions = (each for each in node.status.conditions if each.type == POD_NETWORK)
+    # The names in PathFaultType are the reasons for packets that get lost between this node and others.
     return any(
         each.status == "True" or each.reason in (FIREWALL, *PathFaultType.__members__) for each in conditions
     )

@@ -47,6 +47,7 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
 
         before = {driver.name: driver for driver in old.spec.drivers}
         for driver in new.spec.drivers:
+            # Unlike `==`, `same` compares as Kubernetes does, which may treat a zero value as unset.
             if not same(driver, before.get(driver.name, driver)):
                 errors.immutable("spec.drivers", driver)
 

@@ -35,8 +35,7 @@ _COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 _COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
 _WARNING_LENGTH_MAX = 256
 # If all versions have the same value for one of these fields, Kubernetes' internal type moves it up into
-# `spec`, and errors are reported there. This maps the field's name in a version to its name in that internal
-# spec.
+# `spec`, and errors are reported there. This maps a field's name in a version to its name in that spec.
 _HOISTED_FIELDS = {
     "schema": "validation",
     "subresources": "subresources",
@@ -80,8 +79,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     def prepare_delete(self, obj: Definition) -> None:
         metadata = obj.metadata
         # Undo the increment that the generic deletion code has made, as Kubernetes does. A new generation
-        # would close the watches on the custom objects before they have reported the deletion of those
-        # objects.
+        # would close the watches on the custom objects before they have reported those objects' deletion.
         metadata.generation = max(metadata.generation - 1, 0)
         metadata.ClearField("deletionGracePeriodSeconds")
         # This finalizer keeps the definition until all of its custom objects are deleted.

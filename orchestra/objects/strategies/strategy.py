@@ -89,8 +89,8 @@ class Strategy(Generic[ObjectT]):
     # Whether a delete without a propagation policy orphans the object's dependents.
     orphans_by_default = False
 
-    # If set, creating an object whose name is not a DNS label causes the warning "this is used in <this
-    # text>".
+    # If set, creating an object whose name is not a DNS label causes a warning:
+    # "this is used in <this text>".
     name_is_used_in = ""
     # For a kind that Orchestra stores but does not act on: the warning that each create and update returns.
     no_effect_warning = ""
@@ -187,7 +187,7 @@ class Strategy(Generic[ObjectT]):
         return [obj.metadata.name, age(obj.metadata, now_ns)]
 
     def related_queries(self, obj: ObjectT) -> RelatedQuery | list[RelatedQuery] | None:
-        """Returns the list requests whose results `describe` receives as its argument `related_queries`."""
+        """Returns the list requests whose results `describe` receives as its argument `related`."""
         return None
 
     def describe(self, out: "Description", obj: ObjectT, related: Sequence[Any]) -> None:

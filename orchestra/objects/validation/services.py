@@ -4,6 +4,8 @@ Source: Kubernetes' validateService, ValidateLoadBalancerStatus and GetWarningsF
 
 A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
 `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+A `*_problem` function returns an error message for an invalid text. `errors.check` records that message, and
+returns whether the text is valid.
 """
 
 from collections.abc import Iterator

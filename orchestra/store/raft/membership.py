@@ -3,6 +3,9 @@
 A change of the voters takes two log entries: first the joint configuration C_old,new, then C_new once that
 is committed. A change of only the learners or of the context (the members' names and addresses) takes one.
 `RaftCore` starts a change, `replication.py` continues it at each commit, and `output.py` finishes it.
+
+A "node" is the id of a member, and `state.node` is this member's own id. A follower's `progress.match` is the
+index up to which its log is known to match the leader's.
 """
 
 from orchestra.store.raft.encoding import encode_configuration
@@ -39,6 +42,7 @@ def start_change(state: RaftState, voters: frozenset[int], learners: frozenset[i
         lag = state.log.last_index - progress.match
         if progress.state is not ProgressState.REPLICATE or not progress.is_active or lag > CAUGHT_UP_ENTRIES:
             raise NotCaughtUp(f"{node:016x} cannot become a voter yet: it lacks {lag} entries")
+    # The voters of C_old. Without them, the configuration is not joint.
     outgoing = current.voters if voters != current.voters else frozenset()
     return _append_configuration(state, Configuration(voters, outgoing, learners, context))
 

@@ -17,6 +17,8 @@ from orchestra.base.startup.garbage_collection import pause_collections, skip_la
 from orchestra.base.startup.lazy_protobuf import defer_python_messages
 
 if __name__ == "__main__":
+    # Start-up optimizations: no garbage collection during the imports or at exit, faster imports, and no
+    # import of protobuf's pure Python implementation.
     pause_collections()
     use_fast_imports()
     skip_last_collections()

@@ -59,9 +59,9 @@ class DnsResponder:
         self._reuse_s = settings.reuse_s
         # The timer that invalidates `_SHORT_LIVED`. It is set whenever the cache has such replies.
         self._expiry_timer: asyncio.TimerHandle | None = None
+        # Limits the queries that wait for a resolver. One client can hold at most half of the slots.
         self._quota = Quota(settings.waiting_max)
-        # The queries that wait for a resolver, each with its client's address. Each holds one slot of
-        # `_quota`.
+        # Those queries, each with its client's address. Each holds one slot of `_quota`.
         self._waiting: dict[asyncio.Task[bytes], str] = {}
 
     def set_network(self, network: wire.ClusterNetwork) -> None:
@@ -98,8 +98,8 @@ class DnsResponder:
                 for each in self._forwarder.without_search_domain(answer)
             ):
                 # This is a fully qualified name of the cluster with a search domain of the machine appended.
-                # Pods ask for such names because they try the search list first (ndots:5). Do not forward
-                # them.
+                # Pods ask for such names because they try the search list first (ndots:5). They are never
+                # forwarded.
                 cached = _NXDOMAIN
             if cached is None:
                 return self._forward(query, aliases, answer, limit, client)
@@ -113,7 +113,8 @@ class DnsResponder:
         # cache counts the memory of a query with its dependencies.
         if dependencies != {None}:
             dependencies.discard(None)
-        # The first two bytes of a message are its id, which differs for each query.
+        # The first two bytes of a message are its id, which differs for each query. The tuple gives a TCP
+        # query its own entry, because its reply may be longer than over UDP.
         self._replies.put((data[2:],) if tcp else data[2:], reply[2:], dependencies)
         if _SHORT_LIVED in dependencies and self._expiry_timer is None:
             self._expiry_timer = asyncio.get_running_loop().call_later(
@@ -210,7 +211,7 @@ def _refusal_code(query: Message) -> int:
 
 def _encode(query: Message, aliases: list[RR], answer: DnsAnswer, limit: int) -> bytes:
     if aliases:
-        # In a CNAME chain, the response code refers to the last name, and the AA flag to the first (RFC
-        # 6604).
+        # In a CNAME chain, the response code refers to the last name, and the AA flag to the first.
+        # Source: RFC 6604.
         answer = answer._replace(records=[*aliases, *answer.records], authoritative=True)
     return messages.encode_reply(query, answer, limit)

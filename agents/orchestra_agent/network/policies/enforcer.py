@@ -79,7 +79,8 @@ class Enforcer:
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
         self._layout: NetworkLayout | None = None
-        # The netlink connection to nftables, opened at first use.
+        # The netlink connection for changing the table and its nftables sets, opened at first
+        # use.
         self._sets: SetsConnection | None = None
         # The current table. It is None if none is needed, or if the kernel's content may differ from the
         # agent's model of it, in which case the next `sync` builds a new table.
@@ -223,6 +224,7 @@ class Enforcer:
             raise
         if is_narrowed and may_narrow:
             self._is_narrowed.set()
+        # Only a table that isolates a pod can drop packets.
         if current.model.isolates:
             self._isolates.set()
 
@@ -251,6 +253,7 @@ class Enforcer:
 
     def _refusal(self, entry: PodPolicyEntry) -> str:
         """Returns which limit a pod's policies exceed, or "" if they are installed."""
+        # `model` is the agent's copy of the table's content. Its `refusals` are by the pod's number.
         return self._installer.model.refusals.get(entry.number or 0, "") if self._installer else ""
 
     def _warn_of_unenforced_pods(self) -> None:
@@ -266,7 +269,7 @@ class Enforcer:
             elif why := self._refusal(entry):
                 warning = f"the pod's network policies allow nothing, because they cannot be installed: {why}"
             if warning and warning != entry.warning:
-                self._record(entry.pod, RecordEvent("Warning", POLICY_NOT_ENFORCED, warning, ""))
+                self._record(entry.pod, RecordEvent("Warning", POLICY_NOT_ENFORCED, warning, container=""))
             entry.warning = warning
 
     # -- tasks -------------------------------------------------------------------------------------
@@ -345,6 +348,7 @@ class Enforcer:
             return False
         if self._was_modified:
             return True
+        # The IP version 0 stands for nftables' family `inet`.
         return needs_check and not all(nftables.has_rules(0, name, MAIN_CHAIN) for name in names)
 
     async def _end_forbidden_connections(self) -> None:
@@ -394,6 +398,7 @@ class Enforcer:
                 entry, pod_policies = pods[uid]
                 if policies := pod_policies.isolating_names(drop.direction):
                     message = drop_message(*drop, policies)
+                    # The Event names no container, and its count is the number of packets.
                     self._record(entry.pod, RecordEvent("Warning", DROPPED, message, "", packets))
 
     async def _save_groups(self) -> None:

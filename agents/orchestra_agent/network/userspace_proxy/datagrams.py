@@ -27,8 +27,7 @@ _IP_RECVERR: Final = 11
 
 # A client's (host, port), followed for IPv6 by the flow info and the scope id.
 _SocketAddress = tuple[str, int] | tuple[str, int, int, int]
-# Sends one particular datagram to an endpoint. Returns the flow that it used, or None if there is no
-# endpoint.
+# Sends one particular datagram to an endpoint. Returns the flow that it used, or None without an endpoint.
 Send = Callable[[], "_Flow | None"]
 
 
@@ -95,6 +94,7 @@ class DatagramPort:
             return
         balancer = self._balancer()
         is_held = False
+        # Only the balancer of a Service that can scale to zero has a `gate`.
         if balancer is not None and balancer.gate is not None:
             is_held = self._hold(balancer, len(data), partial(self._send, data, client))
         if not is_held:
@@ -121,7 +121,7 @@ class DatagramPort:
             # The flow to a removed endpoint is closed only now, at the client's next datagram, so that the
             # endpoint's last reply could still arrive.
             flow.close()
-        endpoint = balancer.choose(client[0], set(), asyncio.get_running_loop().time())
+        endpoint = balancer.choose(client[0], tried=set(), now=asyncio.get_running_loop().time())
         return None if endpoint is None else _Flow(self, client, balancer, endpoint)
 
     def close(self) -> None:

@@ -4,7 +4,7 @@
 signal when it is restarted and when its machine shuts down, so it asks the init system which case it is.
 
 The masters are the control plane; the leading master holds the agent's session. A worker is the task that
-runs one pod.
+runs one pod, and iterating over the `PodRegistry` yields all workers of the node.
 """
 
 from __future__ import annotations

@@ -25,7 +25,8 @@ ENTRIES_MAX: Final = 50_000
 async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> None:
     """Sends the file or the directory listing at `path` in the log folder.
 
-    `folder` is None on a node without a log folder, which then appears as empty.
+    `folder` is None on a node without a log folder, which then appears as empty. The first message to the
+    client has `opened` set, and its `entry` is the type of what is at the path. The content follows.
 
     Raises: OrchestraError if reading fails.
     """

@@ -1,7 +1,7 @@
 """Pauses the containers that use a volume for a moment, so that a copy of the volume is consistent.
 
 It uses the cgroup freezer (`volumes/freezer.py`). A container without a usable freezer gets SIGSTOP instead,
-which its programs can notice. Its processes are then found by their *mark*, a number that the container
+which its programs can notice. Its processes are then found by their *tag*, a number that the container
 runtime attaches to all processes of a container (`process_tags`).
 
 The copier process calls `paused`, which runs this module as a separate helper process. So the containers are
@@ -52,7 +52,9 @@ def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Ite
     finally:
         freezer.thaw_abandoned(lock)
     if process.returncode:
-        raise OrchestraError(f"the last difference takes longer than the {seconds:g} s that pods may pause")
+        raise OrchestraError(
+            f"copying the last changes takes longer than the {seconds:g} s that pods may pause"
+        )
 
 
 def _is_stopped(pid: int) -> bool:
@@ -61,6 +63,7 @@ def _is_stopped(pid: int) -> bool:
         threads = [(each / "stat").read_bytes() for each in Path(f"/proc/{pid}/task").iterdir()]
     except (FileNotFoundError, ProcessLookupError):
         return False
+    # The state follows the command's name in parentheses: stopped (T), traced (t), zombie (Z) or dead (X).
     return all(thread.rpartition(b")")[2].split()[0] in b"TtZX" for thread in threads)
 
 
@@ -76,8 +79,8 @@ def _signal(pid: int, number: int) -> None:
         os.kill(pid, number)
 
 
-def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
-    """Stops all processes with one of these marks by SIGSTOP, and returns whether that succeeded in time.
+def _stop(tags: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
+    """Stops all processes with one of these tags by SIGSTOP, and returns whether that succeeded in time.
 
     Closing `undo` resumes only the processes that were stopped here; others stay stopped. A parent is stopped
     before its children and resumed after them, so that wait(2) never reports their stop to it.
@@ -86,11 +89,10 @@ def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
     stopped: set[int] = set()
     listed: list[int] | None = None
     while True:
-        before, listed = listed, [pid for pid, mark in process_tags.tagged_processes() if mark in marks]
+        before, listed = listed, [pid for pid, tag in process_tags.tagged_processes() if tag in tags]
         running = [pid for pid in listed if not _is_stopped(pid)]
         if not running:
-            # The list must be stable, because a process may have forked between being listed and being
-            # stopped.
+            # The list must be stable, because a process may have forked after it was listed.
             if listed == before:
                 return True
             continue
@@ -129,14 +131,15 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
     freezer.thaw(Path(lock).read_text().splitlines())
     freezer_file_by_pid = {int(pid): freezer.freezer_file_of(int(pid)) for pid in pids}
     freezer_files = list(filter(None, freezer_file_by_pid.values()))
-    marks = {mark for pid, mark in process_tags.tagged_processes() if freezer_file_by_pid.get(pid) == ""}
+    # The tags of the containers that have no usable freezer.
+    tags = {tag for pid, tag in process_tags.tagged_processes() if freezer_file_by_pid.get(pid) == ""}
     # Errors are ignored, because it must be possible to copy a volume off a full disk.
     with contextlib.suppress(OSError):
         os.write(lock_fd, "".join(f"{freezer_file}\n" for freezer_file in freezer_files).encode())
     try:
         for timeout_s in _ATTEMPT_TIMEOUTS_S:
             with contextlib.ExitStack() as undo:
-                if _freeze(freezer_files, timeout_s, undo) and (not marks or _stop(marks, timeout_s, undo)):
+                if _freeze(freezer_files, timeout_s, undo) and (not tags or _stop(tags, timeout_s, undo)):
                     os.write(1, b"paused\n")
                     return 0 if select.select([0], [], [], float(seconds))[0] else 1
             time.sleep(0.02)

@@ -43,7 +43,7 @@ def mount_arguments(kind: str, source: str, options: Sequence[str]) -> list[str]
 
 
 def format_if_blank(device: Path, kind: str) -> bool:
-    """Makes a file system on a device if it is blank. Returns whether it did.
+    """Makes a file system of the type `kind` on a device if it is blank. Returns whether it did.
 
     Raises: VolumeFailure, OSError.
     """

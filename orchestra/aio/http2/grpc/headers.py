@@ -121,6 +121,7 @@ def parse_request_headers(block: HeaderBlock) -> RequestHeaders:
     """Parses a block as request headers, or returns its cached result. Raises: StreamFailure."""
     headers = block.parsed
     if type(headers) is not RequestHeaders:
+        # `block.request` caches the result of `check_request`, if the block has been validated before.
         headers = block.parsed = RequestHeaders(block.request or check_request(block.fields))
     return headers
 
@@ -178,6 +179,7 @@ class ResponseHeaders:
 
     def __init__(self, fields: Sequence[Field]) -> None:
         """Parses the headers of a response. Raises: StreamFailure if they are malformed."""
+        # `others` are all fields except `:status`.
         status, self.others = response_fields(fields)
         self.metadata = from_fields(self.others)
         self.encoding = next((value for name, value in self.others if name == b"grpc-encoding"), b"identity")
@@ -209,7 +211,8 @@ class Trailers:
     def __init__(self, fields: Sequence[Field], *, first: bool = False) -> None:
         """Parses trailers.
 
-        `first` means gRPC's Trailers-Only response, without headers. Raises: StreamFailure.
+        `first` means gRPC's Trailers-Only response: this is the first block, and so it also has `:status`.
+        Raises: StreamFailure.
         """
         others = response_fields(fields)[1] if first else trailer_fields(fields)
         values = dict(others)

@@ -52,10 +52,11 @@ class WelcomeSender:
         pace = pace_of(nodes, self._pace, self._large_nodes)
         if pace is not self._pace:
             self._pace = pace
+            # How much longer than in a small cluster an agent needs to notice that its master is gone.
             self._liveness.slack_ns = pace.slack_ms * NS_PER_MS
             log.info(
                 "the cluster's size sets the pace of agents", nodes=nodes, heartbeat_ms=pace.heartbeat_ms,
-                ping_ms=pace.keepalive.interval_ms, followers_hold=pace.is_large,
+                ping_ms=pace.keepalive.interval_ms, is_large=pace.is_large,
             )  # fmt: skip
         return pace
 
@@ -82,7 +83,8 @@ class WelcomeSender:
         welcome = message.welcome
         welcome.master = self._master
         welcome.lease_ms = self._lease_ms
-        # This master supports the Attend call (see `health/crash_detection.py`).
+        # This master supports the Attend call, with which a node reports that its pods still run while it has
+        # no agent (see `health/crash_detection.py`).
         welcome.attends = True
         welcome.takes_receipt = takes_receipt
         return message
@@ -99,11 +101,13 @@ class WelcomeSender:
 
     def _pace_for(self, session: AgentSession) -> Pace:
         pace = self.pace()
+        # An older agent does not support the longer intervals.
         return pace if session.follows_pace else SMALL_CLUSTER_PACE
 
     @staticmethod
     def _welcome(session: AgentSession, masters: tuple[str, ...], pace: Pace) -> agent.MasterMessage:
         """Builds a Welcome, records its content in the session, and applies the pace to the connection."""
+        # `origin` is the agent's connection, or None if another master relays the session.
         if session.origin is not None:
             session.origin.keepalive = pace.keepalive if pace.is_large else None
         session.masters = masters

@@ -26,7 +26,11 @@ KEY: Final = b"/orchestra/lease-extension"
 
 
 class LeaseExtension:
-    """Keeps the stored extension and `Liveness.lease_extension_ns` at or above that of every valid lease."""
+    """Keeps the stored extension and `Liveness.lease_extension_ns` at or above that of every valid lease.
+
+    `liveness` is the controllers' view of which nodes are alive. `lease_ms` is a lease's duration without an
+    extension.
+    """
 
     def __init__(self, objects: ObjectStore, liveness: Liveness, lease_ms: int) -> None:
         self._store = objects.guarded_store
@@ -57,6 +61,7 @@ class LeaseExtension:
     def _record_grant(self, extension_ms: int) -> None:
         """Records that a lease with this extension may begin now."""
         lease_ns = (self._lease_ms + extension_ms) * NS_PER_MS
+        # `safe_after_ns` is the time after which the pods under such a lease have certainly stopped.
         self._expiry_ns[extension_ms] = self._now_ns() + safe_after_ns(lease_ns)
         liveness = self._liveness
         liveness.lease_extension_ns = max(liveness.lease_extension_ns, extension_ms * NS_PER_MS)
@@ -79,7 +84,8 @@ class LeaseExtension:
         self._stored_ms = min(self._stored_ms, extension_ms)
         unchanged = Compare(KEY, CompareTarget.MOD, CompareResult.EQUAL, self._revision)
         try:
-            commit = await self._store.commit([unchanged], [Put(KEY, b"%d" % extension_ms)], [KEY])
+            put = Put(KEY, b"%d" % extension_ms)
+            commit = await self._store.commit([unchanged], [put], read_on_failure=[KEY])
         except ApiError as error:
             log.info("cannot store the extension of leases", why=error)
             return

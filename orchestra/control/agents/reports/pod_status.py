@@ -45,7 +45,7 @@ def merged_status(
 
 
 def _keep_times(old: core.PodStatus, new: core.PodStatus) -> None:
-    """Copies the stored start and end times into `new`, so that a change of the node's clock moves none."""
+    """Copies the stored start and end times into `new`, so that they survive a change of the node's clock."""
     if old.HasField("startTime"):
         new.startTime.CopyFrom(old.startTime)
     if not (before := _containers(old)):

@@ -29,8 +29,8 @@ class PodBackoff:
     A new leader restores a state from the owner's status condition with the reason BackOff. A change of the
     owner's pod template resets its state. `desired_replicas` returns how many pods an owner should have.
 
-    It stores one state for each owner that backs off or did so recently, and at most one uid for each active
-    pod.
+    `dependents` has the informers of the owners (`owners`) and of their pods (`cache`). This class stores one
+    state for each owner that backs off or did so recently, and at most one uid for each active pod.
     """
 
     def __init__(
@@ -48,8 +48,7 @@ class PodBackoff:
         self._recorder = recorder
         # By the owner's uid.
         self._states: dict[str, BackoffState] = {}
-        # The uids of active pods that the controller itself is deleting. Their end does not count as a
-        # failure.
+        # The uids of active pods that the controller itself is deleting. Their end is not a failure.
         self._deleting: set[str] = set()
         dependents.owners.subscribe(self._owner_changed)
         dependents.cache.subscribe(self._pod_changed)
@@ -138,5 +137,6 @@ class PodBackoff:
             before, self._desired_replicas(owner), cause, self._clock.monotonic_ns()
         )
         self._states[owner.metadata.uid] = after
+        # `round` counts the waits that have begun.
         if after.round > before.round:
             self._recorder.record(owner, "Warning", backoff.REASON, backoff.message_of(after.cause))

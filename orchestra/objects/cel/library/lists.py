@@ -1,6 +1,7 @@
 """Kubernetes' CEL functions on lists (`isSorted`, `min`, `max`, `sum`, `indexOf`), and `sets.*`.
 
-`overloads.py` explains the declarations at the end, and the `run` argument.
+Each function gets `run`, the current evaluation, and charges it with "cost" (Kubernetes' measure) and "work"
+(Orchestra's own measure of time). `overloads.py` explains the declarations at the end.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -23,7 +24,7 @@ def _traverse(run: EvalRun, items: Sequence[Any]) -> list[Any]:
     """Charges Kubernetes' cost for traversing a list, and returns its items."""
     run.charge_work(len(items))
     values = list(items)
-    # Every call has already been charged 1.
+    # A string or bytes item costs 1 for each 10 characters. Every call has already been charged 1.
     run.charge_cost(sum(len(item) // 10 if type(item) in (str, bytes) else 1 for item in values) - 1)
     return values
 
@@ -93,6 +94,7 @@ def _ordering_overloads() -> Iterator[Overload]:
         yield method("max", (items,), item, _min_or_max(max))
 
 
+# `A` is a type variable: the list's items may have any type.
 _LIST: Final = list_of(A)
 _TWO_LISTS: Final = (_LIST, _LIST)
 OVERLOADS: Final = (

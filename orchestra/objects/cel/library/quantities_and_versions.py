@@ -48,7 +48,7 @@ class QuantityValue(Opaque):
     def plus(self, other: "QuantityValue | int", sign: int) -> "QuantityValue":
         """Returns the sum if `sign` is 1, and the difference if it is -1."""
         if isinstance(other, int):
-            other = QuantityValue(other * NANO, True)
+            other = QuantityValue(other * NANO, is_whole=True)
         return QuantityValue(self.nanos + sign * other.nanos, self.is_whole and other.is_whole)
 
 
@@ -126,6 +126,8 @@ def _comparisons() -> Iterator[Overload]:
         yield method("compareTo", pair, INT, lambda _, left, right: _compare(left, right))
 
 
+# `as_cel_parser` turns a parser into a CEL function, and `as_cel_predicate` into a test of whether a text
+# parses.
 OVERLOADS: Final = (
     *_comparisons(),
     function("quantity", (STRING,), QUANTITY, as_cel_parser(_parse_quantity), first_argument_scan_cost),

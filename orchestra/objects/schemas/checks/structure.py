@@ -2,7 +2,8 @@
 
 A structural schema declares every field and its type outside of allOf, anyOf, oneOf and not. The subschemas
 under those four keywords, called "alternatives" here, may only restrict values. `check_schemas` calls this
-first. Time is charged to a budget in "steps" of about a microsecond.
+first. Time is charged to a budget in "steps" of about a microsecond. `Props` is the message JSONSchemaProps,
+which holds one schema or subschema.
 
 Source: https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/
 """
@@ -83,7 +84,7 @@ def check_structure(
             new_errors.forbidden(
                 f"{path}.properties[metadata]", f"{detail}, but metadata is implicitly specified"
             )
-    _StructureChecker(new_errors, budget).check_field(root, path, "at the root", 1)
+    _StructureChecker(new_errors, budget).check_field(root, path, "at the root", depth=1)
     if not new_errors.violations:
         _check_completeness(new_errors, root, path, root, path)
     errors.extend("", new_errors.violations)
@@ -207,6 +208,7 @@ class _StructureChecker:
             self._errors.forbidden(path, TOO_DEEP)
             return None
         keywords = _keywords(schema)
+        # Each enum value and each CEL rule costs 8 further steps.
         listed = len(keywords.get("enum", ())) + len(keywords.get("x-kubernetes-validations", ()))
         self._budget.spend(_STEPS_PER_SCHEMA + 8 * listed)
         for keyword, value in keywords.items():
@@ -233,9 +235,9 @@ def _alternatives(
 ) -> Iterator[tuple[str, Props]]:
     """Yields the path and the schema of each alternative under allOf, anyOf, oneOf and not.
 
-    may_name_types: skip `anyOf: [{type: integer}, {type: string}]`, also inside the first item of allOf. It
-    is
-        the only alternative that may declare types, as the OpenAPI form of x-kubernetes-int-or-string.
+    With `may_name_types`, it skips `anyOf: [{type: integer}, {type: string}]`, also inside the first item of
+    allOf. That is the only alternative that may declare types, as the OpenAPI form of
+    x-kubernetes-int-or-string.
     """
     for keyword in ("allOf", "anyOf", "oneOf"):
         items = list(keywords.get(keyword, ()))

@@ -58,6 +58,7 @@ def _copy_without_field(common: core.EphemeralContainerCommon, field: str) -> co
 
 def validate_ephemeral_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that a write only adds containers."""
+    # This annotation marks the mirror pod of a static pod.
     if MIRROR in old.metadata.annotations:
         errors.forbidden("", "static pods do not support ephemeral containers")
         return

@@ -44,6 +44,7 @@ def parse_impersonation(metadata: Metadata) -> tuple[User | None, tuple[Attribut
         return None, ()
     if len(extra) > _EXTRAS_MAX or not all(key for key, _ in extra):
         raise BadRequest(f"a call acts with at most {_EXTRAS_MAX} extras, and each has a key")
+    # An `Attributes` is one permission: verb, API group, resource, namespace and name.
     rights = [
         *(Attributes("impersonate", "", "groups", name=group) for group in groups),
         *(

@@ -36,8 +36,8 @@ POLL_SECONDS: Final = 0.25
 
 # The minimum interval between two warnings about a slow disk.
 _WARN_SECONDS: Final = 10.0
-# The two possible endings of the message about a full disk. The first applies if no write
-# can commit without this disk.
+# The two possible endings of the message about a full disk. The first applies if no write can commit without
+# this disk.
 _WRITES_REFUSED: Final = "writes are refused until space is freed; reads still work"
 _NOT_IN_MAJORITY: Final = "this master does not count towards a majority until space is freed"
 
@@ -113,7 +113,11 @@ class LogWriter:
         retry_full_ms: int,
         on_blocked_change: Callable[[], None],
     ) -> None:
-        """Creates the writer. `on_blocked_change` is called whenever `is_blocked` changes."""
+        """Creates the writer.
+
+        `proposals` has this member's writes that are not applied yet. `retry_full_ms` is the interval between
+        attempts on a full disk. `on_blocked_change` is called whenever `is_blocked` changes.
+        """
         self._core = core
         self._journal = journal
         self._io = io
@@ -160,7 +164,7 @@ class LogWriter:
                 await self._append(ready)
             except DiskFull as error:
                 # New writes are refused only if the other members cannot commit them without this disk.
-                # Interim Readys are allowed on every member except the only one of a cluster.
+                # `allows_interim_ready` is False exactly if this is the cluster's only member.
                 core = self._core
                 is_needed = not core.allows_interim_ready or (
                     core.role is RaftRole.LEADER and not core.has_quorum_without_self
@@ -215,6 +219,7 @@ class LogWriter:
         sequences = []
         for entry in entries:
             if entry.kind is EntryKind.NORMAL and entry.data:
+                # The sequence number identifies the proposal among those of this member.
                 _, sequence = unpack_entry_header(entry.data)
                 sequences.append(sequence)
         self._proposals.fail_discarded(sequences, NoSpace(self.disk_full_message))

@@ -10,6 +10,8 @@ committed.
 A snapshot file has a header and the machine's data in chunks. The header is the "mark": the index and term of
 the last entry that the snapshot includes, and the members at that point.
 
+The second argument of the error `Damaged` is the offset in the file. It is always 0 here.
+
 A running member and `backups/` call this module. All functions block: call them on an I/O thread.
 """
 
@@ -84,7 +86,8 @@ class DataDirectory:
     ) -> Self:
         """Opens the data directory of member `name`, and first creates it if necessary.
 
-        `bootstrap` is used only for a new directory; None creates a cluster of one member.
+        `segment_bytes` is the size of one log file. `bootstrap` has the ids and the initial members for a new
+        directory; None creates a cluster of one member.
         Raises: StorageError if the directory is in use, belongs to another member, is damaged or unreadable.
         """
         try:
@@ -161,6 +164,7 @@ class DataDirectory:
         size = _commit_or_abort(writer)
         self.mark = mark
         self.snapshot_bytes = size
+        # `prune` removes old snapshots, and returns the index up to which the log is no longer needed.
         return self.journal.drop_through(self.snapshots.prune())
 
     def install(
@@ -246,7 +250,7 @@ def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) ->
                 "Put it back from a backup, or move the data directory away to start this member empty.",
             )
     replace_file(disk, path / CREATING, b"")
-    mark = SnapshotMark(0, 0, bootstrap.configuration)
+    mark = SnapshotMark(index=0, term=0, configuration=bootstrap.configuration)
     identity = identity_of(bootstrap, mark)
     journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
     journal.create(mark)

@@ -3,7 +3,9 @@
 This is part of the spawner, the parent of every container, whose `daemon` calls it for the agent's requests.
 `child` has the code that runs after the fork. A "command" is a probe, a hook or a `kubectl exec`. To shorten
 starts, processes are forked in advance where possible (see `prefork`). Each container gets a "tag", a number
-that identifies its processes (see `process_tags`).
+that identifies its processes (see `process_tags`). A "pause process" is an idle PID 1 that keeps a PID
+namespace alive. `sandbox.users` is the pod's user namespace, if it has one. Of a process's standard streams,
+the "inner" ends belong to the new process, and the "outer" ends to the spawner.
 """
 
 from __future__ import annotations
@@ -48,7 +50,8 @@ _CAP_MKNOD = 1 << 27
 class Forker(Serializable):
     """Owns the node's root file system, PID namespaces and cgroups. It never waits for a container."""
 
-    # How this object is handed over at an upgrade of the spawner (see `state`).
+    # How this object is handed over at an upgrade of the spawner (see `state`): the attributes that are left
+    # out, and the stored name of each attribute that is not stored under its own.
     TRANSIENT = ("guard", "preforked", "spare_namespaces", "unstarted")
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
@@ -85,6 +88,7 @@ class Forker(Serializable):
         process_tags.mark_spawner(self._node_tag)
         if self.node_rootfs is not None:
             self.node_rootfs.prepare_images()
+            # Creates an empty network namespace for pause processes.
             self.pid_namespaces.hide_network()
         if not self.cgroups.version:
             self.cgroups = cgroups.Cgroups.create(self._node_tag)
@@ -104,6 +108,7 @@ class Forker(Serializable):
         self.preforked.end()
         self.guard.end()
         self.pid_namespaces.close()
+        # The group "" is the node's own cgroup.
         self.cgroups.remove("", wait=True)
 
     def next_tag(self) -> int:
@@ -116,6 +121,7 @@ class Forker(Serializable):
 
         The kernel allocates the lowest free number, which shows how many are in use. Raises: OSError.
         """
+        # Any open descriptor can be duplicated for this. `own` is that of the spawner's PID namespace.
         lowest = os.dup(self.pid_namespaces.own)
         os.close(lowest)
         if lowest + _DESCRIPTORS_RESERVED > resource.getrlimit(resource.RLIMIT_NOFILE)[0]:
@@ -271,6 +277,7 @@ class Forker(Serializable):
             return
         group = cgroups.group_of(config["container"])
         rules = device_rules.rules_of(security["devices"], config["mounts"])
+        # Whether the container needs cgroups of its own only for limits and usage.
         may_share = config["base"] == "image" and cgroup_view.may_share_groups(security)
         if not self.cgroups.deny_devices(group, rules, may_share=may_share):
             # No cgroup enforces the rules, so the container must not get device files: it cannot create any,
@@ -295,6 +302,7 @@ class Forker(Serializable):
             or sandbox.users is not None
         ):
             return None
+        # "unmasked" is procMount: Unmasked.
         if security["privileged"] or security["unmasked"]:
             return None
         for_image = config["base"] == "image"
@@ -337,11 +345,14 @@ class Forker(Serializable):
             if not self.unstarted:
                 self.spare_namespaces.make()
             if self._can_prefork(node):
+                # `has_time` allows further preparation, because no container is about to start.
                 self.preforked.fork(self.pid_namespaces, node, has_time=not self.unstarted)
             else:
+                # Starts only a pause process.
                 self.pid_namespaces.keep_spare()
 
     def _can_prefork(self, node: NodeRootfs) -> bool:
+        # The node needs a working overlay of its root, with the extra layer that `NodeRootfs` creates for it.
         # Where processes are forked directly into their cgroups, none can exist before its cgroup does.
         return bool(node.overlay_options and node.has_node_layer and not self.cgroups.can_fork_into)
 

@@ -55,8 +55,8 @@ def remove_upper(directory: str) -> None:
 def mount_overlay(target: str, lower: list[str], upper: str, options: str, name: str = "orchestra") -> None:
     """Mounts an overlay of the directories `lower`, the highest first, with a writable layer on top.
 
-    `upper` must have been created by `make_upper`. `name` is the source that /proc/mounts shows. Raises:
-    OSError.
+    `upper` must have been created by `make_upper`. `name` is the source that /proc/mounts shows.
+    Raises: OSError.
     """
     # The directories go to the kernel by descriptor, because a comma or colon in a path would end the option,
     # and because all options together must fit into one page.

@@ -3,6 +3,14 @@
 A missing mount point is created in the container's writable layer, or in the volume above it. If its
 directory is one of the node's and read-only, that directory is "mirrored": a small tmpfs covers it, shows
 each of its entries (by bind mounts; symlinks are copied), and has room for mount points.
+
+In a `MountSpec`, `in_image` means that the container's root is an image and not the node's own files, and
+`follows_host` is mountPropagation HostToContainer. Its `kind` is one of these:
+
+- "node" for a hostPath, and "remote" for a file system that is mounted for the pod;
+- "disk" and "memory" for an emptyDir;
+- "files" and "secrets" for volumes whose files the agent writes, and "token" for the service account token;
+- `image_volumes.KIND` for a VOLUME that the image declares.
 """
 
 import contextlib
@@ -26,7 +34,7 @@ _IN_PROC = (
 )  # fmt: skip
 # A volume at one of these paths replaces the runtime's own mount, which would otherwise show in /proc/mounts.
 _REPLACED = ("/dev", "/dev/mqueue", "/dev/pts", "/dev/shm", "/sys", "/sys/fs/cgroup")
-# Values of MountSpec.kind, which is explained there.
+# Values of MountSpec.kind.
 _WRITTEN_BY_AGENT = ("files", "secrets", "token")
 _IN_MEMORY = ("memory", "secrets", "token")
 
@@ -70,6 +78,7 @@ def mount_all(sources: Sequence[tuple[int, MountSpec]]) -> None:
     wanted = []
     for fd, mount in sources:
         if mount.kind == image_volumes.KIND:
+            # Copies the image's files into the volume. The result is -1 if the path must not be covered.
             fd = image_volumes.fill(fd, mount)
         if fd >= 0:
             wanted.append((fd, mount))
@@ -194,8 +203,8 @@ def _opened(path: str, *, make: bool = False) -> Iterator[str]:
     """Opens a path that has no symlinks, and yields a /proc/self/fd path for it. Raises: OSError.
 
     With `make`, it creates missing directories. Symlinks are refused because the node's root is still
-    mounted, and another container of the pod may put a symlink to it into a volume at any time. Source:
-    CVE-2021-30465.
+    mounted, and another container of the pod may put a symlink to it into a volume at any time.
+    Source: CVE-2021-30465.
     """
     fd = os.open("/", os.O_PATH | os.O_CLOEXEC)
     try:
@@ -221,7 +230,7 @@ def make_working_directory(path: str, user: int | None, group: int | None) -> No
         return
     created = os.path.realpath(path)
     existing = _existing_parent(created)
-    _make_mount_point(created, True)
+    _make_mount_point(created, is_directory=True)
     while user is not None and created != existing:
         with contextlib.suppress(OSError):
             # A user namespace may have no such owner.

@@ -1,7 +1,9 @@
-"""Finds the pods to kill when the node's lease expires. The spawner does this with or without an agent.
+"""Finds the pods to kill when the node's lease expires.
 
-The lease is the time until which the masters promise not to start this node's pods elsewhere. It only
-concerns "leased" pods, which must never run twice.
+The spawner, the parent process of all containers, does this even while the node's agent is not running. The
+lease is the time until which the masters (the control plane) promise not to start this node's pods elsewhere.
+It only concerns "leased" pods, which must never run twice. A pod's `Sandbox` has `lease_over` set once the
+pod has been found here.
 """
 
 import time
