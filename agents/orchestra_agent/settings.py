@@ -31,8 +31,8 @@ class AgentSettings:
     # How containers are isolated: `namespaces` (Linux namespaces), `host` (plain processes), or `auto`, which
     # tries namespaces first.
     runtime: str = "auto"
-    # The token and the hash of the cluster's certificate authority with which the node requests its
-    # certificate.
+    # The value of --join, with which the node requests its certificate: a token, and the public key of the
+    # cluster's certificate authority.
     join: JoinString | None = None
     # Whether a node without `join` requests its certificate from masters on this machine before it registers.
     joins_locally: bool = False
@@ -53,7 +53,8 @@ class AgentSettings:
     linger_seconds: float | None = None
     # The working directory of containers that specify none. With "", each gets a private directory.
     working_directory: str = ""
-    # The back-off between restarts of a crashing container, with Kubernetes' defaults.
+    # The back-off between restarts of a crashing container, with Kubernetes' defaults: the first delay, the
+    # longest delay, and how long a container has to run for the delay to be reset.
     backoff_initial_ms: int = 10_000
     backoff_max_ms: int = 300_000
     backoff_reset_ms: int = 600_000
@@ -70,14 +71,14 @@ class AgentSettings:
     metrics_listen: str = ""
     # The limit on the processes and threads of one pod, or 0 for no limit.
     pod_pids_max: int = 4096
-    # Eviction thresholds, as in `{Signal.MEMORY: "100Mi"}`. The defaults are in node/pressure.py.
+    # Eviction thresholds, as in `{EvictionSignal.MEMORY: "100Mi"}`. The defaults are in node/pressure.py.
     eviction: Mapping[EvictionSignal, str] = field(default_factory=dict)
     # The interval between checks of those thresholds.
     pressure_interval_seconds: float = 5.0
     # How long a pressure condition stays on the Node after its cause has ended.
     pressure_transition_seconds: float = 300.0
-    # The flag --network: `auto`, `vxlan` (always tunnel between nodes) or `host` (pods share the node's
-    # network).
+    # The flag --network: `auto` (route directly between nodes where that works), `vxlan` (always tunnel
+    # between nodes) or `host` (pods share the node's network).
     network: str = "auto"
     # The command that reboots the machine when the masters request it. If it is empty, the agent never
     # reboots.

@@ -138,6 +138,7 @@ class NodeStateStore:
         pods: dict[str, core.Pod] = {}
         damaged: dict[str, str] = {}
         for name in self._disk.names(self._folder):
+            # These are damaged files that were moved aside earlier.
             if name.endswith(SUFFIX):
                 continue
             try:

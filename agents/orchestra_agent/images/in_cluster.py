@@ -48,6 +48,7 @@ class ClusterImages(NodeImages):
         super().__init__(
             settings.data_dir, settings.registries, lambda: (session.masters, identity.tls_files())
         )
+        # The node's eviction thresholds. A pull fails rather than fill the disk up to them.
         self.eviction = settings.eviction
         self._session = session
         self._identity = identity
@@ -120,11 +121,13 @@ class ClusterImages(NodeImages):
                     pull=str(wanted),
                     masters=list(addresses),
                     tls_files=list(tls_files),
+                    # Ask no other registry, and accept any image, not only a pushed folder.
                     only_masters=True,
                     only_folders=False,
                 ) as job,
             ):
-                # The puller's first reply describes the image. Leaving the block cancels the download.
+                # The puller's first reply describes the image. The base NODE means that it runs on the node's
+                # own files. Leaving the block cancels the download.
                 return bool((await job.receive()).get("base") == labels.NODE)
         except (OSError, FormatError, ImageFailure) as error:
             # The pull will fail in the same way, and that error appears in the pod's status.

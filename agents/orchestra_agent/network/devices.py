@@ -7,6 +7,9 @@ connection tracking without the kernel module br_netfilter.
 
 `NodeNetwork` creates and removes the whole network, `PodLinks` connects pods, and `routing/device_repair.py`
 repeats single steps when another program has undone them.
+
+`@netns.in_pod_network` runs a function in the network namespace that contains the pod network. That is the
+machine's own namespace, unless the agent is rootless.
 """
 
 import array

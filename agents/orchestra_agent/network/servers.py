@@ -3,6 +3,8 @@
 The DNS server resolves the cluster's names at the node's gateway address, which is the node's own address in
 its pod CIDR. The announcer replies to ARP and NDP for the addresses of LoadBalancer Services. `NodeNetwork`
 creates and configures `NetworkServers`. The code of each server is imported only on nodes that need it.
+
+A *frontend* is an address and port that the node's nftables rules (`KernelServices`) translate to a target.
 """
 
 import asyncio

@@ -26,7 +26,7 @@ NO_TLS: Final = "it does not speak TLS"
 # Logged by a server whose client has rejected the server's certificate.
 SERVER_NOT_TRUSTED: Final = "it does not trust this server"
 
-# A join string is the token with which a node joins. It includes a hash (the "pin") of the cluster's
+# A join string is the token with which a node joins. It includes the public key (the "pin") of the cluster's
 # certificate authority.
 _WRONG_CLUSTER_ADVICE: Final = (
     "the pin of the join string, or the credentials, are another cluster's: check the address, or get new "

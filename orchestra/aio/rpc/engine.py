@@ -46,6 +46,7 @@ def new_server(
     """Returns a server of the configured engine.
 
     methods: the gRPC methods, by path.
+    calls_max: the limit of concurrent calls on all connections together.
     response_bytes_max: -1 means no limit.
     needs_origin: the server authenticates callers by their connection. That forces Orchestra's own engine,
         because grpcio does not expose connections.

@@ -2,6 +2,10 @@
 
 Some are parsed only because Go refuses a certificate in which they are malformed. `certificate.py` calls
 this module.
+
+A `DerReader` is a cursor in a series of DER elements, and is true while elements are left. Its method `enter`
+returns a reader for the content of the next element, by default a SEQUENCE. The context-specific tag [n] is
+written `PRIMITIVE + n` or `CONSTRUCTED + n`.
 """
 
 import ipaddress
@@ -100,7 +104,9 @@ def _ascii(contents: bytes, reader: DerReader) -> str:
 
 
 def _key_usage(parsed: Extensions, value: DerReader) -> None:
-    parsed.key_usage = int.from_bytes(value.read_bits()[0][:2].ljust(2, b"\0")) >> 7
+    bits, _ = value.read_bits()
+    # Keep the first nine of 16 bits.
+    parsed.key_usage = int.from_bytes(bits[:2].ljust(2, b"\0")) >> 7
 
 
 def _basic_constraints(parsed: Extensions, value: DerReader) -> None:

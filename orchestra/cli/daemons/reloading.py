@@ -36,6 +36,7 @@ class DaemonConfiguration(Generic[T]):
         self._settings_of = settings_of
         self._reloadable = {"v", *reloadable}
         self._effective = sources.read()
+        # The logger's verbosity 1 includes info messages, which a daemon logs even with -v 0.
         logging.configure(self.options.v + 1)
         for warning in sources.warnings:
             log.warning(warning)

@@ -98,6 +98,7 @@ class Forwarder(MasterRelay):
                 # That byte is the record type of a TLS handshake.
                 master = await self._assign_master()
                 if master:
+                    # The profile has its own TLS key only for an insecure cluster.
                     relay = self._relay_without_tls if self._profile.own_key else relay_bytes
                     await relay(client, first, master)
 
@@ -164,6 +165,7 @@ class _Tls:
 
 
 async def _main(path: str) -> None:
+    # A master trusts local processes of its own user. The mark exempts this one, which any user can reach.
     with marked_as_relay():
         await Forwarder(path).run()
 

@@ -100,6 +100,7 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         if not edits.set and not edits.remove and not options.list:
             raise UsageError(f"at least one {noun} update is required")
         session.arguments = named
+        # `custom` includes custom resources.
         found = await find(session, custom=True)
         error_lines: list[str] = []
         for obj in found.objects:
@@ -119,6 +120,7 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         for failure in found.failures:
             error_lines += format_error(failure)
         if error_lines:
+            # This error carries a line for each object that has failed. The other objects stay changed.
             raise Reported(error_lines)
         return 0
 

@@ -91,7 +91,7 @@ class KindCalls:
         if name is None:
             return
         group, _, version = api_version.partition("/")
-        backoff = Backoff(10, 500)
+        backoff = Backoff(initial_ms=10, limit_ms=500)
         now = asyncio.get_running_loop().time
         deadline = now() + DEFINITION_SECONDS
         problem = ""

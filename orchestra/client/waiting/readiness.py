@@ -90,6 +90,7 @@ async def wait_for_object(
             await first_of(watch_objects_until(client, watched, namespace, is_done, None), pulls)
 
     try:
+        # `keeps_pods` is true for the workloads that keep a number of pods running, such as Deployments.
         if keeps_pods(kind):
             await wait_until(cast("Kind[ScalableObject | apps.DaemonSet]", kind), is_rolled_out)
         elif kind is JOB:

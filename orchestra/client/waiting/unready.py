@@ -114,6 +114,7 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
     """
     kind = kind_of(obj)
     metadata = obj.metadata
+    # `keeps_pods` is true for the workloads that keep a number of pods running, such as Deployments.
     if kind not in (POD, JOB) and not keeps_pods(kind):
         return []
     try:

@@ -34,7 +34,8 @@ class ScaleUpPlanner:
         self._model = model
         self._plan = plan
         self._daemons = [
-            DaemonSetGeneration(each, "")
+            # The template's hash does not matter for simulated pods.
+            DaemonSetGeneration(each, revision="")
             for each in cluster.daemon_sets
             if not each.metadata.HasField("deletionTimestamp")
         ]
@@ -58,6 +59,7 @@ class ScaleUpPlanner:
             yield from self._prepare_shape(shape)
         # The second element breaks ties, so that sorting never compares pods.
         waiting: list[tuple[object, int, core.Pod]] = []
+        # The node name "" selects the unscheduled pods.
         for pod in self._model.pods_on(""):
             if _needs_node(pod):
                 waiting.append((_placement_order(pod), len(waiting), pod))
@@ -77,6 +79,8 @@ class ScaleUpPlanner:
         schedulable = [node for node in nodes if is_usable(node) and not node.spec.unschedulable]
         schedulable.sort(key=lambda node: node.metadata.creationTimestamp.seconds)
         self._newest[shape.name] = name_of(schedulable[-1]) if schedulable else ""
+        # `coming` counts the ordered nodes that are not usable yet. The newcomers among them have registered,
+        # and so are in `nodes` too.
         coming = min(record.coming, shape.max_nodes)
         self._sizes[shape.name] = len(nodes) + max(0, coming - len(record.newcomers(nodes)))
         for _ in range(coming):
@@ -89,6 +93,7 @@ class ScaleUpPlanner:
     def _place(self, pod: core.Pod) -> None:
         node = self._model.choose(pod)
         if node is None and not is_daemon(pod):
+            # `obstacle` is the reason if the pod's volume claims rule out all nodes, and otherwise "".
             requirements, obstacle = self._model.requirements_of(pod)
             why = obstacle or self._failure_reasons.get(requirements, "")
             node = None if why else self._cancel_drain_for(pod)
@@ -113,6 +118,7 @@ class ScaleUpPlanner:
             self._model.set_cordon(name, is_cordoned=False)
             if not self._model.rejection_reason(pod, name):
                 self._draining.remove(name)
+                # The stage "" cancels the node's removal.
                 self._plan.stages[name] = "", f"pod {name_of(pod)} needs it"
                 return name
             self._model.set_cordon(name, is_cordoned=True)
@@ -141,6 +147,7 @@ class ScaleUpPlanner:
         """
         model = self._model
         name = self._newest[shape.name]
+        # A node is idle unless this plan has placed a pod on it, or it has pods that a drain would move.
         if not name or name in model.needed or model.movable_count[name]:
             return ""
         why = model.rejection_reason(pod, name)

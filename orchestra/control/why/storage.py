@@ -29,7 +29,10 @@ if TYPE_CHECKING:
 
 
 class ListedStorage(VolumeCaches):
-    """Implements `advice.model.SimulatedStorage`. A context manager's change ends with its block."""
+    """Implements `advice.model.SimulatedStorage`.
+
+    The methods that are context managers change the storage only until their `with` block ends.
+    """
 
     def __init__(self, objects: Sequence[ApiObject]) -> None:
         # The free disk space of the nodes.
@@ -80,9 +83,10 @@ class ListedStorage(VolumeCaches):
         """
         with self._ephemeral_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
+        # `needs.refused` has the claims' demands on the disks that have too little free space.
         if NO_SPACE in unscheduled_message(pod) and not needs.refused:
-            # The real scheduler has found too little space, and this simulation has not. Only the leader has
-            # the measurements of the folders that StorageClasses name, so the scheduler is believed.
+            # The real scheduler has found too little space, and this simulation has not. The scheduler is
+            # believed, because only the leading master knows the free space in the StorageClasses' folders.
             return (
                 needs.obstacle or "the scheduler has measured too little free space for its claims",
                 needs.nodes,

@@ -3,6 +3,9 @@
 `orchestra fleet up` calls it. Masters (the control plane) know each other by address, and agents (one on each
 node) remember the masters' addresses. Both are restarted over SSH with a temporary flag in their settings
 that gives them the new addresses.
+
+`fleet.working` is the hosts on which this command has not failed so far. A host's `installed` describes the
+installation that is on the host now, and its `desired_*` methods return what the inventory asks for.
 """
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_port

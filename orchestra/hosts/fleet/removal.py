@@ -86,6 +86,7 @@ async def uninstall(remote: RemoteHost, *, delete_data: bool) -> None:
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
     await shell.run('rm -rf "$1"', restoring.RESTORE_FOLDER)
+    # Clear the host's record of the release to roll back to.
     await remote.set_fallback("")
     await releases.remove_all(shell)
     remote.installed = Installation()

@@ -84,8 +84,8 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
             from orchestra_agent.images.layout import ImageStoreLayout
 
             return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
-        # Only version 0.4.0 reported NOT_ROOT. The other case is a problem of the machine that has been
-        # fixed.
+        # The message is also outdated if it ends with NOT_ROOT, which only version 0.4.0 reported, or if it
+        # names a problem of the machine that has been fixed since.
         return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)
     return NO_RANGE in message_text
 

@@ -2,7 +2,9 @@
 
 There, Orchestra's own supervisor process (`supervisor.py`) runs the master or agent as its child, and cron or
 OpenRC starts that supervisor at boot. The classes here run in the command line's process. They learn about
-the supervisor and its child from the supervisor's state file, and control both with signals.
+the supervisor and its child from the supervisor's state file, and control both with signals. The state's
+fields `supervisor` and `child` identify these processes, and are "" for a process that does not run. The
+"definition file" is the cron file or the init script.
 """
 
 import fcntl
@@ -103,8 +105,8 @@ class SupervisedService(SystemService):
             orphaned = "" if state.supervisor else "but its supervisor is gone: restart it"
             return running_status(pid_of(state.child), state.status, restarts, orphaned)
         if state.child:
-            return ServiceStatus(0, "starting")
-        return ServiceStatus(0, "about to start again" if state.supervisor else "stopped")
+            return ServiceStatus(pid=0, text="starting")
+        return ServiceStatus(pid=0, text="about to start again" if state.supervisor else "stopped")
 
     def logs(self, lines: int) -> str:
         return last_lines(self.layout, lines)

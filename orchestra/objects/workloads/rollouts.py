@@ -44,6 +44,7 @@ def progress_of(obj: "ScalableObject | apps.DaemonSet") -> RolloutProgress:
         available = min(available, obj.status.updatedReplicas)
         replaced = obj.status.replicas == obj.status.updatedReplicas
     elif isinstance(obj, apps.StatefulSet):
+        # The second element of `_stateful_set_status` is whether the rollout is done.
         replaced = obj.status.replicas <= wanted and (
             not _has_rolling_update(obj) or _stateful_set_status(obj)[1]
         )

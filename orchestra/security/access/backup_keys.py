@@ -52,6 +52,7 @@ def prefixes_needing_keyring(trust: pb.Trust) -> tuple[bytes, ...]:
 
 def keys_without_keyring() -> pb.MasterKeys:
     """Returns the keys of a master that is restored without a key file. It creates a new CA at its start."""
+    # The stage SECURE means that every caller needs credentials.
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 
@@ -89,5 +90,6 @@ def restored_keys(store: KvStateMachine, path: Path | None) -> pb.MasterKeys | N
             authorities=keyring.authorities,
             keyring_version=keyring.version,
         )
+    # Only a backup's key file lists the CAs in the keyring. A master keeps that list in its Trust record.
     del keyring.authorities[:]
     return pb.MasterKeys(private_key=new_key(), trust=trust, keyring=keyring)

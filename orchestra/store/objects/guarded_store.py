@@ -48,7 +48,7 @@ def _expired(error: Compacted) -> ApiError:
 
 
 # How each error of the key-value store becomes an API error. The first matching class applies. An error with
-# `had_no_effect` guarantees that nothing was written, so that the request is safe to retry.
+# `not_done` guarantees that nothing was written, so that the request is safe to retry.
 _CONVERSIONS: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     Compacted: _expired,
     FutureRevision: lambda error: BadRequest(f"resource version is in the future: {error}"),

@@ -192,6 +192,7 @@ class ObjectStore(PodWriter):
             bare = [type(obj)() for obj in objects]
             for copy, obj in zip(bare, objects, strict=True):
                 copy.metadata.CopyFrom(obj.metadata)
+            # `adopt` marks each message as an object of this custom kind.
             return [form.adopt(obj) for obj in bare]
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
@@ -304,6 +305,7 @@ class ObjectStore(PodWriter):
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
+        # This resolves the version of a custom kind as a write would. `view` is the write options' form.
         form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)

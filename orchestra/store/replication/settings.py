@@ -1,6 +1,6 @@
 """The settings of a member of the store's Raft group, which are passed to `Member.open`.
 
-Masters run with the defaults; tests use smaller values. The name of each field ends with its unit.
+Masters run with the defaults; tests use smaller values.
 """
 
 from dataclasses import field

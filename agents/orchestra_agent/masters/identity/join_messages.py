@@ -13,8 +13,8 @@ class JoinArguments(NamedTuple):
     name: str
     # HOST:PORT of the master to call.
     master: str
-    # The text of --join: a token and a hash of the cluster's certificate authority. With "", the subprocess
-    # calls without TLS or a token, which only a master on the same machine accepts.
+    # The text of --join: a token and the public key of the cluster's certificate authority. With "", the
+    # subprocess calls without TLS or a token, which only a master on the same machine accepts.
     join_string: str
     # The id of the join token or, without one, the masters' addresses. It is stored as `JoinState.joined_by`,
     # so that a later change of it makes the node join again.

@@ -1,8 +1,8 @@
 """Joins a node to a cluster: generates its key, requests a certificate from a master, and stores both.
 
 This code runs in the subprocess `join.py`, which the agent starts. The node authenticates with a join string,
-which contains a token and a hash (the pin) of the cluster's certificate authority. Without a join string it
-calls in plain text, which only a master on the same machine accepts.
+which contains a token and the public key (the pin) of the cluster's certificate authority. Without a join
+string it calls in plain text, which only a master on the same machine accepts.
 """
 
 import json
@@ -27,7 +27,8 @@ from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 _JOIN_METHOD = f"/{pb.DESCRIPTOR.services_by_name['Identity'].full_name}/Join"
 # For connecting, and for the response.
 _TIMEOUTS_SECONDS = (3.0, 15.0)
-# The exit code for each gRPC status. Any other status is a temporary failure.
+# The exit code for each gRPC status. Any other status is a temporary failure. An open cluster, which runs
+# without TLS and authentication, does not implement Join.
 _EXIT_CODES = {
     Code.UNIMPLEMENTED: JoinExitCode.OPEN_CLUSTER,
     **dict.fromkeys(
@@ -62,13 +63,14 @@ def _join(arguments: JoinArguments) -> None:
         answer, _ = channel.unary(_JOIN_METHOD, request.SerializeToString(), tuple(metadata))
     finally:
         # Check which user owns the server's socket. This happens after the call, whatever its result, because
-        # only then has the master certainly accepted the connection.
+        # only then has the master certainly accepted the connection. Until then the socket's inode is 0.
         owner = peer_socket_owner(*channel.socket_addresses) if arguments.only_own_master else None
         channel.close()
         if arguments.only_own_master and (
             owner is None or not owner.inode or owner.uid not in (0, os.geteuid())
         ):
             raise BlockingCallError("another user's program, or none, answers there")
+    # `next_key` is the key that has just been certified. It now becomes the node's key.
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())
     files.save(
@@ -80,8 +82,8 @@ def _join(arguments: JoinArguments) -> None:
 
 def main() -> JoinExitCode:
     """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
-    # Remove the mark, inherited from the agent, that makes a master distrust this process's local
-    # connections.
+    # A master trusts local processes of its own user, unless they are tagged as relays for other programs.
+    # This process has inherited that tag from the agent, and removes it.
     tag_as_relay(False)
     try:
         _join(JoinArguments(*json.load(sys.stdin)))

@@ -2,8 +2,8 @@
 
 `daemon/parts.py` creates one `NodeIdentity`, and the agent's session (its stream to the leading master)
 connects through `dial`. A node without a certificate first joins the cluster, in the subprocess `join.py`.
-For that it needs a join string (a token and a hash of the cluster's certificate authority), unless the master
-runs on the same machine. Afterwards `run` keeps the certificate renewed.
+For that it needs a join string (a token and the public key of the cluster's certificate authority), unless
+the master runs on the same machine. Afterwards `run` keeps the certificate renewed.
 
 An open cluster is a cluster that runs without TLS and authentication. Its nodes have no certificates.
 """
@@ -128,7 +128,8 @@ class NodeIdentity:
             await _check_listening(master)
             await self._join(master)
         has_tls = self.tls is not None
-        # With damaged credentials the node has joined before, so it must not fall back to plain text.
+        # Damaged credentials were moved to a folder with SUFFIX. They show that the node has joined before,
+        # so it must not fall back to plain text.
         if not has_tls and not self._joins_locally and self.files.folder.with_suffix(SUFFIX).exists():
             raise ConnectionRefusedError(
                 f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "

@@ -82,7 +82,7 @@ class AgentOutbox:
     def use_receipt(self, register: wire.Register) -> list[wire.PodReport]:
         """Replaces the pod reports in `register` by the receipt, if any. Returns the removed reports.
 
-        A receipt does not cover finished pods or static pods, which are the reports with a manifest.
+        A receipt covers neither finished pods nor static pods. Only a static pod's report has a manifest.
         """
         if not self._receipt:
             return []
@@ -178,7 +178,10 @@ class AgentOutbox:
         self._shutdown_sent = self._proxy_sent = False
 
     async def wait_for_more(self, *, closing: bool) -> None:
-        """Waits a moment for more reports to share a message. With `closing`, a single one does not wait."""
+        """Waits a moment, so that more reports can share a message.
+
+        `closing` means that the agent is about to end the stream. A single report then does not wait at all.
+        """
         if len(self._pods) + len(self._events) > 1 or not closing:
             await asyncio.sleep(_BATCH_WAIT_S if len(self._pods) > 1 else 0)
 

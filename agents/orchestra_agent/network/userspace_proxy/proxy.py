@@ -2,8 +2,10 @@
 
 It serves what the node's nftables rules cannot: node ports and host ports, and on a node without a pod
 network also the loopback addresses that replace cluster IPs (`network/fallback`). Its input is the catalog,
-the node's copy of all Services and EndpointSlices. A *place* (`ProxyPort`) is a (port, protocol, host) to
-listen at, and a *route* is a place with its endpoints.
+the node's copy of all Services and EndpointSlices. The catalog is *offline* while that copy comes from the
+node's disk, and no master has confirmed it. A *place* (`ProxyPort`) is a (port, protocol, host) to listen at,
+and a *route* is a place with its endpoints. A Service is *asleep* while its workload is scaled to zero. Each
+of its places then has a *gate*, which holds connections until a pod has started.
 
 After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. It may not
 have accepted all of them yet, so its pod must not be stopped before it has sent a first byte on each. `sync`
@@ -50,12 +52,12 @@ class NodePortProxy:
         self.zone = ""
         self._rng = rng or random.Random()
         self.catalog = catalog or ServiceCatalog()
-        # The keys whose routes the next `sync` recomputes. A key is a Service's (namespace, name), or ("",
-        # uid) for the host ports of a pod.
+        # The keys whose routes the next `sync` recomputes. A key is a Service's (namespace, name), or
+        # ("", uid) for the host ports of a pod.
         self._changed_services: set[ServiceKey] = set()
         self.catalog.subscribe(self._changed_services.add)
-        # The places that each key last asked for. If two keys ask for one place, its balancer serves the
-        # later.
+        # The places that each key last asked for. If two keys ask for one place, the key that asked last gets
+        # it.
         self._ports_of: dict[ServiceKey, set[ProxyPort]] = {}
         # The routes for pods' host ports, by ("", uid).
         self._host_ports: dict[ServiceKey, list[ProxyRoute]] = {}
@@ -72,8 +74,8 @@ class NodePortProxy:
         self._answer_waits: set[asyncio.Task[None]] = set()
         self.unhealthy = UnhealthyEndpoints(self._endpoints, self._rng)
         self._closed = False
-        # Called with a Service, a port that cannot be bound, and the reason; and with "" once it has been
-        # bound.
+        # Called with a Service, a port that cannot be bound, and the reason. Once the port has been bound, it
+        # is called again with the reason "".
         self.on_port: Callable[[core.Service, int, str], None] = lambda service, port, why: None
         self._serves: Callable[[core.Service], bool] = lambda service: True
         self._router: Callable[[ServiceKey], list[ProxyRoute]] | None = None

@@ -26,8 +26,7 @@ _HEAD_BYTES_MAX = 64 << 10
 _BODY_BYTES_MAX = 10 << 10
 _REDIRECTS_MAX = 10
 _READ_BYTES = 16 << 10
-# Characters that have to be percent-encoded in a request's path: all except printable ASCII without the
-# space.
+# The characters that have to be percent-encoded in a request's path: spaces, and all but printable ASCII.
 _UNSAFE = lazy_pattern(r"[^!-~]")
 _HEAD_END = lazy_pattern(rb"\r?\n\r?\n")
 _LOCATION = lazy_pattern(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
@@ -91,8 +90,7 @@ class _Response:
             if not self.code:
                 raise HttpFailure("EOF")
             return True
-        # Each head is collected and passed to h11 whole, so that it can still be parsed here if h11 refuses
-        # it.
+        # Each head is collected first, so that `_parse_head_leniently` has all of it if h11 refuses it.
         while not self.code:
             self._head += data
             end = _HEAD_END.search(self._head)
@@ -162,8 +160,8 @@ async def connect(host: str, port: int) -> socket.socket:
 
     Raises: HttpFailure.
     """
-    # A rootless agent reaches pods only from a separate network namespace, so the socket may be created
-    # there.
+    # A rootless agent reaches pods only from a separate network namespace. `socket_towards` creates the
+    # socket in the namespace from which `host` is reachable.
     connection = netns.socket_towards(host, socket.SOCK_STREAM)
     try:
         await asyncio.get_running_loop().sock_connect(connection, (host, port))

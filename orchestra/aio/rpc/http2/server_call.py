@@ -174,8 +174,8 @@ class ServerCall:
 
     def _close(self) -> None:
         self._closed = True
-        # Break the reference cycles, so that the call's memory is freed at once. The task's context refers to
-        # it.
+        # Break the reference cycles through the stream and the task, so that the call's memory is freed at
+        # once.
         self.stream.owner = self.task = None
         if self._deadline is not None:
             self._deadline.cancel()
@@ -307,6 +307,7 @@ class ServerCall:
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         if not self._has_sent_headers and not self._closed:
             self._has_sent_headers = True
+            # With the entry COMPRESSED, the handler asks for its responses to be compressed.
             if COMPRESSED in metadata:
                 self._compresses = self.request_headers.accepts_gzip
                 if not self._compresses:
@@ -343,6 +344,7 @@ class ServerCall:
         except BadMessage as bad:
             self.fail(bad.code, bad.reason)
             raise CallError(bad.code, bad.reason) from None
+        # Taking a message may have queued a WINDOW_UPDATE frame.
         if self.connection.sender.output:
             self.connection.flush_soon()
         return message
@@ -359,6 +361,7 @@ class ServerCall:
         if not self._has_sent_headers:
             self._has_sent_headers = True
             connection.sender.send_headers(self.stream, grpc_headers.DEFAULT_RESPONSE_BLOCK)
+        # `send_data` returns False if flow control has made it queue some of the data.
         if connection.sender.send_data(self.stream, framed(message, self._compresses)):
             connection.flush_soon()
             # Yield after a large message, so that it is flushed before the handler produces more.

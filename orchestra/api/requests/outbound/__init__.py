@@ -31,7 +31,8 @@ class Outbound:
         # The first arguments of `ConnectionPools`.
         self._parts = objects, pod_streams, leader_changed
         self._pools: ConnectionPools | None = None
-        # Returns the client certificate for aggregated servers. A master with keys sets it before it serves.
+        # Returns the client certificate for aggregated servers, like Kubernetes' front-proxy certificate. A
+        # master that has the cluster's private keys sets this before it serves.
         self.front_proxy: Callable[[], Tls | None] = lambda: None
 
     async def pools(self) -> "ConnectionPools":

@@ -67,6 +67,7 @@ class LoadFeed:
         session = self._sessions.get(node)
         task = self._tasks.get(node)
         if session is not None and (task is None or task.done()):
+            # `follows_loads` is whether the agent supports the message FollowLoads.
             work = self._send(session) if session.follows_loads else self._poll(session)
             self._tasks[node] = asyncio.get_running_loop().create_task(work, name=f"loads/{node}")
 

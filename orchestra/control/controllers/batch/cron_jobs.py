@@ -2,6 +2,7 @@
 
 `plans/cron_jobs.py` decides which Job is due. This module performs the writes, records the events, and sets a
 timer for the next scheduled time. A *notice* is an event that the plan asks for, such as a missed schedule.
+`unless_gone` awaits a write, and returns None if the object has been deleted or replaced meanwhile.
 """
 
 from collections.abc import Sequence

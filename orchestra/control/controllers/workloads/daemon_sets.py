@@ -59,7 +59,9 @@ class DaemonSetReconciler:
             context, DAEMON_SET, POD, self.queue, self._writes, is_relevant_pod_change
         )
         self._history = RevisionHistory(context, DAEMON_SET, self.queue, self._writes)
-        self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
+        self._control = PodControl(
+            context, self._dependents, self._writes, backoff=None, recorder=self._recorder
+        )
         self._owners = self._dependents.owners
         self._pods = self._dependents.cache
         self._nodes = context.informers.of(NODE)
@@ -84,8 +86,8 @@ class DaemonSetReconciler:
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         """Updates the index of pods by node, and marks the plan of the pod's node as stale."""
-        # Fast path while no DaemonSet has pods: an existing pod can join one only by a change of its
-        # metadata.
+        # Fast path while no DaemonSet has pods: an existing pod can join a DaemonSet only by a change of the
+        # pod's metadata. `changed_parts` is a bit mask of the parts that this update may have changed.
         if old is not None and not self._pod_keys_by_node and not self._pods.changed_parts & METADATA:
             return
         after = _owner_and_node(new)
@@ -150,7 +152,7 @@ class DaemonSetReconciler:
         orphans = plan_ownership(owner, self._dependents.orphans_for(owner), is_active)
         if orphans.adopt:
             await self._dependents.adopt_and_release(owner, orphans)
-            return ReconcileResult(0)
+            return ReconcileResult(requeue_after_ns=0)
         history = await self._history.ensure(owner)
         rollout = self._rollout_for(owner, hash_of(history[-1]))
         async for name in iterate_time_sliced(rollout.stale_nodes(self._clock.monotonic_ns())):
@@ -160,7 +162,9 @@ class DaemonSetReconciler:
                 name, self._nodes.get("", name), pods, self._clock.monotonic_ns(), self._clock.wall_ns()
             )
         await self._apply_and_report(owner, rollout)
+        # `rollout.revisions` has the template hashes that pods still use.
         await self._history.truncate(owner, history, rollout.revisions)
+        # The cooldown, a pause before the next reconcile, grows with the number of nodes.
         return requeue_at(
             rollout.next_change_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_ns_for(len(rollout))
         )
@@ -181,6 +185,7 @@ class DaemonSetReconciler:
     async def _apply_and_report(self, owner: apps.DaemonSet, rollout: DaemonRollout) -> None:
         """Performs the rollout's next actions and writes the status. Raises the first error after that."""
         actions = rollout.actions()
+        # `remove` has the finished pods to delete.
         for pod in actions.remove:
             where = f"{pod.metadata.namespace}/{pod.metadata.name} on node {node_of(pod)}"
             if pod.status.phase == "Failed":

@@ -5,7 +5,10 @@ of the evaluation (`run`) and returns the node's value. Variables live in number
 "fold" is the loop to which a macro such as `all` or `map` expands; `tree.py` describes the kinds of nodes.
 
 For speed, the fixed costs of the nodes are summed up at compile time. They are charged once for each branch
-that is taken, and once for each iteration of a loop. `budget.py` explains "cost" and "work".
+that is taken, and once for each iteration of a loop. "Cost" is counted as in Kubernetes, and "work" is
+Orchestra's additional measure of time and memory (see `budget.py`).
+
+NONE is CEL's empty optional, and ABSENT stands for a missing key or value.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -88,6 +91,7 @@ class _Planner:
         parts = [self.plan(child) for child in node.args]
         steps = [child.step for child in parts]
         cost = sum(child.cost for child in parts)
+        # For a list or a map, `node.value` is the set of the positions of its optional elements (`[?x]`).
         match node.kind:
             case "select":
                 return _Planned(_select_step(steps[0], node.name), cost + 1)
@@ -123,6 +127,7 @@ class _Planner:
         return -self.local_slot_count
 
     def _plan_fold(self, node: ExprNode) -> _Planned:
+        # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
         source, start, condition, step, result = node.args
         planned_range = self.plan(source)
         planned_start = self.plan(start)
@@ -412,6 +417,7 @@ def _fallback_step(optional: Step, otherwise: Step, unwraps: bool) -> Step:
 
 def _call_step(node: ExprNode, steps: list[Step]) -> Step:
     """Returns the step of an ordinary call, which picks the overload by the arguments' run-time types."""
+    # `get` looks the argument types up in a cache. On a miss, `choose` finds the overload and caches it.
     functions = dispatcher(tuple(node.overloads))
     if len(steps) == 2:
         # The most common case avoids building a list.

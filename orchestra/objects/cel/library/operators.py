@@ -2,7 +2,11 @@
 
 Operators have cel-go's internal names, in which `_` marks an operand: `_+_`, `-_`, `_[_]`. Names with `@`
 cannot be written in an expression: the parser generates them. A and B are type variables. `overloads.py`
-explains the declarations, and the `run` argument.
+explains the declarations.
+
+`run` is the state of one evaluation. "Cost" is Kubernetes' measure of an expression's expense, and "work" is
+Orchestra's additional measure of its time and memory. NONE is the empty optional, and ABSENT is the result of
+looking up a missing key.
 """
 
 import math
@@ -124,6 +128,7 @@ def _concatenate_strings(run: EvalRun, left: Any, right: Any) -> Any:
 
 def _concatenate_lists(run: EvalRun, left: Sequence[Any], right: Sequence[Any]) -> Sequence[Any]:
     run.charge_work(len(left) + len(right))
+    # A ListView may merge the items by their keys, for the list types `set` and `map` of a CRD's schema.
     return left.plus(run, right) if isinstance(left, ListView) else [*left, *right]
 
 
@@ -174,7 +179,7 @@ def insert(entries: dict[Any, Any], key: Any, value: Any) -> None:
 
 
 def _insert_new_entry(run: EvalRun, entries: dict[Any, Any], key: Any, value: Any) -> dict[Any, Any]:
-    """One iteration of the macro `transformMap`. Nothing else sees its map, so that can grow in place."""
+    """Runs one iteration of the macro `transformMap`. Nothing else sees `entries`, so it grows in place."""
     if _charged_lookup(run, entries, key) is not ABSENT:
         raise EvalError(f"insert failed: key {format_for_error(key)} already exists")
     insert(entries, key, value)

@@ -1,6 +1,8 @@
 """Finds mistakes in pod specs that are valid, but will not work as their author probably expects.
 
-The strategies of Pods and workloads return these warnings, and the API and the command line show them.
+The strategies (the API's rules for each kind) of Pods and workloads return these warnings, and the API and
+the command line show them. A warning is a `Violation` too: a field's path and a message. The functions
+`restrictions.ignored_*` yield the settings that Kubernetes honors and Orchestra ignores.
 
 Source: Kubernetes, pkg/api/pod/warnings.go.
 """
@@ -40,6 +42,7 @@ _SUPPORTED_VOLUMES = (
 )
 _SUPPORTED_PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountToken", "clusterTrustBundle")
 _SUPPORTED_MEDIA = ("", "Memory")
+# The size of the largest encoded spec for which `_has_warnings` caches its result.
 _CACHED_BYTES_MAX = 16 << 10
 # A port is compared with this many earlier ones of the same number and protocol.
 _PORTS_COMPARED_MAX = 16

@@ -83,6 +83,7 @@ class CachingAuthorizer:
         return (
             user.is_superuser
             or allows_node_or_join_token(user, attributes, self._is_bound)
+            # A request with a `path` is for a non-resource URL, to which only cluster-wide rules apply.
             or allows(self.rules_of(user, "" if attributes.path else attributes.namespace), attributes)
         )
 

@@ -6,6 +6,9 @@ objects as JSON, and the fields of the AdmissionRequest.
 A "form" (a `Resource`) is one API group and version in which a kind is served. With `matchPolicy:
 Equivalent`, a rule may match a request in another form than the request's own, and the objects are then
 converted.
+
+`run_pure(is_long, step)` runs a step that has no I/O, in a thread if `is_long`. `weight_of` estimates the
+work on an object, in bytes.
 """
 
 import math
@@ -126,7 +129,9 @@ class Attributes:
 
         Raises: ApiError if a conversion fails.
         """
-        return await self._document(self.obj, form, False), await self._document(self.old, form, True)
+        new = await self._document(self.obj, form, is_old=False)
+        old = await self._document(self.old, form, is_old=True)
+        return new, old
 
     async def encoded_documents(self, form: Resource) -> list[bytes]:
         """Returns both `documents` as encoded JSON, cached for all webhooks. Raises: ApiError."""

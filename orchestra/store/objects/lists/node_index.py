@@ -29,6 +29,7 @@ NODE_FIELD: Final = "spec.nodeName"
 # Building the index takes several times as long as scanning all pods. With more pods than this, it is built
 # in the background, and lists scan in the meantime.
 INLINE_BUILD_PODS_MAX: Final = 1000
+# `_read_all` may yield to the event loop after this many keys.
 _STEP_KEYS: Final = 100
 # The node name under which undecodable pods are indexed. They could be on any node, so every lookup has them.
 _DAMAGED: Final = "?"
@@ -102,6 +103,7 @@ class NodeIndex:
             return True
         with (
             as_api_errors(),
+            # GuardedStore has no `watch`, so this uses the key-value store that it wraps.
             self._store.unguarded.watch(*self._range, start_revision=self._revision + 1) as watch,
         ):
             while self._revision < revision:
@@ -113,6 +115,7 @@ class NodeIndex:
                     return False
                 self._partial_revision = max(self._partial_revision, batch.revision)
                 for event in batch.events:
+                    # `for_response` selects the time budget of work for which an API call is waiting.
                     await yield_if_due(for_response=True)
                     if event.type is EventType.DELETE:
                         self._remove(event.kv.key)

@@ -77,7 +77,7 @@ class PeersServer:
     async def stop(self) -> None:
         """Closes all streams. Safe to call twice."""
         self._callbacks = None
-        await self._server.stop(0)
+        await self._server.stop(grace_seconds=0)
 
     async def Talk(self, requests: AsyncIterator[pb.PeerMessages], context: Context) -> pb.TalkEnd:
         own, callbacks, frm, addresses = self._admit(context)

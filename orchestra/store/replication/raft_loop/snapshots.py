@@ -75,8 +75,8 @@ class SnapshotTaker:
         self._stopping = False
         # The log index of the last snapshot that was attempted or installed.
         self._last_snapshot_index = directory.mark.index
-        # The journal's count of appended bytes at that moment. The count begins at 0 in each process, so this
-        # starts negative, by the size of the entries that were already on disk.
+        # The write-ahead log's (the journal's) count of appended bytes at that moment. The count begins at 0
+        # in each process, so this starts negative, by the size of the entries that were already on disk.
         self._appended_bytes_at_snapshot = -directory.log_bytes
 
     @property

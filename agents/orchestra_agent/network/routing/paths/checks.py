@@ -64,7 +64,8 @@ class _PathState:
     # does not set this to False, but the diagnosis that follows can.
     is_replying: bool | None = None
     has_ever_replied: bool = False
-    # Whether routine probes have to be AGENT_PING, because the other node's kernel or firewall ignores pings.
+    # Whether routine probes have to be AGENT_PING, which the other node's agent answers, because that node's
+    # kernel or firewall ignores pings.
     needs_agent_ping: bool = False
     # The path is not diagnosed again before this time.
     next_diagnosis_at: float = 0.0

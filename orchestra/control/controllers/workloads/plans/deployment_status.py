@@ -1,8 +1,9 @@
 """The status of a Deployment: its counts, and its conditions Available, Progressing and ReplicaFailure.
 
 The Deployment controller's plan (`deployments.py`) calls these pure functions. A *draft* is a working copy of
-one of the Deployment's ReplicaSets, with its planned size. `new` is the draft with the Deployment's current
-template, or None if there is none yet. `now_ns` is wall time.
+one of the Deployment's ReplicaSets: `original` is the ReplicaSet as it was observed, and `size` is its
+planned number of replicas. `new` is the draft with the Deployment's current template, or None if there is
+none yet. `now_ns` is wall time.
 
 Source: Kubernetes' pkg/controller/deployment/progress.go and util/deployment_util.go.
 """

@@ -176,6 +176,7 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         PodActions(
             OwnershipPlan(tuple(adopt), tuple(release), tuple(owned)),
             create=(pod_from_template(owner),) * create if create else (),
+            # `delete` is for active pods, and `remove` for finished pods, which need no grace period.
             delete=(yield from _surplus_pods(observed, active, -missing, now_ns)) if missing < 0 else (),
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
             reset_ready=tuple(ready_time_in_future),

@@ -2,6 +2,9 @@
 
 `ObjectStore` runs both. They import the CEL modules in a thread when they are first needed, so that a cluster
 without expressions never loads them.
+
+A "form" is one API group and version in which a kind is served. `attributes.snapshot` has the admission
+configurations that apply to a request, and `bound_policies` extracts the policies that have bindings.
 """
 
 from contextlib import suppress
@@ -39,6 +42,7 @@ class PolicyReviewer(Reviewer):
             form = policy.match.matching_form(attributes)
             if form and await policy.match.selectors.matches(attributes):
                 await review.apply(policy, form)
+        # Reports the warnings, and raises the first denial.
         review.finish()
 
 

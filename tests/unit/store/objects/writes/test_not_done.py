@@ -1,4 +1,4 @@
-"""Failed writes: `had_no_effect` is set only if the write certainly had no effect and may be retried."""
+"""Failed writes: `not_done` is set only if the write certainly had no effect and may be retried."""
 
 import pytest
 
