@@ -97,6 +97,8 @@ class PodVolumes:
         self._changed = asyncio.Event()
         self._write_lock = asyncio.Lock()
         self._is_populated = False
+        # Whether old files wait for their removal. A later `refresh` inherits that task from an earlier one.
+        self._has_replaced_files = False
         self._closed = False
 
     # -- before the first container --------------------------------------------------------------------
@@ -327,18 +329,21 @@ class PodVolumes:
             try:
                 if self._write(volume):
                     log.debug("updated a volume's files", volume=name)
-                    next_step = next_step or self._remove_replaced_files
+                    self._has_replaced_files = True
             except (VolumeFailure, NotKnownYet) as error:
                 log.info("a volume keeps its files", volume=name, why=error)
             except OSError as error:
                 log.warning("cannot write a volume's files", volume=name, why=error)
                 next_step = self._rewrite
+        if next_step is None and self._has_replaced_files:
+            return self._remove_replaced_files
         return next_step
 
     def _remove_replaced_files(self) -> None:
         for volume in self.pod.spec.volumes:
             if has_generated_files(volume.volumeSource):
                 remove_replaced(self._root(volume))
+        self._has_replaced_files = False
 
     async def close(self) -> None:
         """Stops all updates because the pod is ending, and waits for a running write."""

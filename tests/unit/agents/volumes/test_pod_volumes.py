@@ -119,3 +119,21 @@ def test_a_volume_in_memory_is_no_larger_than_the_pod_level_limit(node: NodeFact
     assert memory_limit(source, found, node) == 64 << 20
     source.sizeLimit.string = "32Mi"
     assert memory_limit(source, found, node) == 32 << 20
+
+
+async def test_replaced_files_are_removed_although_another_refresh_follows(tmp_path: Path) -> None:
+    configs = ConfigCache()
+    configs.start_list()
+    say(configs, "one")
+    configs.end_list()
+    volumes, file = volumes_of(tmp_path, pod(), configs)
+    assert await volumes.prepare(print)
+    assert await volumes.populate(print)
+    old_file = file.resolve()
+    say(configs, "two")
+    first = asyncio.create_task(volumes.refresh())
+    # The first refresh clears this event when it begins to wait for the removal.
+    await until(lambda: file.read_text() == "two" and not volumes._changed.is_set())
+    await volumes.refresh()
+    await first
+    assert not old_file.exists()
