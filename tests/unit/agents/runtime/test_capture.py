@@ -5,6 +5,7 @@ from pathlib import Path
 
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.spawner.containers.log_capture import RotatingLogFile
+from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
 
 
 def test_lost_bytes_are_reported_once_the_disk_has_room(tmp_path: Path) -> None:
@@ -52,3 +53,14 @@ def _file_of(fd: int) -> str:
         return os.readlink(f"/proc/self/fd/{fd}")
     except FileNotFoundError:
         return ""
+
+
+def test_a_commands_long_output_is_read_in_several_steps(tmp_path: Path) -> None:
+    path = tmp_path / "output"
+    path.write_bytes(b"y" * (1 << 20))
+    process = SpawnedProcess.empty()
+    with path.open("rb") as file:
+        process.output_fd = file.fileno()
+        steps = sum(1 for _ in iter(process.read_output, False))
+    assert steps > 1
+    assert process.output == b"y" * (10 << 10)

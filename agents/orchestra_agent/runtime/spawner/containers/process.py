@@ -214,6 +214,9 @@ class SpawnedProcess(Serializable):
             room = _OUTPUT_MAX - len(self.output)
             if room > 0:
                 self.output += chunk[:room]
+            if len(chunk) >= room:
+                # Return to the event loop, because the command may write as fast as this reads.
+                return True
 
     def hang_up(self, grace_ms: int) -> None:
         """Sends SIGHUP to a command whose client has disconnected. It is killed after the grace period."""
