@@ -9,6 +9,7 @@ next Register message (the first of a stream) carries the receipt instead of tho
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final
@@ -186,7 +187,7 @@ class AgentOutbox:
             await asyncio.sleep(_BATCH_WAIT_S if len(self._pods) > 1 else 0)
 
     async def send(self, write: Callable[[wire.AgentMessage], Awaitable[None]]) -> None:
-        """Writes everything that is queued."""
+        """Writes everything that was queued before the call."""
         if self._services_to_wake:
             services, self._services_to_wake = sorted(self._services_to_wake), set()
             await write(wire.AgentMessage(wake=wire.Wake(services=services)))
@@ -211,7 +212,8 @@ class AgentOutbox:
             await write(wire.AgentMessage(load_report=self._loads.popleft()))
         while self._volumes:
             await write(wire.AgentMessage(volume_report=self._volumes.pop(next(iter(self._volumes)))))
-        while self._pods:
+        # Reports that arrive meanwhile wait for the next call, so that heartbeats are not starved.
+        for _ in range(math.ceil(len(self._pods) / _PODS_PER_MESSAGE)):
             batch = [self._pods.pop(uid) for uid in list(self._pods)[:_PODS_PER_MESSAGE]]
             await write(wire.AgentMessage(status_report=wire.StatusReport(pods=batch)))
         if self._events:

@@ -308,6 +308,8 @@ class SessionStream:
                 reports = context.outbox.pod_report_count
                 receipt_heartbeat_at = loop.time() + self._interval_s * _RECEIPT_DELAY_FRACTION
             if requests.goodbye is not None or requests.replace:
+                # The last reports may have arrived during the writes above.
+                await context.outbox.send(self._write)
                 await self._write(wire.AgentMessage(goodbye=requests.goodbye or _RECONNECTING_GOODBYE))
                 await self._with_call(self._call.done_writing())
                 return

@@ -46,3 +46,20 @@ async def test_a_queue_full_of_warnings_keeps_the_newest() -> None:
         outbox.record(core.Event(type="Warning", reason=str(number)))
     outbox.record(core.Event(type="Normal", reason="Started"))
     assert await accepted_reasons(outbox) == [str(number) for number in range(88, 600)]
+
+
+async def test_send_returns_although_reports_keep_arriving() -> None:
+    changed = asyncio.Event()
+    outbox = AgentOutbox(changed)
+    outbox.report(wire.PodReport(uid="a"))
+    changed.clear()
+    messages: list[wire.AgentMessage] = []
+
+    async def write(message: wire.AgentMessage) -> None:
+        messages.append(message)
+        if len(messages) < 100:
+            outbox.report(wire.PodReport(uid="a"))
+
+    await outbox.send(write)
+    assert len(messages) == 1
+    assert changed.is_set()
