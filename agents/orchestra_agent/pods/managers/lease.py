@@ -76,7 +76,8 @@ class NodeLease:
                     # This sends the event to the pod's worker, the task that runs the pod.
                     await self._registry.tell(worker, events.PodFailed(_REASON, _MESSAGE))
             try:
-                async with asyncio.timeout(left_s if leased_workers and left_s > 0 else None):
+                # The timeout is needed without leased pods too, because one may start during the wait.
+                async with asyncio.timeout(left_s if left_s > 0 else None):
                     await registration.wait_for_change(seen_version)
             except TimeoutError:
                 continue
