@@ -126,6 +126,8 @@ class NodeStateStore:
         self._written: dict[str, bytes] = {}
         # By file name: the queued content, a function that returns it, or None to delete the file.
         self._changed: dict[str, bytes | Callable[[], bytes] | None] = {}
+        # The names of the files in the current or latest write, which may not be in `_written` yet.
+        self._last_batch: tuple[str, ...] = ()
         self._wake = asyncio.Event()
         self._writing = asyncio.Lock()
 
@@ -208,7 +210,7 @@ class NodeStateStore:
 
     def delete_other_pods(self, uids: set[str]) -> None:
         """Deletes all pods except those with these uids."""
-        for name in (*self._written, *self._changed):
+        for name in (*self._written, *self._changed, *self._last_batch):
             if name.startswith(_POD_PREFIX) and name.removeprefix(_POD_PREFIX) not in uids:
                 self._queue(name, None)
 
@@ -274,6 +276,7 @@ class NodeStateStore:
         # One write at a time, so that an older state never replaces a newer one.
         async with self._writing:
             changed, self._changed = self._changed, {}
+            self._last_batch = tuple(changed)
             contents = {
                 name: content() if callable(content) else content for name, content in changed.items()
             }

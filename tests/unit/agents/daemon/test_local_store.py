@@ -111,3 +111,20 @@ def test_damaged_file_loses_only_its_pod(tmp_path: Path) -> None:
     asyncio.run(store.flush())
     (tmp_path / "kept" / "pod-a").write_bytes(b"\xff\xff\xff")
     assert set(NodeStateStore(tmp_path / "kept").load("boot").pods) == {"b"}
+
+
+def test_a_pod_is_deleted_during_its_first_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    store = NodeStateStore(tmp_path / "kept")
+    store.load("boot")
+    store.save_pod(pod("a"), pod("a").status)
+    write = store._write
+
+    def write_late(contents: dict[str, bytes | None]) -> None:
+        store.delete_other_pods(set())
+        write(contents)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(store, "_write", write_late)
+        asyncio.run(store.flush())
+    asyncio.run(store.flush())
+    assert not NodeStateStore(tmp_path / "kept").load("boot").pods
