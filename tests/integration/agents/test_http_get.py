@@ -136,9 +136,6 @@ async def test_only_redirects_to_the_same_host_are_followed(more: bytes) -> None
 
     assert await code(serve) == 200
     assert await code(b"HTTP/1.1 307 x\r\nLocation: http://example.com/\r\nContent-Length: 0\r\n\r\n") == 307
-    assert await code(b"HTTP/1.1 307 x\r\nLocation: /again\r\nContent-Length: 0\r\n\r\n") == 307, (
-        "an endless redirect"
-    )
 
 
 async def test_headers_of_the_manifest_override_defaults() -> None:
@@ -191,3 +188,10 @@ async def test_a_redirect_to_another_host_is_returned_with_its_body() -> None:
     head = b"HTTP/1.1 302 Found\r\nLocation: http://other.invalid/\r\nTransfer-Encoding: chunked\r\n\r\n"
     async with serving(head + b"3\r\nFou\r\n2\r\nnd\r\n0\r\n\r\n") as (url, _):
         assert await get(url, []) == (302, b"Found")
+
+
+async def test_an_endless_redirect_fails() -> None:
+    async with serving(b"HTTP/1.1 307 x\r\nLocation: /again\r\nContent-Length: 0\r\n\r\n") as (url, asked):
+        with pytest.raises(HttpFailure, match="stopped after 10 redirects"):
+            await get(url, [])
+    assert len(asked) == 10

@@ -234,7 +234,7 @@ async def get(url: ProbeUrl, headers: Sequence[tuple[str, str]]) -> tuple[int, b
     Raises: HttpFailure.
     """
     current = url
-    for _ in range(_REDIRECTS_MAX + 1):
+    for _ in range(_REDIRECTS_MAX):
         try:
             response = await _exchange(current, _request(current, headers))
             if response.code not in (301, 302, 303, 307, 308) or not response.location:
@@ -247,4 +247,6 @@ async def get(url: ProbeUrl, headers: Sequence[tuple[str, str]]) -> tuple[int, b
         if following.host != url.host:
             break
         current = following
+    else:
+        raise HttpFailure(f'Get "{current}": stopped after {_REDIRECTS_MAX} redirects')
     return response.code, response.body[:_BODY_BYTES_MAX]
