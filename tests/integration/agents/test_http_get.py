@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.base.versions import KUBERNETES_VERSION
 from orchestra_agent.pods.probing.http_get import HttpFailure, ProbeUrl, get
 
 Serve = Callable[[bytes, asyncio.StreamWriter], Awaitable[None]]
@@ -195,3 +196,10 @@ async def test_an_endless_redirect_fails() -> None:
         with pytest.raises(HttpFailure, match="stopped after 10 redirects"):
             await get(url, [])
     assert len(asked) == 10
+
+
+async def test_the_user_agent_has_the_version_of_kubernetes() -> None:
+    async with serving(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n") as (url, asked):
+        await get(url, [])
+    major, minor, _ = KUBERNETES_VERSION.split(".")
+    assert f"User-Agent: kube-probe/{major}.{minor}\r\n".encode() in asked[0]

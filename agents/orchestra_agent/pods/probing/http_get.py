@@ -18,6 +18,7 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.base.records import dataclass
+from orchestra.base.versions import KUBERNETES_VERSION
 from orchestra_agent.network.kernel import netns
 
 _HEAD_BYTES_MAX = 64 << 10
@@ -25,6 +26,7 @@ _HEAD_BYTES_MAX = 64 << 10
 # closes.
 _BODY_BYTES_MAX = 10 << 10
 _REDIRECTS_MAX = 10
+_USER_AGENT = f"kube-probe/{KUBERNETES_VERSION.rpartition('.')[0]}"
 _READ_BYTES = 16 << 10
 # The characters that have to be percent-encoded in a request's path: spaces, and all but printable ASCII.
 _UNSAFE = lazy_pattern(r"[^!-~]")
@@ -216,7 +218,7 @@ def _request(url: ProbeUrl, headers: Sequence[tuple[str, str]]) -> bytes:
     custom_names = {name.lower() for name, _ in headers}
     defaults: Mapping[str, str] = {
         "Host": url.authority,
-        "User-Agent": "kube-probe/1.37",
+        "User-Agent": _USER_AGENT,
         "Accept": "*/*",
         "Connection": "close",
     }
