@@ -295,6 +295,12 @@ class NodeImages:
             except NoSpaceForImage:
                 if not await self._free_disk_space():
                     raise
+            # The local image of this name may have been removed to make room. If not, protect it again.
+            if local := self._records.get(pull.local_id):
+                pull.parts.append(local.folder.name)
+            else:
+                pull.local_id = ""
+                present = None
 
     async def _free_disk_space(self) -> bool:
         """Removes unused images after a pull has filled the disk. Returns whether any image was removed.
