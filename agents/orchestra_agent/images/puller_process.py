@@ -81,6 +81,8 @@ class PullerProcess:
 
         Raises: OSError.
         """
+        # This may raise, so it comes first: the puller must not get a cancellation without its request.
+        thresholds = self._thresholds()
         async with self._start_lock:
             process = self._process or await self._start()
         if self._idle_timer is not None:
@@ -88,7 +90,7 @@ class PullerProcess:
         number = next(self._numbers)
         job = self._jobs[number] = PullerJob(number, process)
         try:
-            job.send(**request, thresholds=self._thresholds())
+            job.send(**request, thresholds=thresholds)
             yield job
         finally:
             job.send(cancel=True)
