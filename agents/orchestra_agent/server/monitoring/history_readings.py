@@ -5,7 +5,6 @@ usage, the network traffic and the restarts since the previous request, and the 
 stands for the node. A worker is the task that runs one pod. docs/history.md describes the feature.
 """
 
-import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
@@ -36,6 +35,8 @@ class HistoryMeter:
         self._last = UsageSnapshot()
         # As of the last reading, by uid: the total bytes received and sent.
         self._traffic: dict[str, tuple[int, int]] = {}
+        # The uids of the pods whose traffic the last reading failed to get.
+        self._unread: set[str] = set()
         # As of the last reading, by pod uid: the total number of container restarts.
         self._restarts: dict[str, int] = {}
 
@@ -47,6 +48,7 @@ class HistoryMeter:
         readings = {"": metrics.Reading()}
         traffic = {"": _traffic(read(NET_DEV_PATH))}
         restarts = {}
+        unread = set()
         for worker in list(self._pods):
             uid = worker.uid
             # `run` numbers a container's starts from 1.
@@ -57,20 +59,25 @@ class HistoryMeter:
                 reading.memory_bytes = used[uid].memory_bytes
                 if seconds:
                     reading.cores = used[uid].cpu_millis / 1000
-                # The pod may have ended meanwhile.
-                with contextlib.suppress(RuntimeFailure, OSError):
+                try:
                     if worker.network.has_own_namespace:
                         traffic[uid] = _traffic(
                             await worker.network.call_in_namespace(partial(read, NET_DEV_PATH))
                         )
+                except (RuntimeFailure, OSError):
+                    # The pod may have ended meanwhile.
+                    unread.add(uid)
             if uid in used or reading.restarts:
                 readings[uid] = reading
         if seconds:
             for uid, (received, sent) in traffic.items():
+                if uid in self._unread:
+                    continue
                 received_before, sent_before = self._traffic.get(uid, (0, 0))
                 readings[uid].received_bytes_per_second = max(0, received - received_before) / seconds
                 readings[uid].sent_bytes_per_second = max(0, sent - sent_before) / seconds
         self._traffic = traffic
+        self._unread = unread
         self._restarts = restarts
         return list(readings.values())
 
