@@ -158,6 +158,8 @@ class PathChecks:
         """Sends probes and runs diagnoses until it is cancelled."""
         # A task of an earlier run that was cancelled before it started has not removed its entry.
         self._diagnoses.clear()
+        # An earlier run was cancelled while it waited for replies.
+        self.prober.forget_all()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._serve_probe_requests())
             while True:

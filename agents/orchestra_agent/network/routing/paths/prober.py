@@ -118,6 +118,10 @@ class PathProber:
         for sent in probes:
             self._pending.pop(sent.token, None)
 
+    def forget_all(self) -> None:
+        """Stops accepting replies to any probe that has been sent."""
+        self._pending.clear()
+
     async def _wait_for_replies(
         self, probes: Sequence[SentProbe], timeout_seconds: float = _REPLY_TIMEOUT_SECONDS
     ) -> None:

@@ -312,3 +312,10 @@ def test_no_packet_makes_the_reader_fail(version, head, tail):
     for packet in (head, head + b"OPC1" + tail, head[:8] + b"OPC1" + tail):
         for message in (packet, probes.split_ip_packet(version, packet)[2]):
             assert probes.decode(message) is None or message[8:12] == b"OPC1"
+
+
+async def test_the_probes_of_an_earlier_run_are_forgotten(start):
+    prober = start(1, others=1).nodes["n1"].checks.prober
+    earlier = prober.send(path_to(2), ProbeKind.AGENT_PING)
+    await asyncio.sleep(1)
+    assert earlier.token not in prober._pending
