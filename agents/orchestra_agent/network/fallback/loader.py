@@ -98,6 +98,8 @@ class Fallback:
     def turn_off(self) -> None:
         """Stops the fallback. The proxy's next `sync` closes the loopback addresses."""
         if self._services is not None:
+            # Running pods may know these addresses and ports, so the next `turn_on` has to keep them.
+            self.restore(self._services.dump(), idle=False)
             self._services.close()
             self._services = self._files = None
             self._switched.set()

@@ -147,6 +147,10 @@ class LoopbackServices:
         """Frees ports for pods that need them, and takes them back when it can, until it is cancelled."""
         await first_of(self._block.serve(self._free_port), self._poll_awaited_ports())
 
+    def dump(self) -> bytes:
+        """Returns the current assignments, in the format of the argument `stored`."""
+        return self._addresses.dump()
+
     def close(self) -> None:
         """Withdraws the routes and releases the block. The proxy's next `sync` closes the sockets."""
         self._proxy.set_router(None)

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.network.fallback.addresses import PORTS_MAX
+from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.fallback.loopback_block import ask_agents_to_free_port
 from orchestra_agent.network.fallback.services import LoopbackServices
 from orchestra_agent.network.kernel.sockets import datagram_socket
@@ -179,3 +181,21 @@ async def test_udp_flows_are_bounded(node: Node) -> None:
                 client.sendto(b"x", (host, port))
             await asyncio.get_running_loop().sock_recv(pod, 1)
     assert sum(node.proxy.in_flight()[ProxyPort(port, "UDP", host)].values()) == FLOWS_MAX
+
+
+async def test_services_keep_their_places_when_the_fallback_is_turned_on_again(tmp_path) -> None:
+    proxy = NodePortProxy("n1", HOST)
+    fallback = Fallback(Mock(data_dir=tmp_path), proxy, list, Mock(), Mock())
+    ports = [{"port": free_port(), "protocol": "TCP"}]
+    # Both Services prefer the same loopback address, so their order decides which one gets it.
+    services = [
+        core.Service(metadata={"namespace": "default", "name": ip}, spec={"clusterIP": ip, "ports": ports})
+        for ip in ("10.96.3.7", "10.97.3.7")
+    ]
+    places = []
+    for order in (services, services[::-1]):
+        fallback.turn_on(Mock(), (), "cluster.local")
+        places.append({each.metadata.name: fallback.places(each) for each in order})
+        fallback.turn_off()
+    await proxy.close()
+    assert places[0] == places[1]
