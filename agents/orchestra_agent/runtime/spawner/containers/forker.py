@@ -136,8 +136,8 @@ class Forker(Serializable):
         self.cgroups.make(sandbox.pod, request["limits"])
         if self.node_rootfs is None:
             return sandbox
-        self._check_descriptors()
         try:
+            self._check_descriptors()
             for path, size in request["tmpfs"]:
                 options = f"mode=0777,size={size}" if size else "mode=0777"
                 syscalls.mount("orchestra", path, "tmpfs", syscalls.MS_NOSUID | syscalls.MS_NODEV, options)
@@ -206,7 +206,11 @@ class Forker(Serializable):
         is_image = self.node_rootfs is not None and config["base"] == "image"
         # An image's program is PID 1 of its own namespace. Any other program gets a pause process as PID 1.
         is_pid_1 = is_image and sandbox.has_separate_pid_namespaces and target is None
-        streams = stdio.for_container(config, own_terminal=is_image)
+        try:
+            streams = stdio.for_container(config, own_terminal=is_image)
+        except OSError:
+            log.close()
+            raise
         tag = self.next_tag()
         pause_pid = 0
         pid_namespace = -1
