@@ -1,7 +1,12 @@
 """Command lines that kubectl users type, and the hints where Orchestra differs."""
 
+from unittest.mock import AsyncMock
+
+import pytest
 import yaml
 
+from orchestra.base.errors import InternalError
+from orchestra.client import Client
 from orchestra.objects.kinds import DEPLOYMENT
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER
 from orchestra.pb import apps, core
@@ -213,3 +218,10 @@ async def test_a_table_with_a_sleeping_workload_gets_a_hint(shell: Shell) -> Non
     await shell.master.client.create(made)
     assert (await shell("get all"))[::2] == (0, "Asleep until the next connection: deployment/web\n")
     await shell.good("get deployments --no-headers")
+
+
+async def test_delete_by_file_removes_a_damaged_object(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    await shell.good("create configmap one")
+    file = shell.file("one.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: one}}")
+    monkeypatch.setattr(Client, "get", AsyncMock(side_effect=InternalError("damaged", name="one")))
+    assert await shell.good(f"delete -f {file} --wait=false") == 'configmap "one" deleted\n'

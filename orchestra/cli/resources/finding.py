@@ -154,7 +154,10 @@ async def find(
     if not names or arguments is None:
         check_arguments(session, selection, need_names=need_names)
     if names:
-        return await _find_in_manifests(session, names, custom)
+        targets, load_errors = await targets_in_manifests(session, custom=custom)
+        found = await get_all(session, targets, with_unreadable=with_unreadable)
+        found.failures += load_errors
+        return found
     if selection.targets:
         targets = [(kind, session.namespace, name) for kind, name in selection.targets]
         return await get_all(session, targets, with_unreadable=with_unreadable)
@@ -166,8 +169,12 @@ def target_of(obj: ObjectT) -> tuple[Kind[ObjectT], str, str]:
     return kind_of(obj), obj.metadata.namespace, obj.metadata.name
 
 
-async def _find_in_manifests(session: Session, names: Sequence[str], custom: bool) -> FoundObjects:
-    """Gets the objects that manifests name. Only their kinds, namespaces and names have to be valid.
+async def targets_in_manifests(
+    session: Session, *, custom: bool
+) -> tuple[list[tuple[Kind, str, str]], list[Reported]]:
+    """Returns the kind, namespace and name of each object in the files of -f, and the errors of parsing.
+
+    The other fields of the manifests need not be valid.
 
     Raises: UsageError, ApiError; Reported when no object is named.
     """
@@ -176,7 +183,7 @@ async def _find_in_manifests(session: Session, names: Sequence[str], custom: boo
     from orchestra.objects.selectors import parse_label_selector
 
     # `by_name` reads only what identifies each object.
-    loaded = await load_with_custom_kinds(session, names, by_name=True)
+    loaded = await load_with_custom_kinds(session, filenames(session), by_name=True)
     if not custom:
         loaded.objects[:] = [obj for obj in loaded.objects if kind_of(obj).is_built_in]
     load_errors = [Reported(loaded.problems)] if loaded.problems else []
@@ -186,6 +193,4 @@ async def _find_in_manifests(session: Session, names: Sequence[str], custom: boo
     # As with `apply -l`, the selector applies to the labels in the manifests.
     selector = parse_label_selector(getattr(session.options, "selector", ""))
     selected = [obj for obj in loaded.objects if selector.matches(obj.metadata.labels)]
-    found = await get_all(session, [target_of(obj) for obj in selected])
-    found.failures += load_errors
-    return found
+    return [target_of(obj) for obj in selected], load_errors
