@@ -1,5 +1,6 @@
 """Command lines that kubectl users type, and the hints where Orchestra differs."""
 
+import asyncio
 from unittest.mock import AsyncMock
 
 import pytest
@@ -225,3 +226,13 @@ async def test_delete_by_file_removes_a_damaged_object(shell: Shell, monkeypatch
     file = shell.file("one.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: one}}")
     monkeypatch.setattr(Client, "get", AsyncMock(side_effect=InternalError("damaged", name="one")))
     assert await shell.good(f"delete -f {file} --wait=false") == 'configmap "one" deleted\n'
+
+
+async def test_wait_for_create_takes_files_and_selectors(shell: Shell) -> None:
+    file = shell.file("one.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: one, labels: {a: b}}}")
+    lines = [f"wait --for=create {objects}" for objects in (f"-f {file}", "configmap -l a=b")]
+    waits = [asyncio.create_task(shell(f"{line} --timeout=5m")) for line in lines]
+    for line in lines:
+        assert (await shell(f"{line} --timeout=50ms"))[2].startswith("error: timed out waiting")
+    await shell.good(f"create -f {file}")
+    assert await asyncio.gather(*waits) == [(0, "configmap/one condition met\n", "")] * 2

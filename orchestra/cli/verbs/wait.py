@@ -17,7 +17,13 @@ from orchestra.cli.flags import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILENAME, R
 from orchestra.cli.printing.names import object_name, typed_name
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.resources.arguments import select_with_custom_kinds
-from orchestra.cli.resources.finding import FoundObjects, find, request_namespace
+from orchestra.cli.resources.finding import (
+    FoundObjects,
+    filenames,
+    find,
+    request_namespace,
+    targets_in_manifests,
+)
 from orchestra.cli.session import Session
 from orchestra.client.waiting.unready import outcome_of, unready_reasons
 from orchestra.client.waiting.watches import wait_until_deleted, watch_object_until
@@ -36,6 +42,8 @@ if TYPE_CHECKING:
 
 # If the command waits for more objects than this, a timeout is reported without explanations.
 _EXPLAINED_MAX = 10
+# How often --for=create lists the objects that match a selector, as in kubectl.
+_POLL_SECONDS = 0.5
 _WEEK_SECONDS = 7 * 24 * 3600.0
 
 
@@ -149,7 +157,7 @@ async def _wait(session: Session) -> int:
         # Reports a syntax error before any request is made.
         parse_condition(wanted)
     timeout_seconds = _effective_timeout_seconds(session.options.timeout)
-    found, missing = await _find_targets(session, wanted)
+    found, missing = await _find_targets(session, wanted, timeout_seconds)
     waits = (
         [_wait_for_deletion(session, obj) for obj in found.objects]
         if wanted == "delete"
@@ -158,12 +166,12 @@ async def _wait(session: Session) -> int:
             for o in found.objects
         ]
     )
-    waits += [_wait_for_object(session, kind, session.namespace, name, wanted) for kind, name in missing]
+    waits += [_wait_for_object(session, kind, namespace, name, wanted) for kind, namespace, name in missing]
     # For each of `waits`: the kind, the name, and the object if it exists already.
     names: list[tuple[Kind, str, ApiObject | None]] = [
         (kind_of(obj), obj.metadata.name, obj) for obj in found.objects
     ]
-    names += [(kind, name, None) for kind, name in missing]
+    names += [(kind, name, None) for kind, _, name in missing]
     if not waits:
         if wanted == "delete":
             return 0
@@ -195,17 +203,41 @@ async def _wait(session: Session) -> int:
     return 0
 
 
-async def _find_targets(session: Session, wanted: str) -> tuple[FoundObjects, list[tuple[Kind, str]]]:
-    """Returns the existing objects to wait for, and for --for=create each awaited kind and name."""
+async def _find_targets(
+    session: Session, wanted: str, timeout_seconds: float
+) -> tuple[FoundObjects, list[tuple[Kind, str, str]]]:
+    """Returns the existing objects to wait for, and for --for=create each awaited kind, namespace and name.
+
+    For --for=create with a selector, it waits until an object matches.
+    """
     if wanted == "create" and session.arguments:
         selection = await select_with_custom_kinds(session, session.arguments)
         if selection.targets:
-            return FoundObjects(), list(selection.targets)
+            return FoundObjects(), [(kind, session.namespace, name) for kind, name in selection.targets]
+        return await _poll_until_found(session, timeout_seconds), []
+    if wanted == "create" and filenames(session):
+        targets, load_errors = await targets_in_manifests(session, custom=True)
+        if load_errors:
+            raise load_errors[0]
+        return FoundObjects(), targets
     found = await find(session, custom=True)
     if wanted == "delete":
         found.ignore_missing()
     found.raise_failures()
     return found, []
+
+
+async def _poll_until_found(session: Session, timeout_seconds: float) -> FoundObjects:
+    """Returns the objects that match the selectors, as soon as there are any."""
+    try:
+        async with asyncio.timeout(timeout_seconds):
+            while True:
+                found = await find(session, custom=True)
+                if found.objects:
+                    return found
+                await asyncio.sleep(_POLL_SECONDS)
+    except TimeoutError:
+        raise Reported(["error: timed out waiting for the condition"]) from None
 
 
 COMMANDS = (
