@@ -6,7 +6,8 @@ from unittest.mock import AsyncMock
 import pytest
 import yaml
 
-from orchestra.base.errors import InternalError
+from orchestra.base.errors import BadRequest, InternalError
+from orchestra.cli.session import Session
 from orchestra.client import Client
 from orchestra.objects.kinds import DEPLOYMENT
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER
@@ -236,3 +237,24 @@ async def test_wait_for_create_takes_files_and_selectors(shell: Shell) -> None:
         assert (await shell(f"{line} --timeout=50ms"))[2].startswith("error: timed out waiting")
     await shell.good(f"create -f {file}")
     assert await asyncio.gather(*waits) == [(0, "configmap/one condition met\n", "")] * 2
+
+
+@pytest.mark.parametrize(("flag", "code"), [("", 1), ("--ignore-errors", 0)])
+async def test_a_failed_log_is_reported_while_others_are_followed(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch, flag: str, code: int
+) -> None:
+    containers = [{"name": name, "command": ["true"]} for name in ("bad", "good")]
+    await shell.master.client.create(
+        core.Pod(metadata={"namespace": "default", "name": "web"}, spec={"containers": containers})
+    )
+    warnings: list[str] = []
+
+    async def logs(_client, _namespace, _pod, container, **_options):
+        if container == "bad":
+            raise BadRequest("no such log")
+        await asyncio.sleep(0)
+        yield f"{len(warnings)} reported\n".encode()
+
+    monkeypatch.setattr(Client, "logs", logs)
+    monkeypatch.setattr(Session, "warn_all", lambda _, lines: warnings.extend(lines))
+    assert (await shell(f"logs web -f --all-containers {flag}"))[:2] == (code, "1 reported\n")

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, cast
 
-from orchestra.base.errors import ApiError, OrchestraError, Reported, UsageError
+from orchestra.base.errors import ApiError, OrchestraError, UsageError
 from orchestra.base.records import dataclass
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
@@ -192,21 +192,25 @@ async def _logs(session: Session) -> int:
 async def _follow_all(
     session: Session, sink: ByteWriter, sources: Sequence[_LogSource], line_range: _LineRange, prefixed: bool
 ) -> int:
-    """Follows several logs at once, and reports their errors after all of them have ended."""
-    results = await asyncio.gather(
-        *(_print_log(session, sink, source, line_range, prefixed) for source in sources),
-        return_exceptions=True,
-    )
-    lines: list[str] = []
-    for answer in results:
-        if isinstance(answer, ApiError):
-            lines += format_error(answer)
-        elif isinstance(answer, BaseException):
-            raise answer
-    if lines and not session.options.ignore_errors:
-        # `Reported` is an error for a partial failure, with one message for each line.
-        raise Reported(lines)
-    return 0
+    """Follows several logs at once. If one fails, it reports that and keeps following the others."""
+
+    async def follow(source: _LogSource) -> bool:
+        try:
+            await _print_log(session, sink, source, line_range, prefixed)
+        except ApiError as error:
+            session.warn_all(format_error(error))
+            return False
+        return True
+
+    tasks = [asyncio.create_task(follow(source)) for source in sources]
+    try:
+        have_succeeded = await asyncio.gather(*tasks)
+    finally:
+        # Any other error, such as a closed standard output, ends all streams.
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+    return 0 if all(have_succeeded) or session.options.ignore_errors else 1
 
 
 COMMANDS = (
