@@ -258,3 +258,8 @@ async def test_a_failed_log_is_reported_while_others_are_followed(
     monkeypatch.setattr(Client, "logs", logs)
     monkeypatch.setattr(Session, "warn_all", lambda _, lines: warnings.extend(lines))
     assert (await shell(f"logs web -f --all-containers {flag}"))[:2] == (code, "1 reported\n")
+
+
+async def test_a_client_side_dry_run_of_rollout_prints_the_changed_object(shell: Shell) -> None:
+    await shell.good("create deployment web --image=web")
+    assert await shell.good("rollout pause deploy/web --dry-run=client -o jsonpath={.spec.paused}") == "true"

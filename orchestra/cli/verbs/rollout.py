@@ -267,8 +267,11 @@ def _make_patch_handler(
             if reason:
                 error_lines.append(f'error: {kind_of(obj).resource} "{obj.metadata.name}" {reason}')
                 continue
-            updated = obj
-            if not changes.is_client_dry_run:
+            if changes.is_client_dry_run:
+                from orchestra.cli.verbs.patch import patch_locally
+
+                updated = patch_locally(obj, build_patch(session), "merge")
+            else:
                 updated = await session.client.patch(
                     *target_of(obj), build_patch(session), dry_run=changes.is_server_dry_run
                 )
