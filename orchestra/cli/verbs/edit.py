@@ -92,10 +92,17 @@ async def _run_editor(path: Path) -> None:
 def _read_saved_file(path: Path) -> str:
     """Returns the text that the editor has saved.
 
-    Raises: Reported for an unknown encoding; a copy of the file is kept.
+    Raises: Reported for an unknown encoding or too large a file; a copy of the file is kept.
     """
     with path.open("rb") as file:
-        data = file.read(_FILE_BYTES_MAX)
+        data = file.read(_FILE_BYTES_MAX + 1)
+    if len(data) > _FILE_BYTES_MAX:
+        raise Reported(
+            [
+                f"error: {path.name} is larger than {_FILE_BYTES_MAX >> 20} MiB",
+                f'A copy of your changes has been stored to "{_save_copy(path)}"',
+            ]
+        )
     try:
         return decode_text(data).replace("\r\n", "\n")
     except Unreadable as problem:

@@ -1,11 +1,19 @@
 """The pure functions of verbs."""
 
+from pathlib import Path
+
 import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.resources import generated
-from orchestra.cli.verbs.edit import editor_command, patch_between, with_header, without_header
+from orchestra.cli.verbs.edit import (
+    _read_saved_file,
+    editor_command,
+    patch_between,
+    with_header,
+    without_header,
+)
 from orchestra.cli.verbs.label import KeyEdits, _merge_patch_for, split_names_and_edits
 from orchestra.cli.verbs.wait import parse_condition
 from orchestra.objects.syntax.yaml_writer import yaml_text
@@ -214,3 +222,11 @@ def test_container_name_of_an_image(image: str, name: str) -> None:
 )
 def test_yaml_is_written_as_kubectl_writes_it(value: object, text: str) -> None:
     assert yaml_text({"a": value}) == text
+
+
+def test_an_edited_file_is_not_cut_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    file = tmp_path / "web.yaml"
+    file.write_bytes(b"#" * (9 << 20))
+    with pytest.raises(OrchestraError, match="larger than 8 MiB"):
+        _read_saved_file(file)
