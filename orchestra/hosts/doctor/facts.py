@@ -210,7 +210,8 @@ def _is_reachable(text: str) -> bool:
 def _networks(routes: Iterable[str]) -> Iterator[IPv4Network]:
     """Yields the destinations without a gateway in lines of /proc/net/route, which has little-endian hex."""
     for _, destination, gateway, _, _, _, _, mask, *_ in map(str.split, routes):
-        if not int(gateway, 16):
+        # A default route over PPP or WireGuard has no gateway either, but is no local network.
+        if not int(gateway, 16) and int(mask, 16):
             yield IPv4Network((bytes.fromhex(destination)[::-1], int(mask, 16).bit_count()), strict=False)
 
 

@@ -151,3 +151,7 @@ def test_python_is_a_fault_only_where_none_can_be_brought(arch: str, version: tu
     assert [each.remedy for each in installation_findings(host)] == [
         "install Python 3.11 or newer on the host"
     ] * faults
+
+
+def test_a_default_route_without_a_gateway_is_no_local_network() -> None:
+    assert read("route Iface\nroute ppp0 00000000 00000000 1 0 0 0 00000000").networks == ()
