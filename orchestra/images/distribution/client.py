@@ -118,9 +118,11 @@ class RegistryClient:
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
             if isinstance(found, Manifest):
-                return digest, found
+                break
             found = (await self.manifest(repository, found.choose(platform, node).digest)).parsed
-        raise FormatError("the image's indexes are nested too deeply")
+        if not isinstance(found, Manifest):
+            raise FormatError("the image's indexes are nested too deeply")
+        return digest, found
 
     async def blob(self, repository: str, blob: Descriptor, offset: int = 0) -> AsyncGenerator[bytes, None]:
         """Yields a blob's bytes from `offset` on, resuming after errors. The caller checks the digest."""
