@@ -157,3 +157,8 @@ async def test_a_strangers_base_does_not_get_the_nodes_files(tmp_path, place, is
 def test_a_commented_requirement_does_not_count_as_a_folder_to_install(tmp_path):
     source = folder(tmp_path, {"lib/a.py": "", "requirements.txt": "#lib @ ./lib\n"})
     assert list(inputs_of(source / "requirements.txt", source, set())) == ["#lib @ ./lib"]
+
+
+def test_an_included_file_may_have_an_at_sign_in_its_name(tmp_path):
+    source = folder(tmp_path, {"a@b.txt": "flask\n", "requirements.txt": "-r a@b.txt\n"})
+    assert "flask" in inputs_of(source / "requirements.txt", source, set())
