@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0
-# With fewer nodes, a master leaves most of one core idle, so more processes would not help.
+# The default of `split_nodes`. With fewer nodes, a master leaves most of one core idle, so more processes
+# would not help.
 SPLIT_NODES = 250
 # The default interval at which the dashboard's history samples resource usage.
 HISTORY_SECONDS = 30.0
@@ -88,7 +89,9 @@ class MasterSettings:
     learner: bool = False
     # The address on which the embedded store serves etcd's API, or "" for none.
     etcd_listen: str = ""
+    # The interval of progress notifications on an idle watch of that API.
     progress_seconds: float = PROGRESS_SECONDS
+    # The address on which Prometheus metrics are served, or "" for none.
     metrics_listen: str = ""
     # The client addresses of an external etcd cluster. Empty for the embedded store.
     etcd: tuple[str, ...] = ()
@@ -113,6 +116,7 @@ class MasterSettings:
     virtual_ips: tuple[str, ...] = ()
     # Whether programs of root and of the master's own user on this machine need no credentials.
     trusts_local: bool = True
+    # The limits on each user's requests to the API.
     caller_limits: CallerLimits = field(default_factory=CallerLimits)
     audit: AuditSettings = field(default_factory=AuditSettings)
     backups: BackupSettings | None = None

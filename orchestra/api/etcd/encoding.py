@@ -88,6 +88,7 @@ class EventEncoder:
         The events of one revision stay in one chunk, unless `within_revision` is set.
         """
         if len(events) == 1:
+            # True is `is_last`, which is passed by position because this runs for each event of each watch.
             yield EventChunk(self.encoded(events[0], prev_kv), events[0].kv.mod_revision, True)
             return
         gathered: list[bytes] = []
@@ -97,13 +98,13 @@ class EventEncoder:
             data = self.encoded(event, prev_kv)
             may_split = within_revision or event.kv.mod_revision != revision
             if gathered and may_split and size + len(data) > RESPONSE_BYTES:
-                yield EventChunk(b"".join(gathered), revision, False)
+                yield EventChunk(b"".join(gathered), revision, is_last=False)
                 gathered = []
                 size = 0
             gathered.append(data)
             size += len(data)
             revision = event.kv.mod_revision
-        yield EventChunk(b"".join(gathered), revision, True)
+        yield EventChunk(b"".join(gathered), revision, is_last=True)
 
 
 class KeyValueEncoder:

@@ -55,6 +55,7 @@ class LeaseService:
         """Raises Denied unless the caller has the permission `right_for(key)` for each key of the lease."""
         caller = CALLER.get()
         if not caller.user.is_superuser:
+            # Wait until this member's state machine has applied all committed writes.
             await self._store.read_barrier()
             machine = self._store.machine
             keys = machine.lease_keys(lease) if lease in machine.leases else ()

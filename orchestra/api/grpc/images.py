@@ -30,8 +30,8 @@ _REQUEST_BYTES_MAX = 1 << 20
 class ImagesService:
     """Lists, pulls, removes and prunes the images of a node.
 
-    Only the leading master has the agents' sessions, in its `AgentHub`. Other masters forward each call to
-    it.
+    Only the leading master has the agents' sessions, in its `AgentHub`. Other masters have no hub, and
+    forward each call to the leader.
     """
 
     def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding) -> None:
@@ -85,6 +85,7 @@ class ImagesService:
             # Raises NotFound, which is the better error if the node does not exist.
             await self._objects.get(NODE, "", node)
             why = f'the agent of node "{node}" is not connected'
+            # `not_done` lets the client retry, which helps if the agent is about to reach a new leader.
             raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_awaiting_new_leader(node))
         if not session.has_images:
             raise BadRequest(f'the agent of node "{node}" is too old for images (0.3.0): upgrade it')
@@ -92,6 +93,7 @@ class ImagesService:
         def open_message(stream_id: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=stream_id, images=command))
 
+        # "answer" is the description of the stream in error messages.
         async with aclosing(open_stream(hub, session, "answer", open_message)) as outputs:
             async for output in outputs:
                 yield streams.StreamOutput.FromString(output).data

@@ -284,11 +284,13 @@ class RestCall:
         """
         body = await self.read_body()
         resource = self.route.resource
+        # A kind's strategy has its defaults, validation and limits. The base class has the default limit.
         limit = (Strategy if resource is None else strategy_of(resource.stored)).values_max
         step = partial(decode, self.media_type, body, values_max=limit)
         # YAML is slow to parse, and an alias (`*name`) can expand a few bytes into many values.
         is_slow_yaml = "yaml" in self.media_type and (b"*" in body or len(body) > _SHORT_YAML_BYTES)
         is_slow = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
+        # "decoding" names the queue in which such calls wait for their turn.
         return await compute_in_thread_if(
             is_slow or estimate_work_bytes(body) > SMALL_BODY_BYTES, step, "decoding"
         )
@@ -400,6 +402,7 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
             yield b"".join(steps)
             steps = []
             size = 0
+        # There is no yield after the first step, which is the only step of a short response.
         if number:
             await yield_if_due(for_response=True)
     yield b"".join(steps)

@@ -153,10 +153,11 @@ def _check_custom_schema(
     unknown field.
     """
     original_content = obj.content
+    # `adopt` sets the object's kind and version. `normalize` prunes and defaults it in place.
     problems = version.normalize(version.adopt(obj))
     if problems:
         # Undo the pruning. The store prunes the object when it is written, by a newer schema if this master's
-        # was outdated.
+        # was outdated. A `schemaHash` of 0 marks the content as not pruned by any schema.
         obj.content = original_content
         obj.schemaHash = 0
     if errors := [each for each in problems if each.reason != UNKNOWN]:
@@ -198,7 +199,8 @@ def _from_tree(tree: Any, type_: BodyType) -> tuple[Any, list[TreePath]]:
     if not isinstance(tree, dict):
         raise cannot_be_handled(type_, "the body is not an object")
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
-    # `with_visible_reset` keeps `managedFields: []`, a request to clear them, from being lost in protobuf.
+    # `with_explicit_reset` keeps `managedFields: []`, a request to clear them, from being lost in protobuf.
+    # With `null_items`, a null in a list is the zero value, as in Go.
     decoded = decode(type_.message, with_explicit_reset(tree), null_items=True)
     unknown = [each for each in decoded.problems if each.reason == UNKNOWN]
     # The decoder reports only a limited number of problems, so unknown fields may hide real errors. To find

@@ -160,7 +160,7 @@ class ObjectRenderer:
 
     async def write_response(self, obj: ApiObject, status: int = 200) -> HttpResponse:
         """Returns the response with an object that a write has returned."""
-        # `public` expands the store's packed managedFields into Kubernetes' form.
+        # The store keeps managedFields in a packed form, which is expanded here into Kubernetes' form.
         return await self.object_response(with_expanded_fields(obj).SerializeToString(), status)
 
     async def send_list(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> HttpResponse | None:

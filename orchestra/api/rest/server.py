@@ -81,6 +81,7 @@ class RestApi:
         # The number of finished requests by (verb, group, version, resource, subresource, HTTP status).
         # Requests without a route share one key for each status, so clients cannot make this grow.
         self._request_counts: Counter[tuple[str, str, str, str, str, int]] = Counter()
+        # Subscribes to kinds being added to the API or removed from it.
         routes.kinds.follow(self._forget_counts)
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
@@ -150,6 +151,7 @@ class RestApi:
             non_resource = self._routes.find_non_resource(target.path)
             is_stream = non_resource is not None and non_resource.is_stream
             if non_resource is not None and non_resource.checks_rights and target.verb == "get":
+                # The handler authorizes the caller itself.
                 rights = any_user
             if non_resource is None:
                 handler = _not_found
@@ -186,10 +188,11 @@ class RestApi:
             is_stream = call.route.is_stream
         elif not is_served_locally and target.plural and "." in target.group:
             # The group may be a custom one, whose CustomResourceDefinition another master has just
-            # established.
+            # established. So wait until this master knows all definitions, and look again.
             await self._routes.defined.catch_up()
             handler, is_stream = self._find_handler(call)
 
+        # `run_guarded` passes the context as a second argument, which is not needed here.
         async def run(call: RestCall, _: object = None) -> HttpResponse | None:
             if warning := _DEPRECATED.get((target.group, target.plural)) or _deprecation_warning(call):
                 call.warn(warning)
@@ -296,6 +299,7 @@ async def _check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -
         gate.log_refusal(f"{request.method} {request.target:.500}", request.peer(), error)
         raise error
     if is_from_browser(request) and not await BrowserSessions(gate.credential_cache).is_open(token):
+        # `token_id` is empty unless the text has the format of Orchestra's tokens.
         if token_id(token):
             raise Unauthorized("the token is not that of an open session: run `orchestra dashboard`")
         raise Forbidden("an open cluster takes no requests from web browsers: any web page could send them")
@@ -355,9 +359,9 @@ async def _not_allowed(call: RestCall) -> HttpResponse:
     raise NotSupported("the server does not allow this method on the requested resource")
 
 
-def _retry_elsewhere(call: RestCall, contact_problem: str) -> HttpResponse:
+def _retry_elsewhere(call: RestCall, reason: str) -> HttpResponse:
     """Returns a 503 that closes the connection, so that the client's retry may reach another master."""
-    error = Unavailable(f"nothing was done: {contact_problem}", retry_after_ms=1000, not_done=True)
+    error = Unavailable(f"nothing was done: {reason}", retry_after_ms=1000, not_done=True)
     reply = error_reply(call.request, error)
     return reply._replace(headers=(*reply.headers, CLOSE))
 

@@ -48,7 +48,7 @@ class PartialFile:
         # The running SHA-256 of the content. None once another process has appended to the file.
         self._digester: Digester | None = Digester()
 
-    def has_grown_to(self, size: int) -> None:
+    def update_size(self, size: int) -> None:
         """Updates the size after another process of this master may have appended to the file."""
         if size != self.size:
             self.size = size
@@ -128,7 +128,7 @@ class RegistryDisk:
                 opened.result().close()
 
         path = self.path(digest)
-        opening: Future[BinaryIO] = self._threads.submit(lambda: path.open("rb", 0))
+        opening: Future[BinaryIO] = self._threads.submit(lambda: path.open("rb", buffering=0))
         try:
             return await asyncio.wrap_future(opening)
         except asyncio.CancelledError:
@@ -152,7 +152,7 @@ class RegistryDisk:
         """Creates an empty draft."""
         self.drop_old_drafts()
         with self._lock:
-            # A master on etcd has no data directory before its first image.
+            # A master that uses an external etcd has no data directory before its first image.
             for folder in (self._folder.parent, self._folder, self._pieces, self._drafts):
                 if not folder.exists():
                     folder.mkdir(0o700, parents=True, exist_ok=True)
@@ -165,7 +165,8 @@ class RegistryDisk:
         """Verifies a draft, and stores it durably as a piece. Raises: RegistryApiError for a wrong digest."""
         draft.check(digest)
         _sync(draft.path)
-        # A fresh modification time protects the piece from `sweep` until its record is written.
+        # The caller will record the piece in the cluster's store. Until then, a fresh modification time
+        # protects the file from `sweep`.
         os.utime(draft.path)
         with self._lock, _locked(self._pieces):
             draft.path.replace(self.path(digest))

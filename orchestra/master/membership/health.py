@@ -59,6 +59,7 @@ class MemberHealth:
 
     async def _check(self) -> None:
         member = self._member
+        # The leader and its healthy followers, or None if this member does not lead.
         active = member.active_member_ids()
         silent = [
             info
@@ -76,11 +77,13 @@ class MemberHealth:
             member=info.id,
             timeout_seconds=HELLO_SECONDS,
         )
-        conditions = {at: diagnose_silent_member(info.id, at, answer) for at, answer in answers.items()}
+        conditions = {
+            address: diagnose_silent_member(info.id, address, answer) for address, answer in answers.items()
+        }
         # If the member answers at one of its addresses, that answer counts.
         own = (
-            conditions[at]
-            for at, answer in answers.items()
+            conditions[address]
+            for address, answer in answers.items()
             if not isinstance(answer, Exception) and answer.member == info.id
         )
         return next(own, conditions[info.peer_addresses[0]])

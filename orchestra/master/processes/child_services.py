@@ -116,5 +116,5 @@ class ParentService(StoreService):
     async def return_upload(self, id_: str, size: int) -> None:
         """Unlocks an upload. `size` is the size of its file after the child's writes."""
         draft, stack = self._locked_uploads[id_]
-        draft.has_grown_to(size)
+        draft.update_size(size)
         await stack.aclose()

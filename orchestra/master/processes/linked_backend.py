@@ -182,7 +182,7 @@ class LinkedUploads(Uploads):
             draft = self._drafts.setdefault(path, PartialFile(path))
             if len(self._drafts) > _DRAFTS_MAX:
                 del self._drafts[next(iter(self._drafts))]
-            draft.has_grown_to(size)
+            draft.update_size(size)
             yield draft
         except OSError:
             await self.end(id_)

@@ -93,6 +93,7 @@ def apply_configuration(
     owner = Owner(scope.manager, APPLY, "", scope.subresource)
     declared = scope.without_ignored(fields_of(layout, config))
     value = merged(layout, before, config)
+    # The CLI `orchestra` takes over the fields that an earlier client-side apply has set.
     if scope.manager == last_applied.ORCHESTRA and not scope.subresource:
         value, entries = last_applied.take_over_client_side_fields(form, owner, before, value, entries)
     last = entries.get(owner)
@@ -117,6 +118,7 @@ def apply_configuration(
         raise _conflict_error(conflicts)
     if scope.manager == last_applied.KUBECTL:
         last_applied.update_annotation(form, new, config)
+    # `ownable` drops the fields that no manager can own.
     if fields := ownable(declared):
         # An apply that changes nothing keeps the entry's previous time.
         if value != before:

@@ -108,6 +108,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "PromoteMember": _admin_rule("update", "members", "member"),
         "MoveLeader": _admin_rule("update", "members", "member"),
         "Snapshot": requires_orchestra_right("get", "snapshots"),
+        # Returns the root certificate of the cluster's CA for web sites with private host names.
         "HomeRoot": any_user,
         "CheckExtensions": lambda request: [
             Attributes("list", kind.group, kind.plural) for kind in _EXTENSIONS
@@ -122,6 +123,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # The handler of Session checks the name of the node that registers. The Push calls must present a
         # random ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
+        # With these two, a node reports that its agent has died and that its pods still run.
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         "FindImage": requires_right(CONNECT_AGENT),
     },
@@ -132,6 +134,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "CreateToken": any_user,
     },
     "access.v1.Reviews": {
+        # Authorities returns the CA certificates. The sessions are those of the dashboard.
         **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
         **dict.fromkeys(("CreateSession", "EndSession"), any_user),
         "ReviewAccess": _review_access_rule,

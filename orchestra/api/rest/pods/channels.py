@@ -32,13 +32,13 @@ class StreamChannel:
         """Sends bytes, and waits while the client is slow. Raises: ConnectionError."""
         if self.reset.is_set():
             raise ConnectionResetError("the client has reset the stream")
-        await self._shielded(data, False)
+        await self._shielded(data, is_last=False)
 
     async def close(self) -> None:
         """Signals the end of the stream to the client, if the protocol can. Raises: ConnectionError."""
         if not self._is_closed and not self.reset.is_set():
             self._is_closed = True
-            await self._shielded(b"", True)
+            await self._shielded(b"", is_last=True)
 
     async def _shielded(self, data: bytes, is_last: bool) -> None:
         # In aiohttp, all tasks that wait to write to a connection share one future. Without the shield,

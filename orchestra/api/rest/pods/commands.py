@@ -79,7 +79,10 @@ class CommandHandlers:
         await self._connect(call, streams.StreamRequest(exec=exec_request))
 
     async def attach(self, call: RestCall) -> None:
-        """Attaches to a container's main process."""
+        """Attaches to a container's main process.
+
+        With `detach_at_end`, the end of the client's input ends the call, and the container keeps running.
+        """
         await self._connect(call, streams.StreamRequest(attach=streams.AttachRequest(detach_at_end=True)))
 
     async def _connect(self, call: RestCall, stream_request: streams.StreamRequest) -> None:
@@ -89,6 +92,7 @@ class CommandHandlers:
         stream_request.pod = call.target.name
         stream_request.container = query.text("container")
         # After the upgrade, an error can no longer be sent as an HTTP status, so the pod is checked first.
+        # `complete_stream_request` validates the request, and fills in the default container.
         pod = await find_scheduled_pod(self._objects, call)
         complete_stream_request(stream_request, pod)
         channel_types = {each for each in (_STDIN, _STDOUT, _STDERR) if query.flag(each)}
@@ -219,6 +223,7 @@ class _Relay:
 
 
 async def _over_websocket(request: HttpRequest, relay: _Relay) -> None:
+    # A bulk WebSocket may carry files, so it accepts large messages and waits for a slow client.
     socket = await request.websocket(relay.protocol, is_bulk=True)
     input_numbers = [_CHANNEL_TYPES.index(each) for each in (_STDIN, _RESIZE) if each in relay.channel_types]
     connection = WebSocketConnection(socket, relay.protocol, len(_CHANNEL_TYPES), input_numbers)

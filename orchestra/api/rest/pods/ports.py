@@ -58,6 +58,7 @@ class PortForwardHandler:
             protocol = choose_protocol(request, (_TUNNELLED_PROTOCOL, *PROTOCOLS_V4))
             if protocol != _TUNNELLED_PROTOCOL:
                 return await self._over_channels(call, protocol)
+            # A bulk WebSocket may carry files, so it accepts large messages and waits for a slow client.
             transport = websocket_transport(await request.websocket(protocol, is_bulk=True))
         else:
             transport = await upgrade_to_spdy(request, choose_spdy_protocol(request, (_PROTOCOL,)))
@@ -105,6 +106,7 @@ class PortForwardHandler:
         with contextlib.suppress(ConnectionError), contextlib.ExitStack() as cleanup:
             cleanup.callback(data.inbox.discard)
             try:
+                # `count_stream` charges the user's limit now, and returns the function that undoes that.
                 cleanup.callback(CALLER.get().count_stream())
                 async with tunnel_to(self._pod_streams, stream_request, data.inbox) as tunnel:
                     while piece := await tunnel.read():
@@ -122,8 +124,8 @@ class _SpdyForward:
     For each connection, the client opens a data stream and an error stream with the same `requestID` header.
     """
 
-    def __init__(self, ports: PortForwardHandler, call: RestCall, transport: SpdyTransport) -> None:
-        self._handler = ports
+    def __init__(self, handler: PortForwardHandler, call: RestCall, transport: SpdyTransport) -> None:
+        self._handler = handler
         self._call = call
         self._connection = SpdyConnection(transport, self._accept)
         self._tasks = asyncio.TaskGroup()

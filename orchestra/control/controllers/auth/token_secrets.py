@@ -51,6 +51,7 @@ class TokenSecretsReconciler:
         self._secrets.add_index(_BY_ACCOUNT, _accounts_of)
         self._secrets.subscribe(self._secret_changed)
         self._accounts.subscribe(self._account_changed)
+        # Registers a callback for changes of the CA, such as a rotation.
         authority.notify(self._authority_changed)
 
     def all_keys(self) -> list[Key]:
@@ -91,6 +92,7 @@ class TokenSecretsReconciler:
         account = self._accounts.get(key[0], annotations.get(ACCOUNT_NAME, ""))
         is_issued_for_secret = claimed is not None and claimed[1] == metadata.uid
         if is_issued_for_secret and (account is None or account.metadata.uid != annotations.get(ACCOUNT_UID)):
+            # `unchanged` deletes the Secret only if it has not been modified since it was read.
             await unless_gone(self._writes.delete(key, secret, unchanged=True))
         elif account is not None and not secret.immutable:
             filled = await self._filled(secret, account, ca_pem)
@@ -104,13 +106,12 @@ class TokenSecretsReconciler:
         annotations = filled.metadata.annotations
         data = filled.data
         annotations[ACCOUNT_UID] = account.metadata.uid
+        # This is the key `ca.crt`.
         data[service_account_files.AUTHORITIES] = ca_pem
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
-        key = await self._authority.token_key()
+        key_id = await self._authority.token_key()
         annotations.pop(_FORMER_ANNOTATION, None)
-        if unverified_secret_binding(data.get(service_account_files.TOKEN, b"")) != (
-            key,
-            secret.metadata.uid,
-        ):
-            data[service_account_files.TOKEN] = self._authority.token(key, account, secret).encode()
+        binding = unverified_secret_binding(data.get(service_account_files.TOKEN, b""))
+        if binding != (key_id, secret.metadata.uid):
+            data[service_account_files.TOKEN] = self._authority.token(key_id, account, secret).encode()
         return filled

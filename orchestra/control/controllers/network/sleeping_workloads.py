@@ -4,6 +4,7 @@ With Orchestra's scale to zero (docs/scale-to-zero.md), an annotated workload *s
 replicas, once its Services have been idle for a while. The nodes then hold each new connection, and the
 workload *wakes*: it gets its replicas back. Just before it sleeps, its endpoints are *withdrawn*: they are
 marked as not ready while the pods still run, so that no connection reaches a pod that is about to stop.
+A sleeping workload's `waking_replicas` are the replicas that it gets back. They are 0 while it is awake.
 
 The scale-to-zero controller (`controllers.scale_to_zero`) decides about each workload. The EndpointSlice
 controller and the APIService availability controller read this index too.
@@ -145,8 +146,7 @@ class ScaleToZeroIndex:
             self.on_slices_outdated((entry.workload.metadata.namespace, name))
 
     def _workload_changed(self, kind: Kind, old: ScalableObject | None, new: ScalableObject | None) -> None:
-        # `waking_replicas` is nonzero exactly while a workload sleeps. A workload that a user has scaled to
-        # zero is not indexed, so no connection wakes it.
+        # A workload that a user has scaled to zero is not indexed, so no connection wakes it.
         may_sleep = (
             new is not None
             and (waking_replicas(new) or (new.spec.replicas and idle_ns_of(kind, new)))

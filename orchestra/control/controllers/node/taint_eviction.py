@@ -111,7 +111,8 @@ class EvictionsReconciler:
             ready = condition(live, "Ready")
             if ready is None or ready.status != "True":
                 return False
-            if self._health.agent_state(node, self._clock.monotonic_ns())[0] is not AgentState.LOST:
+            agent_state, _ = self._health.agent_state(node, self._clock.monotonic_ns())
+            if agent_state is not AgentState.LOST:
                 # The agent is back, and reports the readiness of its pods.
                 return False
             ready.status = "False"

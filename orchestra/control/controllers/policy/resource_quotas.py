@@ -129,4 +129,5 @@ class QuotasReconciler:
         if updated.status != quota.status:
             await self._context.objects.update(updated, subresource="status")
         next_ns = min(filter(None, expiries_ns), default=None)
+        # The cooldown delays the next reconcile of a quota that counts many objects.
         return requeue_at(next_ns, now_ns, cooldown_ns=cooldown_ns_for(object_count))

@@ -90,13 +90,16 @@ class VolumeCopiesReconciler:
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._recorder = context.recorder("volume-copies")
         self._observer = VolumeObserver(context, why_unplaced)
+        # The state of each volume that is kept only in memory, such as failures, by the volume's name.
         self._memories = self._observer.memories
         self.informers = (*self._observer.caches.informers, self._observer.nodes)
+        # The unused informer is that of PersistentVolumeClaims.
         self._pods, _, self._volumes, classes, nodes = self.informers
         self._volumes.subscribe(self._volume_changed)
         self._pods.subscribe(self._pod_changed)
         classes.subscribe(self._class_changed)
         nodes.subscribe(self._node_changed)
+        # `liveness` reports when the agent of a node connects or disconnects.
         context.liveness.subscribe(lambda node: self._notify(*self._memories))
 
     def all_keys(self) -> list[str]:
@@ -235,7 +238,7 @@ class VolumeCopiesReconciler:
             await first_of(work(), until_outdated())
         except ApiError as error:
             log.warning("a step with a volume's copies has failed", volume=name, job=run.job, why=error)
-            before = memory.failures.get(run.job, JobFailures("", 0, 0, 0))
+            before = memory.failures.get(run.job, JobFailures(message="", at_ns=0, tries=0, agent_errors=0))
             agent_errors = before.agent_errors + 1 if isinstance(error, BadRequest) else before.agent_errors
             now_ns = self._context.clock.monotonic_ns()
             memory.failures[run.job] = JobFailures(
@@ -251,6 +254,7 @@ class VolumeCopiesReconciler:
     async def _write(self, observed: VolumeObserved, write: Write) -> None:
         """Stores a changed record, and records its events. Raises: Conflict if the volume has changed."""
         name = observed.volume.metadata.name
+        # The volume's record before the write.
         before = observed.copies()
         if write.copies == before:
             return

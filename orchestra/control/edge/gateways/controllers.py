@@ -6,6 +6,9 @@ the routes into the table that is sent to the nodes' proxies. `status_writer.py`
 
 A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
 addresses, and "NAMESPACE/GATEWAY/PORT" for a port behind a Gateway's Service.
+
+A fact is something that a plan has looked up, such as another object. When a fact changes, the plans that
+depend on it are computed again. `Edge` is the state that the Ingress and Gateway controllers share.
 """
 
 import asyncio
@@ -104,6 +107,7 @@ class _PlannerLoop:
             # The table may have routes of objects that were deleted while no planner was running.
             for kind in (GATEWAY, *ROUTE_KINDS):
                 for source in edge.table.sources(kind):
+                    # A source in the table begins with KIND/NAMESPACE/NAME.
                     self._planner.invalidate(ResourceRef(*source.split("/")[:3]))
             await self._plan_all()
             caught_up()
@@ -135,6 +139,7 @@ class _PlannerLoop:
             self._services.subscribe(self._service_changed),
             self._namespaces.subscribe(partial(self._built_in_changed, "Namespace")),
             edge.secrets.informer.subscribe(partial(self._built_in_changed, "Secret")),
+            # The default ServiceCIDR records whether the cluster has a pool of load-balancer addresses.
             self._cidrs.subscribe(lambda old, new: self._fact_changed(POOL_FACT)),
             *edge.front_services.subscribe(self._front_service_changed),
             edge.front_status_changed.subscribe(self._front_status_changed),
@@ -167,6 +172,7 @@ class _PlannerLoop:
         """Compiles a route's regular expressions in a thread, so that its plan finds them cached."""
         obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
         if obj is not None and has_patterns(obj):
+            # "ingress" names the queue in which such calls wait for their turn.
             await compute_in_thread(partial(compile_ahead, obj), "ingress")
 
     def _parsed(self, ref: ResourceRef) -> ParsedResource | None:
@@ -185,6 +191,7 @@ class _PlannerLoop:
         return {} if namespace is None else namespace.metadata.labels
 
     def _certificate(self, namespace: str, name: str) -> CheckedCertificate | str | None:
+        """Returns a Secret's certificate, or why it is unusable, or None if the Secret does not exist."""
         secrets = self._edge.secrets
         return None if secrets.informer.get(namespace, name) is None else secrets.load(namespace, name)
 

@@ -3,6 +3,10 @@
 `routing.py` passes it the translation of each Ingress that Orchestra serves, and `controllers.py` runs it.
 The addresses are the same for all Ingresses. They follow from the nodes whose proxies serve the two "fronts",
 that is, the listening ports for HTTP and HTTPS. When they change, a rate-limited sweep updates all Ingresses.
+
+`Edge` is the state that the Ingress and Gateway controllers share, such as the route table and the proxies'
+reports. A "source" names an Ingress in that table. SERVICE_KEY is the namespace and the name of the
+LoadBalancer Service in front of the proxies; `is_front_service` checks that Orchestra has created it.
 """
 
 import asyncio
@@ -83,6 +87,7 @@ def common_report(http: FrontStatus, https: FrontStatus, service: core.Service |
         for each in service.status.loadBalancer.ingress:
             status.loadBalancer.ingress.add(ip=each.ip or None, hostname=each.hostname or None)
     if not status.loadBalancer.ingress:
+        # List the nodes with both ports, or if there are none, the nodes with one.
         required_count = min(max(map(len, node_ports.values())), 2)
         for addresses, ports in node_ports.items():
             if len(ports) < required_count:

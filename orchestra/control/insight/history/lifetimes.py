@@ -21,7 +21,7 @@ class _Creation(NamedTuple):
 
 
 class Lifetimes:
-    """Create one for each query. It reads each namespace from the store only once."""
+    """Hides the history of deleted namespaces and objects from one query. It reads each namespace once."""
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
@@ -30,6 +30,7 @@ class Lifetimes:
     async def _creation(self, namespace: str) -> _Creation | None:
         if namespace not in self._namespaces:
             creation = None
+            # `guarded_store` is the key-value store below the objects. A serializable read is a local one.
             kv = await self._objects.guarded_store.get(
                 NAMESPACE.key("", namespace).encode(), serializable=True
             )

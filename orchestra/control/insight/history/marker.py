@@ -62,7 +62,7 @@ def mark_of(event: core.Event, now: float) -> pb.Mark:
 
 
 class MarkRecorder:
-    """There is one for each term of leadership. Start `run` under a supervisor."""
+    """Records the marks of one term of leadership. Start `run` under a supervisor, which restarts it."""
 
     def __init__(
         self, history: ClusterHistory, objects: ObjectStore, informers: Informers, master: str
@@ -141,6 +141,7 @@ class MarkRecorder:
             )
 
     async def _follow_events(self) -> None:
+        # Only new Events are wanted, and directly from the store instead of through the shared watch cache.
         with self._objects.watch(kinds.EVENT, initial=False, shared=False) as watch:
             async for batch in watch:
                 for change in batch.events:

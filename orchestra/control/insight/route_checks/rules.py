@@ -167,6 +167,7 @@ def match_rule(rule: RouteRule, rank_of_host: int, path: str) -> RuleMatch | Non
     if not path:
         return RuleMatch((rank_of_host,), is_certain=True)
     if rule.path_type is PathType.PATTERN:
+        # The pattern is not evaluated. Only the literal text with which it begins is compared.
         prefix = literal_prefix(rule.path[:PATH_LENGTH_MAX])
         matches = path.lower().startswith(prefix.lower())
     elif rule.path_type is PathType.EXACT:

@@ -97,7 +97,10 @@ class CauseChain:
         ]
 
     async def _events(self, obj: ApiObject) -> list[pb.Mark]:
-        """Returns an object's warnings and the scheduler's Event about the nearest node, the newest first."""
+        """Returns an object's warnings and its NearestNode Events, the newest first.
+
+        With such an Event, the scheduler names the node that comes closest to fitting an unschedulable pod.
+        """
         namespace = obj.metadata.namespace or "default"
         if not await self._permissions.may_list(kinds.EVENT, namespace):
             return []
@@ -105,7 +108,8 @@ class CauseChain:
         found = (await self._objects.list(kinds.EVENT, namespace, fields=about, limit=500)).items
         marks = (mark_of(each, self._now_ns / NS_PER_SECOND) for each in found)
         return sorted(
-            (it for it in marks if it.warning or it.reason == NEAREST_NODE), key=lambda it: -it.time
+            (mark for mark in marks if mark.warning or mark.reason == NEAREST_NODE),
+            key=lambda mark: -mark.time,
         )
 
     async def _add_step(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
@@ -114,7 +118,9 @@ class CauseChain:
         if state in _UNHEALTHY:
             # The step for a container is more informative than the pod's BackOff events.
             events = (
-                it for it in await self._events(obj) if (it.reason, it.subject.kind) != ("BackOff", "Pod")
+                mark
+                for mark in await self._events(obj)
+                if (mark.reason, mark.subject.kind) != ("BackOff", "Pod")
             )
             step.events.extend(islice(events, _EVENTS_MAX))
         return step
@@ -161,12 +167,14 @@ class CauseChain:
         elif (
             object_health.state == pb.BAD
             and kind is kinds.DEPLOYMENT
+            # This is None unless some pods have an older template.
             and health.updated_pods(obj) is not None
         ):
             text = "If the new revision is at fault, go back to the one before."
             step.advice.add(text=text, commands=[command("rollout undo", ObjectName.of(obj))])
         for each in sorted(direct_owners, key=lambda each: each is not newest):
             is_stuck = any(pod_health.state == pb.BAD for _, pod_health in pods[each.metadata.uid])
+            # The limit on steps keeps the explanation short if many ReplicaSets or Jobs are stuck.
             if (each is newest or is_stuck) and len(self._steps) < 4 * _FAULTS_MAX:
                 await self._explain_workload(each, depth + 1)
 
@@ -197,6 +205,7 @@ class CauseChain:
             if node is not None and health.of_node(node).state == pb.BAD:
                 await self._explain_node(node, depth + 1)
         else:
+            # The application is the top-level workload to which the pod belongs.
             application = application_of_pod(pod, self._find)
             for each in container_steps(pod, application, events):
                 each.depth = depth + 1
@@ -209,6 +218,7 @@ class CauseChain:
             return
         if (advice := await self._advise(pod)) is None:
             nearest = next((each.text for each in events if each.reason == NEAREST_NODE), "")
+            # The Event ends with a reference to `orchestra why`, which the advice below replaces.
             why = nearest.partition(" See: ")[0] or message or "it has scheduling gates"
             advice = pb.Step(text=sentence(f"no node takes it: {why}"))
             advice.advice.add(text="See it node by node.", commands=[command("why", ObjectName.of(pod))])

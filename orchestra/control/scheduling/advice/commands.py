@@ -55,6 +55,7 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
     before = to_json(source)
     after = to_json(changed)
     if kind is POD:
+        # `three_way` returns a strategic merge patch, given the original, modified and current object.
         patch = three_way(type(source), before, after, before)
         # `validate_update` returns the violations, so an empty result means that the API accepts the update.
         if not validate_update(changed, source):
@@ -68,6 +69,7 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
     # A strategic merge patch identifies spread constraints by topologyKey, which is not always unique.
     keys = [each.topologyKey for each in spec_of(source).topologySpreadConstraints]
     if len(set(keys)) < len(keys):
+        # This is a JSON merge patch, which replaces whole lists.
         patch = three_way_merge(before, after, before)
         flags = ["--type=merge"]
     else:
@@ -89,6 +91,7 @@ def _without_element_order(patch: Any) -> Any:
 
 def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") -> tuple[str, ...]:
     """Returns a `set resources` command if only one container's requests differ, and otherwise ()."""
+    # The resources by container name. The pod-level resources have the key WHOLE_POD.
     old = resources_in(spec_of(source))
     new = resources_in(spec_of(changed))
     name = next((name for name in new if new[name] != old[name]), WHOLE_POD)
@@ -102,7 +105,7 @@ def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") 
         for key, each in new[name].requests.items()
         if old[name].requests.get(key) != each
     )
-    # `new` has an entry for each container, and one for the pod-level resources.
+    # `-c` is needed only with several containers. One entry of `new` is WHOLE_POD.
     container = ("-c", name) if len(new) > 2 else ()
     requests = f"--requests={','.join(sorted(lowered))}"
     return ("set", "resources", target_of(source), *container, requests, "-n", source.metadata.namespace)

@@ -87,6 +87,7 @@ class SimulatedCluster:
         self.budgets: defaultdict[str, list[policy.PodDisruptionBudget]] = defaultdict(list)
         for budget in snapshot.budgets:
             self.budgets[budget.metadata.namespace].append(budget)
+        # Finds the NetworkPolicies that select a pod. A shape includes the name of one such policy.
         self._selections = PolicySelections(snapshot.policies)
         # The simulated `status.used` of each of the snapshot's quotas, in the same order.
         self._quota_usage = [amounts.parse_amounts(quota.status.used) for quota in snapshot.quotas]
@@ -144,7 +145,7 @@ class SimulatedCluster:
         found = limit_ranges.violations(pod, ranges) if ranges else []
         for quota, used in zip(self.snapshot.quotas, self._quota_usage, strict=True):
             if quota.metadata.namespace == namespace:
-                more = quotas.usage_increase(quota, pod, old, 0)
+                more = quotas.usage_increase(quota, pod, old, now_ns=0)
                 found.append(quotas.why_exceeded(quota, defaultdict(lambda: ZERO, used), more))
         return next(filter(None, found), "")
 
@@ -198,5 +199,8 @@ def _quota_usage_after(
     """Returns the usage of a quota with a pod added (sign 1) or removed (sign -1)."""
     if pod is None or pod.metadata.namespace != quota.metadata.namespace:
         return used
-    of_pod = quotas.usage_increase(quota, pod, None, 0)
-    return used | {name: used.get(name, ZERO) + (a if sign > 0 else -a) for name, a in of_pod.items()}
+    # With the time 0, a terminating pod always still counts.
+    pod_usage = quotas.usage_increase(quota, pod, old=None, now_ns=0)
+    return used | {
+        name: used.get(name, ZERO) + (amount if sign > 0 else -amount) for name, amount in pod_usage.items()
+    }

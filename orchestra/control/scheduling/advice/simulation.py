@@ -52,7 +52,10 @@ class SimulationResult:
 def blocking_reasons(
     model: SimulatedCluster, subject: SchedulingSubject, pod: core.Pod, obstacle: str
 ) -> list[RejectionReason]:
-    """Returns the reasons that keep a pod off every node. `obstacle` is one from its volumes, or ""."""
+    """Returns the reasons that keep a pod off every node.
+
+    `obstacle` is why the pod's PersistentVolumeClaims allow no node at all, or "".
+    """
     found = []
     spec = pod.spec
     refusal = subject.refusal if is_draft(pod) else ""
@@ -84,10 +87,12 @@ def preempt(
     def occupants(node: str) -> list[preemption.Occupant]:
         found = []
         for each in model.pods_on(node):
+            # `mirrored_hash` is set only on the mirror of a static pod, which cannot be preempted.
             if each.spec.priority >= priority or mirrored_hash(each) or each.metadata.uid in spared:
                 continue
             if placed := model.view.placed_shape(each.metadata.uid):
-                budgets = [it for it in model.budgets[each.metadata.namespace] if selected_pods(it, [each])]
+                namespace_budgets = model.budgets[each.metadata.namespace]
+                budgets = [budget for budget in namespace_budgets if selected_pods(budget, [each])]
                 found.append(
                     preemption.make_occupant(each, placed, budgets, is_bound=bool(each.spec.nodeName))
                 )
@@ -108,6 +113,8 @@ def simulate(
     outcome = SimulationResult(len(subject.placed))
     for step in subject.steps():
         uid = step.pod.metadata.uid
+        # `step.before` and `step.after` are the uids of the pods that leave before and after this one is
+        # placed, as in a rollout. Setting a pod to None removes it.
         for leaving in step.before:
             model.set_pod(leaving, None)
         if model.view.node_of(uid):
@@ -133,6 +140,7 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
     shape, obstacle = model.shape(pod)
     if blocking_reasons(model, subject, pod, obstacle):
         return None
+    # `model.cycle` is the scheduling cycle, which filters and scores the nodes.
     node = model.cycle.choose(shape).node
     if node is None:
         found = (
@@ -145,6 +153,7 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
             victims.append(model.display_name(pod.metadata.namespace, uid))
             model.set_pod(uid, None)
     if model.snapshot.storage is not None and claim_names(pod):
+        # Charge the space for the pod's new volumes to the node, until the trial ends.
         model.during_trial(model.snapshot.storage.used_by(model.view, pod, node))
     model.set_pod(pod.metadata.uid, pod, node)
     for leaving in step.after:

@@ -9,6 +9,8 @@ updated as pods come and go. The terms:
 - A "group" is a set of placed pods that no rule can tell apart.
 - A "counter" counts, for each domain, the pods of all groups that match one PodQuery.
 - "Tags" are index keys. A group can match a query only if the two share a tag.
+- A scheduling decision has a "work budget". When that is used up, DecisionPaused is raised, and the caller
+  repeats the call later to continue.
 
 A group and a counter are linked through their tags when either is created. Placing a pod therefore costs one
 step for each counter that counts it, and a new counter costs one step for each node of its groups.
@@ -243,8 +245,9 @@ class TopologyIndex:
         After a change of labels or taints, pods request counters for other sets of nodes, and the old ones
         would only cost time.
         """
-        for name in [name for name in self._counters if name[2] != ALL_NODES]:
-            self._drop(name)
+        for query, key, within in list(self._counters):
+            if within != ALL_NODES:
+                self._drop((query, key, within))
 
     def _drop(self, name: tuple[PodQuery, str, NodeSet]) -> None:
         counter = self._counters.pop(name)
@@ -320,7 +323,7 @@ class TopologyIndex:
     def counter(self, query: PodQuery, key: str, within: NodeSet = ALL_NODES) -> DomainCounter:
         """Returns the up-to-date counter for a query and a topology key, restricted to the nodes `within`.
 
-        Raises: DecisionPaused if the work budget runs out. The next call continues the work.
+        Raises: DecisionPaused.
         """
         within = ALL_NODES if within == self._nodes.all else within
         name = query, key, within
@@ -339,6 +342,7 @@ class TopologyIndex:
                 group.counters[counter] = counter.groups[group] = None
                 for node, count in group.counts.items():
                     counter.add(node, count)
+            # The estimated cost: a fixed part for matching the group, and a part for each of its nodes.
             self._nodes.work_budget.spend(8 + len(group.counts) // 2)
         if counter.is_stale:
             counter.refresh()
@@ -354,6 +358,7 @@ class TopologyIndex:
 
         `is_required` restricts them to required (True) or preferred (False) terms.
         """
+        # NO_NAMESPACE marks a shape that no term may select.
         if self.has_terms and shape.namespace != NO_NAMESPACE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
                 if is_required in (None, term.is_required) and self.is_in_scopes(shape, term.scope):

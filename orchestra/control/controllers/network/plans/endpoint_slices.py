@@ -182,6 +182,7 @@ def plan_in_steps(observed: EndpointsObserved) -> Steps[SlicesPlan]:
                 emptied.remove(base)
         written = _build_slice(service, base, group, endpoints)
         if observed.may_scale_to_zero:
+            # This annotation makes the nodes hold connections, which wake the workload.
             written.metadata.annotations[WAKES] = "true"
         elif WAKES in written.metadata.annotations:
             del written.metadata.annotations[WAKES]
@@ -227,9 +228,9 @@ def _desired_endpoints(observed: EndpointsObserved) -> Steps[dict[_Group, dict[s
             family_by_address = {address: family_of(address) for address in dict.fromkeys(pod_ips)}
             # A pod without an address in the Service's families is listed by its primary address. That is
             # a pod on a node with only the other family, which node ports can still reach.
-            addresses = [each for each, family in family_by_address.items() if family in families] or pod_ips[
-                :1
-            ]
+            addresses = [each for each, family in family_by_address.items() if family in families]
+            if not addresses:
+                addresses = [pod.status.podIP]
             by_pod[pod.metadata.name] = [
                 ((family_by_address[address], ports), pod.metadata.uid, _endpoint(observed, pod, address))
                 for address in addresses

@@ -105,7 +105,7 @@ def _why_unusable(address: Address, spans: Sequence[Span], pool: PoolObserved) -
 
 
 def _round_robin(spans: Sequence[Span], last: Address | None) -> Iterator[Address]:
-    """Yields all addresses of the spans, beginning after `last_assigned` and wrapping around.
+    """Yields all addresses of the spans, beginning after the address `last` and wrapping around.
 
     So a freed address, to which clients may still connect, is reused as late as possible.
     """

@@ -169,16 +169,19 @@ def _resolve_certificates(
 ) -> None:
     """Sets a listener's certificates if all of them are usable, and otherwise its false conditions."""
     certificates = []
+    # The reason for the condition Programmed, if a certificate turns out to be unusable.
     reason = "Invalid"
     try:
         if not secrets:
             raise UnresolvedReference("InvalidCertificateRef", "An HTTPS listener needs tls.certificateRefs")
         for secret in secrets:
+            # A Secret in another namespace needs a ReferenceGrant.
             inputs.check_grant(gateway.ref, secret)
             if secret.kind != "Secret":
                 raise UnresolvedReference(
                     "InvalidCertificateRef", f"A certificate is a Secret, not a {secret.kind}"
                 )
+            # The certificate, or a string that says why it is unusable, or None if the Secret is missing.
             found = inputs.certificate(secret.namespace, secret.name)
             is_issued_by_orchestra = bool(requested_issuer(gateway.metadata.annotations))
             if found is None and is_issued_by_orchestra and secret.namespace == gateway.ref.namespace:
