@@ -3,6 +3,9 @@
 `run.py` calls `open_embedded` unless the master is configured with an external etcd. The backend wraps the
 Raft `Member`, its gRPC transport to the other masters, the optional etcd-compatible API, and scheduled
 backups. An open (insecure) cluster is one without TLS, authentication or encryption of Secrets.
+
+The "gate" is the master's access control, and holds its keys. "Hello" is the RPC with which one master asks
+another for its view of the cluster.
 """
 
 import asyncio
@@ -69,6 +72,7 @@ class EmbeddedBackend:
         self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
+        # Tracks whether this member can serve requests, or is cut off from its leader.
         self.contact = member.contact
         self._own_member = OwnMember(settings, member, ask_hello)
         self._transport = transport
@@ -161,6 +165,7 @@ class EmbeddedBackend:
         """Waits until an open cluster is made secure, and rewrites the files that held plain Secrets."""
         keys = self.gate.keys
         await keys.wait_until(lambda: keys.is_secure)
+        # Each new snapshot needs a log entry of its own. `bump_revision` commits one that changes nothing.
         await self._member.snapshots.replace_files(self.gate.credential_cache.bump_revision)
         log.info("replaced the files that held Secrets in plain text")
 
@@ -249,6 +254,8 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         raise
     responder.member = member
     if transport is not None:
+        # The member calls this at each heartbeat. If a call is late, the transport reports "busy" to the
+        # peers.
         member.report_on_time = transport.report_on_time
         # The stored peer addresses of a majority may be out of date. The members then find each other by the
         # addresses in --initial-cluster.

@@ -52,7 +52,7 @@ class AuthService:
         )
 
     async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        # While authentication is being turned on in a cluster, MOVING is the first stage that has tokens.
+        # Making an open cluster secure has several stages, and MOVING is the first in which tokens exist.
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)
         try:

@@ -3,7 +3,9 @@
 It has nothing to do with the Raft leader. Each candidate creates the key NAME/LEASE_ID, and the candidate
 with the oldest key leads. `concurrency.py` has the parts that it shares with the Lock service.
 
-A `Txn` takes the comparisons, the operations for success, and the operations for failure.
+A `Txn` takes the comparisons, the operations for success, and the operations for failure. `created_at`
+compares a key's create revision, which is 0 if the key does not exist. `as_unknown_errors` gives the store's
+refusals the gRPC code UNKNOWN, as etcd does in this service.
 """
 
 from orchestra.aio.rpc.contract import Context

@@ -65,6 +65,7 @@ class CustomRepresentation(ObjectRepresentation):
             CALLER.get().warn(version.warning)
 
     def write_options(self, request: Any) -> WriteOptions:
+        # `view` is the API version in which a patch is written.
         return replace(super().write_options(request), strict=True, view=self.version)
 
     def check_subresource(self, subresource: str, name: str) -> None:
@@ -110,6 +111,7 @@ class CustomRepresentation(ObjectRepresentation):
         self._refuse_unknown(content, api_object.metadata.name)
         # Helm charts often give every object a namespace. Kubernetes drops it if the kind is cluster-scoped.
         obj.metadata.namespace = self.effective_namespace(obj.metadata.namespace)
+        # Go makes no difference between an unset field and its zero value, unless the field is a pointer.
         clear_zeros(obj.metadata)
         # Labels the object with its kind and version.
         self.version.adopt(obj)
@@ -136,7 +138,8 @@ class CustomRepresentation(ObjectRepresentation):
         return await run_pure(is_long, convert)
 
     async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
-        # Each event caches its encodings in `forms`, so all watches with this key share the work.
+        # Each event caches its encodings in `forms`, so all watches with this key share the work. `serial`
+        # distinguishes this version from those of earlier definitions of the same kind.
         key = f"grpc {self.version.serial} {self._as_struct}"
         missing = [event for event in events if key not in event.forms]
         for event, encoded in zip(

@@ -100,6 +100,7 @@ class ApiServer:
             wall_ns=objects.clock.wall_ns,
             guard=guard,
             web=web,
+            # Limits how many values a request message may have.
             limit=with_value_limit,
         )
         services = api.DESCRIPTOR.services_by_name

@@ -81,6 +81,7 @@ def _summarize(node: core.Node) -> _NodeSummary:
     release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
     supports_proxy = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")
+    # HOST means that the node's pods use the node's own network.
     has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST
     created = node.metadata.creationTimestamp.seconds
     return _NodeSummary(
@@ -112,6 +113,7 @@ def _changed_keys(one: Mapping[str, object], other: Mapping[str, object]) -> lis
 class Proxies:
     """Watches the Nodes and their proxies' reports.
 
+    feed: has the latest encoded report of each node's agent, and calls `reported` when one arrives.
     selection_changed: called with the names of the newly selected nodes, and of those no longer selected.
     front_status_changed: called with the fronts whose `front_status()` may have changed, or None for all.
     refusals_changed: called with a name whose `refusal_reason()` may have changed.

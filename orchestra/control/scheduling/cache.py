@@ -2,7 +2,8 @@
 
 The Scheduler and its Binder share one SchedulerCache. Informer handlers only mark objects as dirty, and the
 scheduler applies the changes at the start of a round. A pod's "key" is its namespace/name, and its "shape"
-has the fields that affect scheduling.
+has the fields that affect scheduling. As in kube-scheduler, a pod is "assumed" to be on its node while its
+binding is being written.
 """
 
 import sys
@@ -49,9 +50,10 @@ class SchedulerCache:
         self.reserved: dict[str, str] = {}
         # The uids of the pods whose binding is being written, or has not reached the informer yet.
         self.assumed: set[str] = set()
-        # The uids of the pods for which `Binder.prepare` is running.
+        # The uids of the pods for which `Binder.prepare` is making writes, because they cannot be bound yet.
         self.preparing: set[str] = set()
-        # By uid, the node on which a pod was reserved before an attempt that DecisionPaused has interrupted.
+        # By uid, the node on which a pod was reserved before a scheduling attempt that has paused to yield to
+        # the event loop.
         self.previous_nodes: dict[str, str] = {}
         self._has_node_changed = False
 

@@ -4,7 +4,8 @@
 the informers, caches failed searches, and pauses a long search so that the event loop is not blocked.
 
 A "shape" has the fields of a pod that affect scheduling. The "view" is the scheduler's model of nodes and
-pods, and its `version` increases with every change. An "occupant" is a potential victim.
+pods, and its `version` increases with every change. An "occupant" is a potential victim. The "work budget"
+limits how long the scheduler computes without yielding. Sets of nodes are bitmasks.
 """
 
 import math
@@ -93,6 +94,7 @@ class Preemptor:
             self._searched_view = (view, view.version)
             self._failed_searches = set()
             self._paused = None
+        # Labels that no filter reads are dropped, so that the pods of a StatefulSet share one search.
         search = priority, view.topology.without_unread_labels(shape)
         if search in self._failed_searches:
             return None
@@ -153,7 +155,8 @@ class Preemptor:
         for pod in (*self._pods.by_index(BY_NODE, node), *unbound):
             uid = pod.metadata.uid
             shape = placed.get(uid)
-            # Mirror pods are skipped, because evicting one does not stop its static pod.
+            # A mirror pod (it has a mirrored hash) is skipped, because evicting it does not stop its static
+            # pod.
             if shape is None or pod.spec.priority >= priority or mirrored_hash(pod):
                 continue
             labels = shape.namespace, shape.labels
@@ -173,11 +176,15 @@ class Preemptor:
         # The message names the preempting pod by uid, because users who may read the victim may not be
         # allowed to see the other pod's namespace.
         message = f"Preempted by pod {for_pod.metadata.uid} on node {preemption.node}"
+        # A "harmless" victim needs no eviction: it is terminating already, or has not been bound.
         victims = [each.pod for each in preemption.victims if not each.is_harmless]
         for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.budget_violations):
             metadata = pod.metadata
             cause = EvictionCause(
-                "PreemptionByScheduler", message, metadata.uid in preemption.budget_violations, is_delete=True
+                "PreemptionByScheduler",
+                message,
+                overrides_budgets=metadata.uid in preemption.budget_violations,
+                is_delete=True,
             )
             options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
             try:

@@ -1,6 +1,9 @@
 """Reads and writes images as files: OCI layouts, in folders or archives, and the output of `docker save`.
 
 The command line imports and exports images with it, and `dockerfiles.py` reads a builder's result.
+
+An `ImageTree` is a manifest with its blobs (the config, then the layers), or an index with its images.
+`member` and `members` read a value or a list from a JSON object, and check its type.
 """
 
 import asyncio
@@ -211,8 +214,8 @@ def _read_docker_archive(files: dict[str, Path]) -> list[NamedImage]:
         config = _document(files, member(each, "Config", str))
         layers = [layer(_file(files, name)) for name in members(each, "Layers", str)]
         rootfs = member(load_object(config, "a config", MANIFEST_BYTES_MAX), "rootfs", dict)
-        plain = {blob.digest for blob, _ in layers if blob.media_type == media_types.OCI_LAYER}
-        if not plain.issubset(members(rootfs, "diff_ids", str)):
+        uncompressed_digests = {blob.digest for blob, _ in layers if blob.media_type == media_types.OCI_LAYER}
+        if not uncompressed_digests.issubset(members(rootfs, "diff_ids", str)):
             raise FormatError("a layer does not match its digest")
         image = image_of(config, layers)
         found += [NamedImage(name, image) for name in members(each, "RepoTags", str) or [""]]
@@ -236,6 +239,7 @@ async def write_archive(images: Sequence[NamedImage], file: IO[bytes]) -> None:
         "oci-layout": canonical_json({"imageLayoutVersion": "1.0.0"}),
         "index.json": index.data,
         "manifest.json": canonical_json(for_docker),
+        # The last of `all_images()` is the index itself.
         **{_blob_name(each.descriptor): each.data for each in index.all_images()[:-1]},
     }
     with tarfile.open(fileobj=file, mode="w|") as archive:
@@ -244,7 +248,7 @@ async def write_archive(images: Sequence[NamedImage], file: IO[bytes]) -> None:
         for blob in index.all_blobs():
             contents = await blob.get()
             _add(archive, _blob_name(blob.descriptor), contents)
-            # A file that was fetched only for this archive is deleted at once, to save disk space.
+            # Callable contents were made or fetched only for this archive. Delete them to save disk space.
             if callable(blob.contents) and isinstance(contents, Path):
                 contents.unlink()
 

@@ -7,6 +7,10 @@ and its Python requirements are installed into /app/.packages.
 Without a base image, the result runs on top of the node's own files, and so depends on the node's Python and
 C library. A `NodeTarget` (a kind of node) is a platform with those two versions. One variant of the image is
 built for each kind. If the variants differ, they are joined in an index, from which each node picks its own.
+
+An `ImageTree` is a manifest with its `blobs` (the config, then the layers), or an index with its `images`.
+`settings` is the `config` member of an image's config, which has Env, Cmd, Labels and so on. `member`,
+`members` and `string_map` read a value from a JSON object, and check its type.
 """
 
 import asyncio
@@ -153,9 +157,10 @@ async def build_and_check(recipe: Recipe, workspace: BuildWorkspace) -> BuildRep
     if not python and variants[0].binds_python:
         flags.append("--python")
     if flags and not cluster.nodes:
+        # `why_none` is a clause such as "the cluster has no nodes yet".
         workspace.report(f"{cluster.why_none}, so this machine stands in for them: see {' and '.join(flags)}")
     targets = list(dict.fromkeys(each.built_for for each in variants)) if image.images else []
-    return BuildReport(image, variants[0].command, targets, "", warnings)
+    return BuildReport(image, variants[0].command, targets, warnings=warnings)
 
 
 def _dockerfile(recipe: Recipe, workspace: BuildWorkspace) -> Path | None:
@@ -202,9 +207,9 @@ async def _pack_source(recipe: Recipe, workspace: BuildWorkspace) -> _Contents:
         binary = NodeTarget(needed, libc=programs.libc_of_program(program))
     for each in entries:
         if each.name in named and stat.S_ISREG(each.status.st_mode):
-            flaw = programs.script_problem(Path(each.source), is_executed=each.name == named[0])
-            if flaw:
-                workspace.report(f"warning: {each.source} {flaw}")
+            problem = programs.script_problem(Path(each.source), is_executed=each.name == named[0])
+            if problem:
+                workspace.report(f"warning: {each.source} {problem}")
     layers = await asyncio.gather(*(layer_of(each, workspace, began) for each in split_into_layers(entries)))
     return _Contents(layers, command, requirements, binary)
 
@@ -224,10 +229,10 @@ async def _build_variants(
     variants = []
     failures = []
     seen = set()
-    for kind in targets_for(cluster.nodes, platforms, recipe.python):
+    for node_kind in targets_for(cluster.nodes, platforms, recipe.python):
         try:
-            base, layers = await _base(recipe, kind)
-            target = _install_target(base, kind, recipe, contents)
+            base, layers = await _base(recipe, node_kind)
+            target = _install_target(base, node_kind, recipe, contents)
             if target not in seen:
                 seen.add(target)
                 variants.append(await _build_variant(recipe, contents, target, base, layers, workspace))
@@ -256,16 +261,16 @@ async def _build_variants(
 
 
 def _install_target(
-    base: Mapping[str, Any], kind: NodeTarget, recipe: Recipe, contents: _Contents
+    base: Mapping[str, Any], node_kind: NodeTarget, recipe: Recipe, contents: _Contents
 ) -> NodeTarget:
     """Returns the target to install packages for: that of the base image, or of the node if there is none."""
     if not contents.requirements:
-        return NodeTarget(kind.platform)
+        return NodeTarget(node_kind.platform)
     settings = member(base, "config", dict)
     if not _uses_node_files(settings):
         own = ".".join(_variables_of(settings).get("PYTHON_VERSION", "").split(".")[:2])
-        return NodeTarget(kind.platform, recipe.python or own)
-    return kind._replace(python="") if kind.python == NO_PYTHON else kind
+        return NodeTarget(node_kind.platform, recipe.python or own)
+    return node_kind._replace(python="") if node_kind.python == NO_PYTHON else node_kind
 
 
 async def _build_variant(
@@ -365,7 +370,7 @@ class _NoBase(BuildError):
     """The base image has no variant for one kind of node."""
 
 
-async def _base(recipe: Recipe, kind: NodeTarget) -> tuple[dict[str, Any], list[BuiltLayer]]:
+async def _base(recipe: Recipe, node_kind: NodeTarget) -> tuple[dict[str, Any], list[BuiltLayer]]:
     """Returns the config and the layers of the base image for a kind of node."""
     if recipe.base is None:
         return {
@@ -373,11 +378,11 @@ async def _base(recipe: Recipe, kind: NodeTarget) -> tuple[dict[str, Any], list[
             "config": {"Labels": {labels.BASE: labels.NODE}},
         }, []
     try:
-        image = recipe.base.image_for_node(kind)
+        image = recipe.base.image_for_node(node_kind)
         config = await image.config()
     except FormatError as error:
         raise _NoBase(f"--base: {error}") from None
-    platform = kind.platform
+    platform = node_kind.platform
     blobs = image.blobs[1:]
     architecture = member(config, "architecture", str)
     if architecture not in [each.architecture for each in (_ANY_PLATFORM, *platform.compatible_platforms())]:

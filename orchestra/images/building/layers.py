@@ -1,7 +1,8 @@
 """Packs files into reproducible image layers, for `build.py`.
 
 A layer depends only on the names of its files, their contents, and whether they are executable. The digests
-of each layer are cached by the files' status, so an unchanged layer is neither packed nor uploaded again.
+of each layer are cached by the files' status (their stat results), so an unchanged layer is neither packed
+nor uploaded again.
 """
 
 import asyncio
@@ -48,6 +49,7 @@ def split_into_layers(entries: Sequence[FileEntry]) -> list[list[FileEntry]]:
     Large files are kept apart from small files. A hash of a file's name picks its layer, so adding a file
     moves no other file.
     """
+    # A folder with contents needs no entry, because `_archive` adds the parent folders of each file.
     parents = {each.name.rpartition("/")[0] for each in entries}
     sized = [
         (each, each.status.st_size if stat.S_ISREG(each.status.st_mode) else 0)
@@ -116,7 +118,7 @@ def _has_reliable_times(status: os.stat_result, now_ns: int) -> bool:
 def _pack(entries: Sequence[FileEntry], path: Path) -> BuiltLayer:
     plain = Digester()
     packed = Digester()
-    # Adding 16 to `wbits` selects the gzip format.
+    # Level 1 is the fastest. Adding 16 to `wbits` selects the gzip format.
     compressor = zlib.compressobj(1, wbits=16 + zlib.MAX_WBITS)
     with path.open("wb") as file:
         for piece in _archive(entries):

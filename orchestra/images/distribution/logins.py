@@ -1,4 +1,7 @@
-"""Finds a registry's credentials in Docker's config.json, which is also the format of pull secrets."""
+"""Finds a registry's credentials in Docker's config.json, which is also the format of pull secrets.
+
+`member` reads a value from a JSON object and checks its type. A missing key gives the type's empty value.
+"""
 
 import base64
 import os
@@ -43,6 +46,7 @@ def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
 
     Raises: FormatError.
     """
+    # "it" stands for the file in error messages.
     document = load_object(config, "it", _BYTES_MAX)
     entries = member(document, "auths", dict) or document
     keys = [key for key in entries if _matches(key, canonical_host(host), repository)]

@@ -237,7 +237,7 @@ class RegistrySession:
                 async with response:
                     return tokens.token_in(await read_up_to(response, tokens.ANSWER_BYTES_MAX + 1))
             refusals.append(await _error_of(response))
-            if response.status not in tokens.TRY_ANOTHER_FORM:
+            if response.status not in tokens.TRY_OTHER_METHOD_STATUSES:
                 break
         # A rejection of the credentials is more useful to report than an unsupported form of request.
         raise next((each for each in refusals if each.status in (401, 403)), refusals[-1])

@@ -16,7 +16,7 @@ from orchestra.images.oci.errors import FormatError
 
 ANSWER_BYTES_MAX: Final = 1 << 16
 # With one of these statuses, a token server may mean that it supports only the other request: GET or POST.
-TRY_ANOTHER_FORM: Final = (400, 401, 404, 405)
+TRY_OTHER_METHOD_STATUSES: Final = (400, 401, 404, 405)
 _PARAMETER: Final = re.compile(r'\b(\w+)=(?:"((?:[^"\\]|\\.)*)"|([^\s,]*))')
 
 
@@ -67,6 +67,7 @@ def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> li
 def token_in(data: bytes) -> str:
     """Returns the token in a token server's answer. Raises: FormatError."""
     answer = load_object(data, "its answer", ANSWER_BYTES_MAX)
+    # `member` returns "" for a missing key, and raises FormatError for a value of another type.
     if not (token := member(answer, "access_token", str) or member(answer, "token", str)):
         raise FormatError("its answer has no token")
     return token

@@ -83,6 +83,7 @@ class RegistryService:
     async def _follow(self) -> None:
         """Watches the records, and fetches every missing piece. After a failure it checks all again."""
         backoff = Backoff(*_RETRY_BACKOFF_MS)
+        # The plain key-value store below the records' wrapper.
         store = self.records.store.unguarded
         while True:
             try:
@@ -119,6 +120,7 @@ class RegistryService:
 
     async def _clean_up(self) -> None:
         """Periodically ends idle uploads, and runs the garbage collector."""
+        # A "draft" is a partial file, such as that of an unfinished upload.
         await asyncio.to_thread(self.disk.drop_old_drafts)
         while True:
             await asyncio.sleep(_CLEANUP_SECONDS)

@@ -39,6 +39,7 @@ class Uploads:
         """Opens an upload, and returns its id. Raises: TooManyRequests, OSError."""
         if len(self._open) >= UPLOADS_MAX:
             raise TooManyRequests(f"{UPLOADS_MAX} uploads are open: try again in some minutes")
+        # `disk.draft` creates an empty partial file.
         draft = await self._disk.run(self._disk.draft)
         self._open[draft.path.name] = _Upload(repository, draft, time.monotonic())
         return draft.path.name

@@ -53,6 +53,7 @@ async def run_job(job: BackupJob) -> BackupOutcome:
         "pushed images (--backup-images)": contents.images,
         "volumes (--backup-volumes)": contents.volumes,
     }
+    # The store lists `known` items of each category, and the backup has the data of `held` of them.
     left_out = (f"{count.known} {what}" for what, count in counts.items() if count.known and not count.held)
     return BackupOutcome(backup, left_out=" and ".join(left_out))
 
@@ -61,6 +62,7 @@ async def _read_back(destination: BackupDestination, name: str, file: Path) -> N
     """Downloads a stored backup to `file`, and verifies its checksums. Raises: OrchestraError."""
     await destination.get(name, file)
     try:
+        # The "annex" is the archive of images and volumes at the end of the file.
         check_backup(file)
     except (AnnexDamaged, Damaged, WrongIdentity) as error:
         # A damaged file would count among the backups that are kept, and a restore would pick it.
@@ -90,5 +92,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    # Python's garbage collections at exit would only cost time.
     skip_last_collections()
     main()

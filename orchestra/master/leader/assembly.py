@@ -27,6 +27,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
     """Returns the runner that takes part in the election, and runs the control plane at the leader."""
     backend = parts.backend
     server = parts.server
+    # `live.value` has the master's current settings, some of which can change while it runs.
     settings = parts.live.value
 
     def lead(tasks: Supervisor, recorder: Recorder) -> None:
@@ -39,6 +40,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         masters = _insight_masters(backend, settings)
 
         async def run_insight() -> None:
+            # The agents' sessions, the index of pods by selector, and the state of HTTP routing (the "edge").
             sources = InsightSources(
                 plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge
             )
@@ -64,10 +66,13 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         authority=MasterAuthority(backend.gate.credential_cache),
         leader_tasks=lead,
         cluster=backend.cluster_id,
-        consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108 - it is replaced later
+        # The lambda is needed because `parts.consume_planned_stop` is replaced later.
+        consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108
         maintenance=maintain,
+        # Runs while this master does not lead.
         standby=partial(server.insight.follow, backend.election.changed),
         members=backend.members,
+        # Informs the election whether this master's caches are still being filled.
         set_cold=backend.set_cold,
     )
 

@@ -143,14 +143,14 @@ class LinkedAudit(AuditLog):
         method: str,
         source: str,
         user: User,
-        acts_as: User,
-        asked: Attributes,
+        effective_user: User,
+        attributes: Attributes,
         code: str,
-        more: Mapping[str, Any],
+        extra_fields: Mapping[str, Any],
     ) -> None:
         """Records a call, unless another process of this master has recorded and then forwarded it."""
-        if user.name != self._master_user or acts_as == user:
-            super().record(method, source, user, acts_as, asked, code, more)
+        if user.name != self._master_user or effective_user == user:
+            super().record(method, source, user, effective_user, attributes, code, extra_fields)
 
     def add_line(self, line: bytes) -> None:
         """Sends an encoded record to the parent."""
@@ -175,6 +175,7 @@ class LinkedUploads(Uploads):
 
         Raises: RegistryApiError.
         """
+        # The parent keeps the upload locked until `return_upload`, or until this stream ends.
         loan = self._link.open_stream("lend_upload", repository, id_)
         draft = None
         try:
@@ -207,6 +208,7 @@ class LinkedBackend:
         self.gate = gate
         self.election = LinkedElection(link)
         self.members = LinkedMembers(link, lambda: self.state)
+        # Tracks whether this master can serve requests, or is cut off from the Raft leader.
         self.contact = GroupContact()
         self._link = link
         self.update(state)

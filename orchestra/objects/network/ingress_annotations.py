@@ -182,6 +182,7 @@ def _set_timeout(settings: IngressSettings, value: str) -> None:
 
 def _parse_url(value: str) -> RedirectUrl:
     found = _URL.fullmatch(value)
+    # `dns_subdomain` returns the errors of a name.
     if found is None or names.dns_subdomain(found[2]) or int(found[3] or 0) >= 1 << 16:
         raise ValueError("an http or https URL without a query, in which only $request_uri is a variable")
     return RedirectUrl(found[1], found[2], int(found[3] or 0), "" if found[4] else found[5] or "/")

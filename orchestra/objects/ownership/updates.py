@@ -2,7 +2,7 @@
 
 The write's field manager becomes the owner of the fields that it changes, and their previous owners lose
 them. `recording` calls this module. *Entries* are the parsed metadata.managedFields. A `WriteScope` describes
-the write, and a `VersionForm` is one API version of the object's kind.
+the write, and a `VersionForm` is one API version of the object's kind. Its "layout" is its merge schema.
 """
 
 from typing import Any
@@ -39,6 +39,7 @@ def entries_after_update(
     new_entries, _ = release_changed_fields(entries, changes_in)
     version = scope.form.api_version
     own_changes = changes_in(version)
+    # `ownable` drops the metadata fields that no manager can own.
     written = own_changes and ownable(own_changes.written)
     if written:
         owner = Owner(scope.manager, UPDATE, version, scope.subresource)
@@ -54,8 +55,8 @@ def _differing_json(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any],
         metadata = _differing_json(schema_of(type(new.metadata)), old.metadata, new.metadata)
         contents = ({}, {}) if old.content == new.content else (content_of(old), content_of(new))
         return {**contents[0], "metadata": metadata[0]}, {**contents[1], "metadata": metadata[1]}
-    left: dict[str, Any] = {}
-    right: dict[str, Any] = {}
+    old_json: dict[str, Any] = {}
+    new_json: dict[str, Any] = {}
     before = dict(old.ListFields())
     after = dict(new.ListFields())
     for descriptor in before | after:
@@ -65,26 +66,27 @@ def _differing_json(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any],
         name = field.name
         if name == "managedFields" or old_value == new_value:
             continue
+        # A list that is neither a map (by `map_keys`) nor a set is atomic.
         if field.is_list and old_value and new_value and not (field.map_keys or field.list_set):
             old_value, new_value = _shorten_atomic_lists(old_value, new_value)
         # The JSON of both messages has this field, even if one message does not, when it is inlined into its
-        # parent, or when Go would write it as a struct that is not a pointer.
+        # parent, or when Go would write it as a struct that is not a pointer (a `plain` field).
         is_in_both = (
             field.inline
             or (field.plain and field.always_written)
             or (old_value is not None and new_value is not None)
         )
         if field.schema is None or field.is_list or field.is_map or field.atomic or not is_in_both:
-            _put(left, field, old_value)
-            _put(right, field, new_value)
+            _put(old_json, field, old_value)
+            _put(new_json, field, new_value)
             continue
         inner = _differing_json(field.schema, getattr(old, name), getattr(new, name))
         if field.inline:
-            left |= inner[0]
-            right |= inner[1]
+            old_json |= inner[0]
+            new_json |= inner[1]
         else:
-            left[name], right[name] = inner
-    return left, right
+            old_json[name], new_json[name] = inner
+    return old_json, new_json
 
 
 def _shorten_atomic_lists(old_value: Any, new_value: Any) -> tuple[list[Any], list[Any]]:
@@ -99,7 +101,10 @@ def _shorten_atomic_lists(old_value: Any, new_value: Any) -> tuple[list[Any], li
 
 
 def _put(data: dict[str, Any], field: Field, value: Any) -> None:
-    """Adds a field to an object's JSON, unless kube-apiserver would omit it. None means an unset field."""
+    """Adds a field to an object's JSON, unless kube-apiserver would omit it. None means an unset field.
+
+    `served_converter` and `served_zero` give the JSON that the REST API serves for a set and an unset field.
+    """
     converted = None if value is None or (field.plain and not value) else served_converter(field)(value)
     if converted is not None:
         data[field.name] = converted

@@ -137,6 +137,7 @@ class _Reader:
     def _invalid_token_message(self) -> str:
         """Returns the error message for the text at the current position, which is not a valid token."""
         rest = self._text[self._blank_end() :][:16]
+        # Invisible Unicode characters, C-style comments and Markdown fences get messages of their own.
         if invisible.in_key(rest[:1]):
             return invisible.error_message(rest[0])
         return explain_foreign_syntax(rest) or f"{rest.partition(chr(10))[0]!r} is unexpected"

@@ -26,7 +26,8 @@ def claim_key(claim: storage.PersistentVolumeClaim) -> str:
 def claim_keys(pod: core.Pod) -> list[str]:
     """Returns the keys of the claims that a pod uses.
 
-    A mirror pod has none: its node writes that pod, and must not gain access to claims in this way.
+    A mirror pod (one with a mirrored hash) has none: its node writes that pod, and must not gain access to
+    claims in this way.
     """
     return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored_hash(pod)]
 
@@ -57,7 +58,7 @@ def default_class(classes: Iterable[storage.StorageClass]) -> str:
 
 
 def lacks_class(claim: storage.PersistentVolumeClaim) -> bool:
-    """Whether a claim should get the default class. A claim that names its volume takes that one's class."""
+    """Whether a claim should get the default class. A claim that names a volume gets the volume's class."""
     return not volumes.names_class(claim) and not claim.spec.volumeName
 
 

@@ -60,8 +60,7 @@ class UrlRewriter:
         self._prefix = prefix.encode()
         self._proxy_host = proxy_host.encode()
         self._backend_hosts = [each.encode() for each in backend_hosts]
-        # This many bytes at the start of a URL suffice to rewrite it. 320 covers the longest match of
-        # _ORIGIN.
+        # This many bytes at the start of a URL suffice to rewrite it. _ORIGIN matches fewer than 320 bytes.
         self.start_bytes = len(self._prefix) + 320
 
     def rewrite(self, url: bytes) -> bytes:

@@ -79,8 +79,7 @@ class ProxyHandlers:
             return await self._to_endpoint(call, target, service, slices)
         # This raises for a port that does not exist, so that such a request wakes nothing.
         _ready_endpoints(call, target, service, slices)
-        # Give up the request's seat in API Priority and Fairness: the waking pods may call the API
-        # themselves.
+        # Give up the request's seat in API Priority and Fairness, since the waking pods may call the API too.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         async with AsyncExitStack() as stack:
             try:
@@ -113,6 +112,7 @@ class ProxyHandlers:
                 pod = await self._objects.get(POD, call.target.namespace, name)
             except NotFound:
                 continue
+            # An EndpointSlice may list a mapped host port, but the stream must name the containerPort.
             return await self._to_pod_port(call, target, pod, declared_port(pod, number))
         raise Unavailable(_no_endpoints_message(call))
 

@@ -88,6 +88,7 @@ async def proxy_request(
                 _relay_response(request, http, backend, url_rewriter),
             )
     except (BadRequest, OSError, h11.ProtocolError, zlib.error) as error:
+        # Once the response's headers have been sent, an error status is no longer possible.
         if request.has_begun:
             raise ConnectionAbortedError("the response was cut off") from error
         raise Unavailable(f"error trying to reach service: {str(error)[:300]}") from None

@@ -11,7 +11,8 @@ import zlib
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-# A client's header block has three short headers. The byte limit applies before and after decompression.
+# The limits of a control frame, which are generous, since clients send only three short headers. The byte
+# limit applies before and after decompression.
 CONTROL_BYTES_MAX: Final = 16 << 10
 HEADERS_MAX: Final = 64
 

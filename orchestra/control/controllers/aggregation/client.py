@@ -2,6 +2,7 @@
 
 The garbage collector, the namespace controller and the autoscalers use it to list, watch, delete and scale
 such objects. Their schemas are unknown here, so only their metadata and their scale subresource are parsed.
+Each request has the headers AS_AGGREGATOR, which name the user system:kube-aggregator, as in Kubernetes.
 """
 
 import asyncio

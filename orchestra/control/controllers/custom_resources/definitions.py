@@ -180,11 +180,11 @@ class CleanupReconciler:
             if await self._has_objects(kind) and not await self._delete_objects(definition, kind):
                 # The removal of an object normally queues the definition. The timer is a fallback, in case
                 # the kind's informer misses the removal.
-                return ReconcileResult(_RECHECK_NS, _COOLDOWN_NS)
+                return ReconcileResult(requeue_after_ns=_RECHECK_NS, cooldown_ns=_COOLDOWN_NS)
             now_ns = self._clock.monotonic_ns()
             empty_for_ns = now_ns - self._empty_since_ns.setdefault(key, now_ns)
             if empty_for_ns < _GARBAGE_COLLECTION_WAIT_NS and self._is_collecting(kind):
-                return ReconcileResult(_GARBAGE_COLLECTION_POLL_NS)
+                return ReconcileResult(requeue_after_ns=_GARBAGE_COLLECTION_POLL_NS)
         if len(definition.metadata.finalizers) > 1:
             # Without another finalizer the definition disappears at once, so no client would see the
             # condition, and writing a large definition is expensive.

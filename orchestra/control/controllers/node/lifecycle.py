@@ -45,10 +45,12 @@ class NodeLifecycleReconciler:
         self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.objects.rng)
         self._context = context
         self._objects = context.objects
+        # Tracks whether each node's agent is connected.
         self._liveness = context.liveness
         self._recorder = context.recorder("node-controller")
         self._clock = context.clock
         self._settings = context.settings
+        # Remembers this controller's writes, so that a reconcile can wait until the caches show them.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._nodes = context.informers.of(NODE)
         self._pods = context.informers.of(POD)
@@ -155,6 +157,8 @@ class NodeLifecycleReconciler:
         node = self._nodes.get("", key)
         if node is None:
             return None
+        # For a lost node, `at_ns` is when it was lost. For an agent that is not connected yet or is shutting
+        # down, it is a deadline.
         state, at_ns = self._health.agent_state(key, now_ns)
         lost = self._health.lost_count
         not_before_ns = self._health.evict_not_before_ns(key)
@@ -162,6 +166,8 @@ class NodeLifecycleReconciler:
             self.cut_off.discard(key)
         elif lost >= self._settings.many_lost_nodes or key in self.cut_off:
             self.cut_off.add(key, at_ns or 0)
+            # During a "wave", in which a large share of the nodes is lost, evictions wait for the losses to
+            # end.
             wave_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
             not_before_ns = max(not_before_ns, wave_ns)
         observed = NodeObserved(

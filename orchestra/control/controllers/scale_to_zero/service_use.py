@@ -19,7 +19,7 @@ from orchestra.pb import core
 
 
 class SurveyOutbox(Protocol):
-    """The queue of outgoing messages to one agent."""
+    """The queue of outgoing messages to one agent, through which the controller "surveys" idle times."""
 
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message."""

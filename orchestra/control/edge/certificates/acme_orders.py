@@ -1,8 +1,11 @@
 """Orders TLS certificates from an ACME server (the "authority"), such as Let's Encrypt.
 
 `issuer.py` calls `AcmeOrders.attempt` when `plan.py` has decided that a Secret needs an order. Every step is
-first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the rate limits. A "wait"
-is a record of a back-off after a failure.
+first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the rate limits. A record
+was written at `since`, and expires at `keep`. A "wait" is the record of a back-off after a failure. It ends
+at `until`, and for a host its `names` are the addresses that the host had when it failed.
+
+The ACME protocol runs in a child process. `connect` starts one, and `call` runs a named operation in it.
 
 Two background tasks also run here. One asks the authority when to renew (ARI, RFC 9773). The other ends the
 back-off of a failed host when its DNS records change.
@@ -60,6 +63,7 @@ async def resolve(host: str) -> Sequence[str]:
         found = await in_daemon_thread(partial(socket.getaddrinfo, f"{host}.", 80, type=socket.SOCK_STREAM))
     except OSError:
         return ()
+    # Item 4 of each result is the socket address, which begins with the IP address.
     return sorted({str(each[4][0]) for each in found})[:8]
 
 
@@ -189,24 +193,24 @@ class AcmeOrders:
         """
         records = self.records
         key = (wanted.namespace, wanted.secret)
-        name = wanted.order_key
-        if records.get(name, EMPTY_RECORD).names != hosts:
+        order_key = wanted.order_key
+        if records.get(order_key, EMPTY_RECORD).names != hosts:
             encrypted_key = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
             await records.write(plan.record_order_start(wanted, hosts, encrypted_key, records, records.now()))
         else:
             # Like the write above, this one fails on a deposed leader, before it contacts the authority.
-            await records.write({name: replace(records[name], keep=records.now() + WEEK)})
+            await records.write({order_key: replace(records[order_key], keep=records.now() + WEEK)})
         try:
-            private_key = _decrypt_key(records[name].key, account)
-            if not records[name].text:
+            private_key = _decrypt_key(records[order_key].key, account)
+            if not records[order_key].text:
                 replaced = plan.replaced_certificate(wanted, hosts)
                 url = await call("order", hosts=hosts, replaces=replaced.id if replaced else "")
-                await records.write({name: replace(records[name], text=url)})
+                await records.write({order_key: replace(records[order_key], text=url)})
             async with serving_challenges(
-                self._edge, key, await call("challenges", url=records[name].text, hosts=hosts)
+                self._edge, key, await call("challenges", url=records[order_key].text, hosts=hosts)
             ):
                 await call("validate")
-            # Only the current leader may have the certificate issued.
+            # Raises if this master no longer leads. Only the current leader may have the certificate issued.
             await self._objects.check_guards()
             chain = (await call("finish", key=private_key.decode(), hosts=hosts)).encode()
         except AcmeError as error:
@@ -215,7 +219,7 @@ class AcmeOrders:
         try:
             certificate = certificate_secrets.validate_issued(chain, private_key, hosts, wanted.issuer)
         except BadRequest as error:
-            await records.write({name: None})
+            await records.write({order_key: None})
             await self._back_off(
                 plan.order_wait_key(wanted), f"the authority's certificate is unusable: {error.message}"
             )
@@ -242,6 +246,7 @@ class AcmeOrders:
             why = f"{host} has failed at {self._authority}: {error.hosts[host]} (for the master {seen})"
             failed[host] = why, addresses
             log.warning("no certificate", why=why)
+        # `is_over` means that the order has ended without a certificate, and cannot be resumed.
         if error.is_over:
             await records.write(plan.record_order_failure(wanted, failed, records, records.now()))
         elif records.now() > records[wanted.order_key].since + DAY:
@@ -325,13 +330,13 @@ class AcmeOrders:
             await asyncio.sleep(_POLL_SECONDS)
             for key, wanted in list(self._secrets.wanted.items()):
                 for host in wanted.hosts:
-                    name = plan.host_wait_key(host)
+                    wait_key = plan.host_wait_key(host)
                     records = self.records
-                    wait = records.get(name, EMPTY_RECORD)
+                    wait = records.get(wait_key, EMPTY_RECORD)
                     if wait.until <= records.now() or wait.failures >= _EARLY_RETRY_FAILURES_MAX:
                         continue
                     if not set(await self._resolve(host)).issubset(wait.names):
-                        await records.write(plan.end_waits([name], records, records.now()))
+                        await records.write(plan.end_waits([wait_key], records, records.now()))
                         self._secrets.enqueue(key)
 
 

@@ -44,6 +44,7 @@ class RecordStore(Mapping[str, StateRecord]):
     """The records of one scope, such as an ACME server, cached in memory. Only the leader can write them."""
 
     def __init__(self, objects: ObjectStore, scope: str) -> None:
+        # Its writes have the same "guards" as those of `objects`: they fail once this master no longer leads.
         self._store = objects.guarded_store
         self._clock = objects.clock
         self._prefix = f"{_PREFIX}{scope}/".encode()
@@ -59,6 +60,7 @@ class RecordStore(Mapping[str, StateRecord]):
     def __getitem__(self, key: str) -> StateRecord:
         record = self._records[key]
         now = self.now()
+        # `since` is when a record was written, and `keep` (in `write`) is when it expires.
         if record.since > now + _SLACK_SECONDS:
             # Move the record to the present. Its back-off would otherwise last until the clock has caught up.
             record = self._records[key] = record.shifted(now - record.since)

@@ -67,6 +67,7 @@ async def _run_controllers(edge: Edge) -> None:
     requesters = RequesterIndex(edge.table)
     async with Supervisor("certificates", rng=context.objects.rng) as tasks:
         issuer = CertificateIssuer(edge, requesters, tasks, acme_client.connect, acme_orders.resolve)
+        # A "standing" is the status of one Secret's certificate.
         status = CertificateStatusReconciler(context, requesters, issuer.standings)
         requesters.secret_changed = issuer.enqueue
         requesters.retry_requested = issuer.retry
@@ -77,8 +78,7 @@ async def _run_controllers(edge: Edge) -> None:
             stack.callback(status.queue.close)
             await _RequesterWatcher(edge, requesters).follow(tasks, stack)
             stack.callback(edge.secrets.informer.subscribe(issuer.secret_changed))
-            # HTTPRoutes and GRPCRoutes also decide which namespace owns a host, so the table must be
-            # complete.
+            # The route table must be complete, because its routes also decide which namespace owns a host.
             await edge.wait_initial_sync()
             await issuer.start()
             tasks.start("issuer", Controller("tls-certificate", issuer, _WORKERS).run)
@@ -118,7 +118,7 @@ class _RequesterWatcher:
         tasks.start("follower", self._run)
 
     def _object_changed(self, kind: str, old: ApiObject, new: ApiObject | None) -> None:
-        """Queues a changed object. A changed IngressClass or GatewayClass queues all objects of its kind."""
+        """Queues a changed object. A changed class queues all Ingresses, or all Gateways."""
         member_kind = kind.removesuffix("Class")
         if kind == member_kind:
             changed = [old if new is None else new]

@@ -100,7 +100,7 @@ def of_ingress(ingress: networking.Ingress, is_served_by_orchestra: bool) -> Des
 
 
 def _json_objects(parent: object, name: str) -> list[dict[str, Any]]:
-    """Returns the JSON objects in the list `parent[name]`. A definition without a schema admits any value."""
+    """Returns the JSON objects in the list `parent[name]`. A CRD without a schema admits any value."""
     found = parent.get(name) if isinstance(parent, dict) else None
     return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []
 

@@ -1,12 +1,18 @@
 """Decides, without I/O, when a TLS Secret needs an ACME order, for which hosts, and what to record about it.
 
-`issuer.py` and `acme_orders.py` call these functions with the records that the leader has persisted
-(`rate_limits.StateRecord` explains their fields). The `record_*` functions return the changes to store. A
-"wait" is the record of a back-off after a failure. The authority is the ACME server, and ARI is its way to
-suggest when to renew (RFC 9773). All times are Unix times, and all durations are seconds.
+`issuer.py` and `acme_orders.py` call these functions with the records that the leader has persisted. The
+`record_*` functions return the changes to store, in which None deletes a record. A "wait" is the record of a
+back-off after a failure. The authority is the ACME server, and ARI is its way to suggest when to renew (RFC
+9773). All times are Unix times, and all durations are seconds.
+
+A record was written at `since`, and expires at `keep`. `until` is the end of a wait or the time to renew, and
+`is_demanded` means that the authority has set that time, by Retry-After or ARI. `text` is the error of a
+wait. `names` are the hosts of an order, or the addresses of a failed host.
 
 An attempt is charged to the rate limits before the authority is contacted, and is refunded what it has not
-needed. So a leader that dies has counted too much, never too little.
+needed. So a leader that dies has counted too much, never too little. The "duplicate limit" is the limit of
+certificates for exactly the same hosts. The `until` of its record is when the last such certificate has had a
+third of its lifetime. From then on a renewal is "due", and no rate limit delays it.
 """
 
 import zlib
@@ -27,11 +33,10 @@ from orchestra.control.edge.certificates.rate_limits import (
 
 # The key of the wait that applies to all orders.
 AUTHORITY_WAIT_KEY: Final = "wait"
-# The back-off after each consecutive failure of a host. Let's Encrypt never pauses a host that fails once a
-# day.
+# The back-off after each consecutive failure of a host. It grows to a day, because Let's Encrypt never pauses
+# a host that fails only once a day.
 _HOST_WAITS: Final = (30, 120, 480, HOUR, 2 * HOUR, 4 * HOUR, 8 * HOUR, 16 * HOUR, DAY)
-# The same for a host that the leader cannot resolve. It is still tried, because the authority's DNS may
-# differ.
+# The same for a host that the leader cannot resolve, but that the authority's DNS may know.
 _UNRESOLVED_WAITS: Final = (30, 480, 2 * HOUR, 8 * HOUR, DAY)
 # The same for failures that no host has caused.
 _OTHER_WAITS: Final = (5, 10, 20, 40, 80, 160, 320, 640, 1280, HOUR)
@@ -150,7 +155,7 @@ def replaced_certificate(wanted: WantedCertificate, hosts: Sequence[str]) -> Cur
     return None
 
 
-def _requested_at(wanted: WantedCertificate, hosts: Sequence[str], records: Records) -> int:
+def _renewal_requested_at(wanted: WantedCertificate, hosts: Sequence[str], records: Records) -> int:
     """Returns from when an order counts as a renewal that the authority has requested through ARI, or 0.
 
     Let's Encrypt exempts such an order from its rate limits.
@@ -171,7 +176,7 @@ def _issuing_limits(
     """Returns the rate limits that apply now to an order for these hosts."""
     if not wanted.is_limited or rate_limits.is_renewal_due(records, hosts, now):
         return []
-    if 0 < _requested_at(wanted, hosts, records) <= now:
+    if 0 < _renewal_requested_at(wanted, hosts, records) <= now:
         return [rate_limits.replacement_limit(hosts)]
     if rate_limits.is_renewal(records, hosts):
         return [rate_limits.duplicate_limit(hosts)]
@@ -189,7 +194,7 @@ def _new_order_waits(
 
     A wait for a rate limit ends early if the order becomes exempt from that limit before.
     """
-    requested_at = _requested_at(wanted, hosts, records)
+    requested_at = _renewal_requested_at(wanted, hosts, records)
     due_at = records.get(rate_limits.duplicate_limit(hosts).key, EMPTY_RECORD).until
     exemptions = [at for at in (requested_at, due_at) if at > now]
     waits = _waits(records, [AUTHORITY_WAIT_KEY], ())
@@ -276,7 +281,7 @@ def record_order_start(
     )
     changes = rate_limits.charge(records, [*needed, *map(rate_limits.validation_limit, hosts)], now)
     if _is_overridden(
-        records.get(order_wait_key(wanted), EMPTY_RECORD), _requested_at(wanted, hosts, records)
+        records.get(order_wait_key(wanted), EMPTY_RECORD), _renewal_requested_at(wanted, hosts, records)
     ):
         changes[order_wait_key(wanted)] = None
     return changes | {wanted.order_key: StateRecord(since=now, keep=now + WEEK, names=tuple(hosts), key=key)}
@@ -318,8 +323,7 @@ def record_order_failure(
     unused += [rate_limits.duplicate_limit(order.names), *rate_limits.domain_limits(order.names)]
     changes = rate_limits.refund(records, unused, order.since) | {wanted.order_key: None}
     for host, (why, addresses) in failed.items():
-        # The back-off is capped so that a short-lived certificate also gets several attempts before it
-        # expires.
+        # The back-off is capped, so that even a short-lived certificate gets several attempts in time.
         is_urgent = current is not None and host in current.hosts and now < current.expires
         longest = min(max(current.lifetime // 20, _HOST_WAITS[0]), DAY) if current and is_urgent else DAY
         steps = _HOST_WAITS if addresses else _UNRESOLVED_WAITS

@@ -2,8 +2,8 @@
 
 Only one namespace, the host's owner, gets a certificate for a host. That is the first namespace with an
 Ingress, a Gateway or a route that has the host, for as long as it does. The owners are persisted as records
-(`acme_state.py`), so they survive a change of leader. `controllers.py` fills the index, and `issuer.py` and
-`status.py` read it.
+(`acme_state.py`), so they survive a change of leader. A record has the namespace in `text`, and expires at
+`keep`. `controllers.py` fills the index, and `issuer.py` and `status.py` read it.
 """
 
 import itertools
@@ -137,7 +137,8 @@ class RequesterIndex:
         """
         for ref, since in self._objects_by_host.get(host, {}).items():
             yield since, ref.namespace
-        # A Gateway's listening port is named NAMESPACE/GATEWAY/PORT, and a source KIND/NAMESPACE/NAME.
+        # `front` is a listening port, which for a Gateway is named NAMESPACE/GATEWAY/PORT. `source` is the
+        # object that defines the rules, as KIND/NAMESPACE/NAME.
         for front, created, source in self._table.sources_of(host):
             if front.count("/") == 2 and "Route/" in source and source.split("/")[1] != namespace:
                 yield (created, 0), front.partition("/")[0]

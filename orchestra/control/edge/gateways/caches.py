@@ -60,7 +60,7 @@ async def run_with_caches(
 
 
 def _trim(obj: custom.CustomObject) -> custom.CustomObject:
-    """Returns a copy for the cache that needs less memory, without kubectl's last-applied annotation."""
+    """Returns a smaller copy for the cache, without managedFields and kubectl's last-applied annotation."""
     trimmed = copy_of(obj)
     trimmed.metadata.annotations.pop(LAST_APPLIED, None)
     return compact(trimmed)

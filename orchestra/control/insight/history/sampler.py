@@ -2,7 +2,8 @@
 
 It runs on the leading master. In each "round" it asks every node's agent, through the hub that holds their
 sessions, for a "reading" of each pod. It stores a sample for each pod and node, and the sums for each
-top-level workload, each namespace and the cluster. A "subject" is the key of such a series of samples.
+top-level workload, each namespace and the cluster. A "subject" is the key of such a series of samples: (kind,
+namespace, name). `pack` encodes a sample as a few bytes.
 """
 
 import asyncio
@@ -25,7 +26,7 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 _NODES_PER_SECOND: Final = 17
 # At most this many readings of one node are used.
 _READINGS_MAX: Final = 2000
-# The pause before a term's first round. It doubles up to the interval, so a new cluster soon has plots.
+# The pause before the first round. It doubles up to the interval, so a new cluster soon has plots.
 _FIRST_SECONDS: Final = 5.0
 
 
@@ -80,21 +81,21 @@ class UsageSampler:
         readings: Sequence[metrics.Reading] = report.readings[:_READINGS_MAX] if report else ()
         now = self._now()
         pods = self._hub.informers.of(kinds.POD)
-        of_node = UsageSample(now)
+        node_sample = UsageSample(now)
         if (heartbeat := self._hub.usage(node)) is not None:
-            of_node = UsageSample(now, heartbeat.cpu_millis / 1000, heartbeat.memory_bytes)
+            node_sample = UsageSample(now, heartbeat.cpu_millis / 1000, heartbeat.memory_bytes)
         for reading in readings:
             await yield_if_due()
             sample = _sample_of(reading, now)
             if not reading.name:
                 # A reading without a name is about the node itself.
-                of_node = of_node.plus(sample)
+                node_sample = node_sample.plus(sample)
             elif pods.revision_of((reading.namespace, reading.name)) is not None:
                 # The pod still exists.
-                of_node = of_node._replace(restarts=of_node.restarts + sample.restarts)
+                node_sample = node_sample._replace(restarts=node_sample.restarts + sample.restarts)
                 self._add_pod(reading, sample)
-        self._history.series.add((kinds.NODE.kind, "", node), pack(of_node))
-        self._add_to(CLUSTER, of_node)
+        self._history.series.add((kinds.NODE.kind, "", node), pack(node_sample))
+        self._add_to(CLUSTER, node_sample)
 
     def _add_pod(self, reading: metrics.Reading, sample: UsageSample) -> None:
         namespace = reading.namespace
@@ -102,7 +103,9 @@ class UsageSampler:
         self._history.series.add((POD_KIND, namespace, reading.name), pack(sample))
         self._add_to((kinds.NAMESPACE.kind, "", namespace), sample)
         owner = ObjectName(namespace, reading.owner_name, reading.owner_kind, reading.owner_group)
+        # `owner.workload` is the owner's kind if that is a built-in workload, and otherwise None.
         if owner.workload and informers.of(owner.workload).revision_of((namespace, owner.name)) is not None:
+            # The Deployment of a ReplicaSet, the CronJob of a Job, or else the owner itself.
             top_level = application_of(owner, informers.find)
             self._add_to((top_level.kind, namespace, top_level.name), sample)
 

@@ -52,9 +52,12 @@ class ProxyPolicies:
         """Returns a fault if the policies block the proxy from a TCP port of a pod, and otherwise None."""
         namespace = pod.metadata.namespace
         names = sorted((await self._selections_of(namespace)).policy_names(pod))
+        # `own_addresses` is empty if the pod has finished, or uses its node's address.
         if not names or len(names) > _POLICIES_MAX or not own_addresses(pod):
             return None
-        connection = PolicyConnection(self._proxy, pod_endpoint(pod), "TCP", port, 6 if ":" in address else 4)
+        ip_version = 6 if ":" in address else 4
+        connection = PolicyConnection(self._proxy, pod_endpoint(pod), "TCP", port, ip_version)
+        # For policies, the proxy counts as a pod of kube-system, so namespace selectors need that namespace.
         system = self._informers.find(kinds.NAMESPACE, "", SYSTEM)
         isolating = []
         # NetworkPolicies are additive, so they can be evaluated one at a time.
@@ -75,6 +78,7 @@ class ProxyPolicies:
         which = "NetworkPolicy" if len(isolating) == 1 else "NetworkPolicies"
         policy_names = abbreviated_list(isolating)
         text = f"No rule of the {which} {policy_names} lets the proxy reach port {port} of its pods."
+        # Only users who may list the namespace's NetworkPolicies see the text.
         return Observation(pb.BAD, text, (listing(kinds.NETWORK_POLICY, namespace),), _ADVICE)
 
     async def _selections_of(self, namespace: str) -> PolicySelections:
@@ -88,6 +92,7 @@ class ProxyPolicies:
     @cached_property
     def _proxy(self) -> TrafficEndpoint:
         """The source of the connection: a node's proxy, with the addresses that an ipBlock may allow."""
+        # The state of the Ingress and Gateway controllers, or None if the cluster has had no routes yet.
         edge = self._sources.edge()
         proxy_nodes = [] if edge is None else edge.proxies.selected_nodes
         for name in proxy_nodes:

@@ -5,8 +5,12 @@ This is part of the diagnosis behind the dashboard, `orchestra why` and `orchest
 EndpointSlices, as the proxy and the nodes do, and looks at pods only to find the cause of a fault.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
-progress), IDLE (inactive on purpose) or WELL. A workload "sleeps" if Orchestra has scaled it to zero because
-it was unused. The next connection then scales it up again.
+progress), IDLE (inactive on purpose) or WELL. Only `orchestra why` and the dashboard's "Why?" show a "minor"
+observation. An observation also has the RBAC permissions that a user needs to see it, and `listing` returns
+the permission to list a kind.
+
+A workload "sleeps" if Orchestra has scaled it to zero because it was unused. The next connection then scales
+it up again, to its `waking_replicas`. "The proxy" is the nodes' HTTP proxy for Ingresses and Gateways.
 """
 
 from collections.abc import Iterator, Sequence
@@ -313,6 +317,7 @@ class ServiceChecks:
         labels = ",".join(f"{key}={value}" for key, value in sorted(service.spec.selector.items()))
         which = "No running pod" if states else "No pod"
         text = f"{which} has the labels `{labels[:300]}`, so it cannot answer."
+        # A pod in the state LEAVING is terminating.
         is_recent = (
             pb.LEAVING in states or self._now_ns < time_ns(service.metadata.creationTimestamp) + GRACE_NS
         )
@@ -324,8 +329,8 @@ class ServiceChecks:
             permissions,
             advice,
             command_line,
-            is_recent,
-            Cause.SELECTOR,
+            is_minor=is_recent,
+            cause=Cause.SELECTOR,
         )
 
     async def _workloads_of(self, service: core.Service) -> list[RevisionedObject]:
@@ -342,6 +347,7 @@ class ServiceChecks:
         workloads = []
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
             await yield_if_due(for_response=True)
+            # `workload` is the kind of the named object, if that is a built-in workload.
             if not each.workload:
                 continue
             found = self._informers.find(

@@ -1,8 +1,9 @@
 """Explains why a Service's port or its targetPort leads nowhere, and suggests a value that would work.
 
 This is part of the diagnosis of why a site is down, and `services.py` calls it. Each result is an
-`Observation`: sentences about the Service ("it") with the state BAD (requests fail) or BUSY (a warning), and
-advice.
+`Observation`: sentences about the Service ("it") with the state BAD (requests fail) or BUSY (a warning),
+advice, and the RBAC permissions that a user needs to see them. `listing` returns the permission to list a
+kind. A pod's sockets are "shared" if the pod uses its node's network.
 """
 
 import json
@@ -140,7 +141,14 @@ def not_listening(
         text += " That is no fault if the pod redirects the port with firewall rules of its own."
     permissions = (listing(kinds.POD, service.metadata.namespace),)
     return Observation(
-        state, text, permissions, advice, command_line, first.is_starting, Cause.TARGET_PORT, name
+        state,
+        text,
+        permissions,
+        advice,
+        command_line,
+        is_minor=first.is_starting,
+        cause=Cause.TARGET_PORT,
+        pod=name,
     )
 
 

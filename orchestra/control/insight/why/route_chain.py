@@ -3,9 +3,10 @@
 `service.py` creates one RouteChain for each question of the dashboard, `orchestra why` and `orchestra
 doctor`. The checks are those of `route_checks/`, which the dashboard's overview runs too.
 
-An "entry" is an Ingress, a Gateway or a route, and an "observation" is the result of one check. An
-explanation is a tree, stored as a list of "steps" with their depth. The states of a step are WELL (healthy),
-BUSY (making progress, or a warning), BAD (needs attention) and IDLE (only a note).
+An "entry" is an Ingress, a Gateway or a route. It `is_ours` if Orchestra's proxy serves it, and not another
+controller. An "observation" is the result of one check. An explanation is a tree, stored as a list of "steps"
+with their depth. The states of a step are WELL (healthy), BUSY (making progress, or a warning), BAD (needs
+attention) and IDLE (only a note).
 """
 
 import difflib
@@ -72,10 +73,11 @@ class RouteChain(CauseChain):
         kind = kind_of(obj)
         if isinstance(obj, core.Service):
             await self._probe([obj])
-            await self._explain_service(ObjectName.of(obj), await self._services.check_service(obj), 0)
+            observations = await self._services.check_service(obj)
+            await self._explain_service(ObjectName.of(obj), observations, depth=0)
         elif is_entry_point(kind):
             entry = await self._entries.check(obj)
-            await self._explain_entry(entry, entry.rules, 0)
+            await self._explain_entry(entry, entry.rules, depth=0)
         else:
             await super().explain(obj)
             if (
@@ -92,18 +94,20 @@ class RouteChain(CauseChain):
         # Each entry for the host, with the rules that match the path.
         candidates: list[tuple[EntryPoint, list[tuple[RouteRule, RuleMatch]]]] = []
         async for entry in self._entries.check_all():
-            fits = await _matching_rules(entry, url)
-            if fits is not None and await self._may_list_entry(entry.name):
-                candidates.append((entry, fits))
+            matches = await _matching_rules(entry, url)
+            if matches is not None and await self._may_list_entry(entry.name):
+                candidates.append((entry, matches))
         if not candidates:
             raise NotFound(f'no Ingress or route that you may list has the host "{url.host}"')
         # A rule that ranks below the best certain match gets no requests. A match is uncertain if it depends
         # on something that is not evaluated, such as a regular expression.
-        certain = [fit.rank for _, fits in candidates for _, fit in fits if fit.is_certain]
+        certain = [match.rank for _, matches in candidates for _, match in matches if match.is_certain]
         best = max(certain, default=())
-        chosen = [(entry, [rule for rule, fit in fits if fit.rank >= best]) for entry, fits in candidates]
+        chosen = [
+            (entry, [rule for rule, match in matches if match.rank >= best]) for entry, matches in candidates
+        ]
         for entry, rules in [each for each in chosen if each[1]][:_SHOWN_MAX]:
-            await self._explain_entry(entry, rules, 0)
+            await self._explain_entry(entry, rules, depth=0)
         if not self._steps:
             for entry, _ in candidates[:_SHOWN_MAX]:
                 paths = abbreviated_list(list(dict.fromkeys(rule.path[:100] or "/" for rule in entry.rules)))
@@ -121,7 +125,7 @@ class RouteChain(CauseChain):
         for service in services:
             await yield_if_due(for_response=True)
             pods.update(await self._services.pods_to_probe(service))
-        await self._sockets.refresh(pods, _SOCKETS_SECONDS, ANSWER_SECONDS)
+        await self._sockets.refresh(pods, max_age_seconds=_SOCKETS_SECONDS, wait_seconds=ANSWER_SECONDS)
 
     async def _add_observations(
         self, name: ObjectName, observations: Sequence[Observation], depth: int, start: str
@@ -133,10 +137,10 @@ class RouteChain(CauseChain):
         for each in observations[:_SHOWN_MAX]:
             # Each observation is reduced to the details that the caller may read.
             granted = {need for need in each.required_permissions if await self._permissions.has(need)}
-            seen = each.redacted(granted.__contains__)
-            texts.append(seen.text)
-            advice = pb.Advice(text=seen.advice, commands=[seen.command] if seen.command else [])
-            if seen.advice and advice not in step.advice:
+            redacted = each.redacted(granted.__contains__)
+            texts.append(redacted.text)
+            advice = pb.Advice(text=redacted.advice, commands=[redacted.command] if redacted.command else [])
+            if redacted.advice and advice not in step.advice:
                 step.advice.append(advice)
         if len(observations) > _SHOWN_MAX and observations[_SHOWN_MAX].is_problem:
             texts.append("It has more problems than these.")
@@ -166,14 +170,16 @@ class RouteChain(CauseChain):
         if step.state == pb.IDLE:
             # The observation is only a note, such as one about an ignored annotation.
             step.state = pb.WELL
-        below = []
+        service_states = []
         for rule, backend, found in (await self._check_backends(entry, rules))[:_SHOWN_MAX]:
             name = ObjectName(backend.namespace, backend.service, kinds.SERVICE.kind)
-            below.append(await self._explain_service(name, [found], depth + 1, f"{rule} leads to it."))
-        if pb.BAD in below and step.state != pb.BAD:
+            service_states.append(
+                await self._explain_service(name, [found], depth + 1, f"{rule} leads to it.")
+            )
+        if pb.BAD in service_states and step.state != pb.BAD:
             step.state = pb.BAD
             step.text = f"{step.text} Requests fail behind it.".lstrip()
-        elif pb.BUSY in below and step.state == pb.WELL:
+        elif pb.BUSY in service_states and step.state == pb.WELL:
             step.state = pb.BUSY
 
     async def _explain_service(
@@ -226,6 +232,7 @@ class RouteChain(CauseChain):
                     container=container.name,
                     state=found.state,
                     text=text,
+                    # The log to show with the step: "current" or "previous".
                     log="current",
                 )
             )
@@ -250,16 +257,20 @@ class RouteChain(CauseChain):
         keys = {(namespace, name) for name in services}
         shown = 0
         async for entry in self._entries.check_all(namespace):
-            rules = [it for it in entry.rules if any(each[:2] in keys for each in it.backends)]
+            rules = [
+                it
+                for it in entry.rules
+                if any((each.namespace, each.service) in keys for each in it.backends)
+            ]
             if rules and entry.is_ours and shown < _SHOWN_MAX and await self._may_list_entry(entry.name):
                 behind = [found for _, _, found in await self._check_backends(entry, rules)]
                 if any(each.is_problem for each in (*entry.observations, *behind)):
                     shown += 1
-                    await self._explain_entry(entry, rules, 1)
+                    await self._explain_entry(entry, rules, depth=1)
         for service in services.values():
             observations = await self._services.check_service(service)
             if observations[0].is_problem and ObjectName.of(service) not in self._explained_services:
-                await self._explain_service(ObjectName.of(service), observations, 1)
+                await self._explain_service(ObjectName.of(service), observations, depth=1)
         if len(self._steps) > 1:
             first = self._steps[0]
             first.state = pb.BAD if any(each.state == pb.BAD for each in self._steps) else pb.BUSY
@@ -275,13 +286,13 @@ async def _matching_rules(entry: EntryPoint, url: QueriedUrl) -> list[tuple[Rout
         ranks = (host_rank(name, url.host, one_label=one_label) for name in names)
         return max((each for each in ranks if each is not None), default=None)
 
-    of_route = None if entry.hosts is None else rank_of(entry.hosts)
-    fits: list[tuple[RouteRule, RuleMatch]] | None = None
+    route_rank = None if entry.hosts is None else rank_of(entry.hosts)
+    matches: list[tuple[RouteRule, RuleMatch]] | None = None
     for rule in entry.rules:
         await yield_if_due(for_response=True)
-        rank = rank_of(rule.hosts) if entry.hosts is None else of_route
+        rank = rank_of(rule.hosts) if entry.hosts is None else route_rank
         if rank is not None:
-            fits = fits or []
-            if (fit := match_rule(rule, rank, url.path)) is not None:
-                fits.append((rule, fit))
-    return fits
+            matches = matches or []
+            if (match := match_rule(rule, rank, url.path)) is not None:
+                matches.append((rule, match))
+    return matches

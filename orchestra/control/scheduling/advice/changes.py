@@ -32,8 +32,7 @@ from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 
-# Labels and taints with these prefixes state facts about a machine, so the advice never sets or tolerates
-# them.
+# Labels and taints with these prefixes describe a machine, so the advice never sets or tolerates them.
 _SYSTEM_PREFIXES: Final = ("kubernetes.io/", "k8s.io/", "orchestra.dev/")
 # Without a requirement on these labels a pod would pass the filters, but its image would not run.
 _PLATFORM: Final = ("kubernetes.io/arch", "kubernetes.io/os")
@@ -85,6 +84,7 @@ def commands_of(
     lines = [change.command for change in changes if change.command]
     manual_note = ""
     edits = [change.edit for change in changes if change.edit]
+    # The subject may come from a manifest file, and not from the cluster.
     if subject.file:
         if edits or any(change.edit_subject for change in changes):
             manual_note = f"in {subject.file}"
@@ -98,6 +98,7 @@ def commands_of(
         else:
             manual_note = f"in the manifest of {target_of(subject.source)}, which has to be created again"
     lines = [words[:-2] if tuple(words[-2:]) == ("-n", namespace) else words for words in lines]
+    # `subject.flags` are the flags with which the user has chosen the cluster.
     return [shlex.join(["orchestra", *words, *subject.flags]) for words in lines], manual_note
 
 
@@ -227,6 +228,7 @@ class ChangeProposer:
                 f"move the data of the claim {claim} to {node}",
                 ChangeImpact.WIDE,
                 ("volume", "move", claim, "--to", node, "-n", namespace),
+                # The simulated move is undone when the model's current "trial" block ends.
                 edit_cluster=lambda model: model.during_trial(storage.moved(namespace, claim, node)),
             )
 
@@ -243,6 +245,7 @@ class ChangeProposer:
         for pod in self._model.pods_on(node):
             use = measured_usage(resource, [pod], self._usages)
             # A resize must keep the QoS class, so it cannot lower only the request of a Guaranteed pod.
+            # Mirror pods (those with a mirrored hash) are skipped too.
             if use is None or pod.status.qosClass == "Guaranteed" or mirrored_hash(pod):
                 continue
             requests = [amounts_of(each.resources.requests).get(resource, 0) for each in pod.spec.containers]

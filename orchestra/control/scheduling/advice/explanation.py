@@ -94,6 +94,7 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
         )
     with model.trial():
         outcome = simulate(model, subject)
+        # BY_NODE is how a DaemonSet replaces its pods.
         others = (
             _nodes_without_daemon(model, subject, outcome)
             if subject.order is ReplacementOrder.BY_NODE
@@ -107,6 +108,7 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
             model.set_pod(pod.metadata.uid, pod)
         else:
             simulate(model, subject, until=pod)
+        # `obstacle` is why the pod's PersistentVolumeClaims allow no node at all, or "".
         shape, obstacle = model.shape(without_node(pod))
         holds = [] if pod.spec.nodeName else blocking_reasons(model, subject, pod, obstacle)
         explanation = SchedulingExplanation(
@@ -132,6 +134,7 @@ def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: 
 
 
 def _explain_nodes(model: SimulatedCluster, pod: core.Pod, shape: PodShape) -> list[NodeExplanation]:
+    # `volume_nodes` is set if the pod's claims restrict its nodes.
     storage = model.snapshot.storage if shape.volume_nodes else None
     space = storage.shortages(model.view, pod) if storage else {}
     examiner = NodeExaminer(model.cycle, shape, partial(model.display_name, pod.metadata.namespace), space)
@@ -163,7 +166,9 @@ def _explain_preemption(
     priority = pod.spec.priority
     # A higher priority would apply to all replicas, so they could not preempt each other.
     replicas = {each.metadata.uid for each in (*subject.placed, *subject.waiting, *subject.outdated)}
-    found = preempt(model, pod, shape, priority) or preempt(model, pod, shape, USER_PRIORITY_MAX, replicas)
+    found = preempt(model, pod, shape, priority) or preempt(
+        model, pod, shape, USER_PRIORITY_MAX, spared=replicas
+    )
     if found is None:
         return "Preemption would not help, whatever the pod's priority."
     victims = [each.pod for each in found.victims]

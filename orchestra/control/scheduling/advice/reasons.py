@@ -105,6 +105,7 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
 class NodeExaminer:
     """Finds each node's reasons to reject one pod. It is read-only, so it may use the live view.
 
+    cycle: the scheduler's filters, and its "view", which is its model of the nodes and their pods.
     name_of: returns the name of a pod by its uid. If it is None, the reasons are redacted for a user who may
         see only this pod: they have no other pod's name or rule, and no value of a node's label.
     space: (needed bytes, free bytes) for each node that lacks space for the pod's PersistentVolumeClaims.
@@ -222,7 +223,11 @@ class NodeExaminer:
         return sorted(filter(None, map(self._name_of, uids))) if self._name_of else []
 
     def _rule(self, violation: RuleViolation) -> RejectionReason:
-        """Describes a violated affinity, anti-affinity or spread rule."""
+        """Describes a violated affinity, anti-affinity or spread rule.
+
+        Its `exclusion` has the rule and the filter's message. Its `domain` is the node's value of the rule's
+        topology key, or None if the node lacks that label.
+        """
         exclusion = violation.exclusion
         rule = violation.exclusion.rule
         names = self._names(violation.pods)

@@ -10,7 +10,8 @@ whose replacement is expected on a better node. A move is planned for one of the
 
 None of these improvements can be repeated indefinitely, so pods never move in circles.
 
-A "shape" has the fields of a pod that affect scheduling, and a "counter" counts pods by topology domain.
+A "shape" has the fields of a pod that affect scheduling, and a "counter" counts pods by topology domain. The
+"view" is a model of the nodes and their pods. Sets of nodes are bitmasks, in which each node has its `bit`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -107,6 +108,7 @@ def plan_moves(
         yield None
     for pod in pods:
         if pod.status.phase not in FINISHED:
+            # `first_of` returns the name of a NetworkPolicy that selects the pod, or "".
             shape = shape_of(pod, selections.first_of(pod))
             view.place(pod.metadata.uid, pod.spec.nodeName, shape)
             owned.setdefault(shape.owner, []).append(pod.SerializeToString())
@@ -188,6 +190,7 @@ def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
         for is_required in (True, False)
         for _, _, counter in spread_counters(view, shape, is_required=is_required)
     ]
+    # Anti-affinity terms have a negative weight.
     found += [
         view.topology.counter(PodQuery((term.scope,)), term.key)
         for term in shape.rules.terms
@@ -247,6 +250,7 @@ def _move_from(
     view.release(uid)
     once_gone = cycle.best_nodes(shape)
     rejections = cycle.rejection_reasons(shape, source)
+    # The rules that the pod violates where it is. A "resolvable" exclusion is one that evictions may lift.
     broken = [
         exclusion.reason
         for exclusion in cycle.exclusions(shape)

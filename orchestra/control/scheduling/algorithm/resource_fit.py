@@ -3,7 +3,11 @@
 A node has "room" for a pod if it passes these filters. A "shape" has the fields of a pod that affect
 scheduling, and a pod's "size" is its requests and host ports. A NodeSet is a bitmask of node numbers. The
 caches catch up from two logs of the ClusterView: `changes` has every node that changed or gained or lost a
-pod, and `openings` has only the changes that may have made room.
+pod, and `openings` has only the changes that may have made room. A log's `changed_since` returns None if all
+nodes have to be treated as changed.
+
+The "work budget" counts work in units of about a microsecond. When it runs out, `spend` raises
+DecisionPaused, so that the scheduler can yield to the event loop and resume later.
 """
 
 from collections import OrderedDict
@@ -85,7 +89,7 @@ class CapacityCache:
         self._position = view.openings.position
         # The nodes that were found to have no room, and have had no opening since.
         self.full: NodeSet = 0
-        self._shortages = NodeReasons(view, partial(shortages, shape), 3)
+        self._shortages = NodeReasons(view, partial(shortages, shape), units=3)
 
     def catch_up(self) -> None:
         """Removes the nodes from `full` that may have room again."""

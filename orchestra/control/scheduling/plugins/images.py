@@ -15,8 +15,7 @@ from orchestra.images.oci.references import parse_reference
 # Kubernetes multiplies the score by the fraction of nodes that have the image, so that pods do not pile up on
 # one node. That fraction is fixed here at one third, so that a pull changes only one node's score.
 MAX_SCORE = 33
-# The total image sizes at which the score begins and at which it is highest. These are Kubernetes'
-# thresholds.
+# Kubernetes' thresholds: the total image sizes at which the score begins, and at which it is highest.
 _BYTES_MIN = 23 << 20
 _BYTES_MAX_PER_IMAGE = 1000 << 20
 
@@ -36,6 +35,7 @@ class ImageLocality:
         nodes_by_image = view.node_index.images
         if not nodes_by_image:
             return {}
+        # The candidate nodes, by how many bytes of the pod's images they have.
         by_bytes = {0: nodes}
         for image in shape.images:
             # A node may list an image under several names, but it counts only once.
@@ -48,6 +48,7 @@ class ImageLocality:
                     uncounted &= ~union(sizes.values())
         if len(by_bytes) == 1:
             return {}
+        # The nodes that have a pod of the same owner.
         with_replica = sibling_counter(view, shape).occupied if shape.owner else 0
         bytes_max = _BYTES_MAX_PER_IMAGE * len(shape.images)
         return map_values(

@@ -43,9 +43,11 @@ class ShareTaken:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores minus the mean of the percentages of the node's cpu and memory that the pod requests."""
+        # The nodes by their rounded size. "size" is the key under which this grouping is cached.
         sizes = candidates.view.node_index.partition("size", _rounded_size)
         if len(sizes) <= 1:
             return {}
+        # The `scored_` requests have a default amount for a pod without requests.
         cpu = candidates.shape.scored_cpu_millis
         memory = candidates.shape.scored_memory_bytes
         scores: NodesByValue = {}

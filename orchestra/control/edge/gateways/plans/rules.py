@@ -166,6 +166,7 @@ class RouteRules:
     def _is_valid(self, pattern: str) -> bool:
         """Whether a pattern compiles. The rule's first error is stored in `_pattern_error`."""
         try:
+            # With `is_searched=False` the pattern is only validated.
             compile_pattern(pattern, self._count_instructions, is_searched=False)
         except PatternError as error:
             self._pattern_error = self._pattern_error or str(error)
@@ -212,6 +213,7 @@ class RouteRules:
             raise UnresolvedReference(
                 "InvalidKind", f'The backend "{name}" is a {kind}: only Services are supported'
             )
+        # A Service of another namespace needs a ReferenceGrant.
         self._inputs.check_grant(self._ref, ResourceRef(kind, namespace, name))
         service = self._inputs.backend(namespace, name)
         ports = {each.protocol: each for each in service.spec.ports if each.port == number}
