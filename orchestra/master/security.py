@@ -55,6 +55,7 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     """
     path = settings.key_file
     stored = await asyncio.to_thread(load_keys, path) if path else None
+    # A keyring with version 0 has no keys of a cluster yet.
     if is_new and (stored is None or not stored.keyring.version):
         stored = None if settings.insecure else _initial_keys(settings)
     elif is_new and stored is not None and not _belongs_to_cluster(stored, settings):
@@ -76,9 +77,11 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
 def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool:
     """Returns whether a key file that is found without a store belongs to this cluster.
 
-    It does if it remains from an interrupted join, if the store is etcd, or if the store is only damaged.
+    It does if it remains from an interrupted join, if the store is etcd, or if the store is only damaged, so
+    that its write-ahead log (WAL) still exists.
     """
     if settings.join_string is not None:
+        # The join string that the user gives to --join pins the public key of the cluster's authority.
         return key_id(settings.join_string.pin) in stored.keyring.authority_keys
     return bool(settings.join or settings.etcd) or (settings.data_dir / WAL).exists()
 
@@ -89,11 +92,13 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     The cluster's certificate authority is created once the store works. Until then, masters that found a
     cluster together trust a temporary authority, which each derives from their shared token.
     """
+    # `awaited` lists the founding masters that do not have the keyring yet.
     keys = pb.MasterKeys(trust=pb.Trust(stage=pb.SECURE, awaited=sorted(settings.initial_cluster)))
     peers = settings.initial_cluster.values()
     if len(peers) > 1 and settings.founding_token:
         key = derived_key(settings.founding_token, ",".join(keys.trust.awaited))
         trusts.add_authority(keys.trust, keys.keyring, int(time.time()), key)
+    # With `trusts_local`, programs of root and of the master's user on this machine need no credentials.
     elif len(peers) > 1 and not (settings.trusts_local and all(map(is_loopback, peers))):
         raise UsageError(
             "masters that begin together need a secret to know each other by: give each the same --token "
@@ -122,6 +127,8 @@ async def start_access(
     keys = backend.gate.keys
     encrypted_store = EncryptedStore(backend.store, keys)
     changes = ChangeRecorder(clock, lambda kind: kind is SECRET or encrypted_store.encrypts(kind))
+    # Admission plugins. The first group adds taints and finalizers for controllers, and the second has the
+    # plugins of API requests, such as NodeRestriction.
     plugins = (*controller_plugins(), *caller_plugins(gate, encrypted_store), changes)
     objects = ObjectStore(
         encrypted_store,
@@ -129,9 +136,11 @@ async def start_access(
         rng=random.Random(),
         plugins=plugins,
         encrypts=encrypted_store.encrypts,
+        # These two give webhooks and admission policies an authorizer, and the identity of the caller.
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate, encrypted_store),
     )
+    # `backend.names` returns the names of all masters.
     records = CredentialCache(backend.store, keys, clock, backend.names)
     policy = CachingAuthorizer(objects)
     await records.load()

@@ -94,6 +94,7 @@ async def load_runner(parts: MasterParts) -> "LeaderRunner":
 
 async def run_control_plane(parts: MasterParts) -> None:
     """Runs the control plane: in this process, or in a child process once the master splits."""
+    # The master's current settings. They are "live" because a reload can replace them.
     settings = parts.live.value
     store = parts.backend.store
     count = settings.processes or (1 if settings.etcd else process_count_for(machine_resources()))
@@ -104,6 +105,7 @@ async def run_control_plane(parts: MasterParts) -> None:
         runner = await load_runner(parts)
         await runner.run()
         return
+    # Until the cluster is large enough, this process runs the control plane under the supervisor `own`.
     async with Supervisor("own-plane") as own:
         node_count, _ = await _count_nodes(store)
         is_small = node_count < settings.split_nodes

@@ -219,6 +219,7 @@ def prepare_machine(settings: MasterSettings) -> None:
 
 async def start_virtual_ips(parts: MasterParts) -> None:
     """Makes the API listen on the virtual IPs, and starts an election for each. Raises: OrchestraError."""
+    # The master's current settings. They are "live" because a reload can replace them.
     settings = parts.live.value
     backend = parts.backend
     candidate = f"{settings.name} {settings.api_address(parts.port)}"

@@ -63,8 +63,7 @@ class EtcdServer:
         headers = HeaderFactory(backend)
         self._methods = MethodFactory(backend)
         self._leader_watch_task: asyncio.Task[None] | None = None
-        # `requests.py` enforces etcd's size limits for requests. Responses have no limit, which -1 stands
-        # for.
+        # `requests.py` enforces etcd's size limits for requests. Responses have no limit (-1).
         self._server = RpcServer(
             keepalive=keepalive,
             response_bytes_max=-1,

@@ -71,7 +71,8 @@ async def stream_command(
     session = hub.session(node)
     if session is None:
         raise Unavailable(f'the agent of node "{node}" is not connected')
-    # Support for volume commands came in the same release as support for image commands.
+    # `has_images` means that the agent supports image commands, which came in the same release as volume
+    # commands.
     if not session.has_images:
         raise BadRequest(f'the agent of node "{node}" is too old for volumes (0.3.0): upgrade it')
 

@@ -83,4 +83,5 @@ class FailoverGuard:
 
 async def _refuse(context: Context, problem: str) -> None:
     message = f"nothing was done: {problem}. Check `orchestra cluster-info`, then retry"
+    # `not_done` means that the call has had no effect, so that the client may repeat even a write.
     await abort(context, Unavailable(message, retry_after_ms=100, not_done=True))

@@ -7,7 +7,7 @@ this module twice:
 2. The handler calls `representation_for`, whose result converts the request's and the response's objects.
 
 A custom kind may be so new that this master does not know it in the first step. Its rights are then checked
-in the second step.
+in the second step. A "version" (`Resource`) is one API version of a kind, and its `stored` is that kind.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -59,7 +59,8 @@ async def representation_for(objects: ObjectStore, method: str, request: Any) ->
         checked_request, checked_version = checked
         if checked_request is request:
             return CustomRepresentation(objects, checked_version, request)
-    # The CustomResourceDefinition may have just been created through another master.
+    # The CustomResourceDefinition may have just been created through another master, so wait for this
+    # master's cache of them (`objects.defined`).
     await objects.defined.catch_up()
     version = _custom_version(objects.kinds, request)
     if version is None:

@@ -35,8 +35,7 @@ def rest_api(
 
     async def metrics() -> Metrics:
         collected = await server.metrics()
-        # If the master runs as several processes, `all_metrics` has collected each one's REST metrics
-        # already.
+        # If the master runs as several processes, `all_metrics` already includes their REST metrics.
         if server.all_metrics is None:
             api.add_metrics(collected)
         return collected
@@ -51,5 +50,6 @@ def rest_api(
         add_tokens(routes, objects, gate)
     add_pod_streams(routes, objects, server.pod_streams)
     add_monitoring(routes, objects, server.usage, server.pod_streams)
+    # The views that the leader computes for the dashboard.
     add_insight(routes, server.insight)
     return api

@@ -2,6 +2,7 @@
 
 `routes.py` registers the handlers for every stored kind. Objects stay serialized as protobuf from the store
 to `rendering.py`, which converts them to the client's format. A revision is a resourceVersion as a number.
+`call.resource` is the requested API version of a resource, and its `stored` is the kind that it is stored as.
 """
 
 from typing import Any, Final
@@ -40,6 +41,7 @@ def selector_arguments(call: RestCall) -> dict[str, Any]:
         by_name = f"metadata.name={call.target.name}"
         text = f"{by_name},{text}" if text else by_name
     if text:
+        # The stored kind may have other names for the fields than the requested API version.
         text = resource.stored_selector(text)
         check_selectable(resource, parse_field_selector(text))
     labels, fields = parse_selectors(resource.stored, call.query.text("labelSelector"), text)
@@ -102,7 +104,9 @@ class ReadHandlers:
             continue_=token,
             revision=revision,
             exact=exact,
+            # As in Kubernetes, continue tokens expire with age.
             expiring=True,
+            # The API version to which the store converts custom objects, if they need a conversion.
             form=renderer.conversion_target,
             **selector_arguments(call),
         )

@@ -116,7 +116,8 @@ class _EventSender:
         self._renderer = renderer
         self._kind = call.resource.stored
         self._format = renderer.response_format._replace(pretty=False)
-        # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash.
+        # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash. `serial`
+        # differs between the definitions of a custom kind, and `included` is how much of each object is sent.
         self._cache_key = sys.intern(
             repr((*self._format, call.resource.api_version, call.resource.serial, renderer.included))
         )

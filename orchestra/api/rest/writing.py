@@ -3,7 +3,9 @@
 `routes.py` registers them. They parse the request and render the response; the `ObjectStore` does admission,
 validation and the write itself. The functions after `WriteHandlers` parse the query parameters of a write.
 Their argument `options_kind` is Kubernetes' name for those parameters, such as CreateOptions, which appears
-in errors. `resource.stored` is the kind under which the requested API version of a resource is stored.
+in errors. `resource.stored` is the kind under which the requested API version of a resource is stored, and
+`renderer.conversion_target` is the version to which custom objects must be converted for the response, if
+any.
 """
 
 from collections.abc import Sequence
@@ -218,6 +220,7 @@ class WriteHandlers:
             batch: Sequence[ApiObject] = [kind.message.FromString(each) for each in items[part]]
             if renderer.conversion_target:
                 batch = await self._objects.converted_after_write(batch, call.resource, call.warn)
+            # The store keeps metadata.managedFields compressed, so they are expanded for the client.
             items[part] = [
                 with_expanded_fields(await redact_deleted_secret(kind, obj)).SerializeToString()
                 for obj in batch
@@ -320,9 +323,12 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,
+        # Validate exactly as Kubernetes does, without the exceptions for objects that Orchestra 0.4.0
+        # accepted.
         strict=True,
         unknown_fields=validation,
         warn=call.warn,
+        # The API group and version in which a patch is written.
         view=resource,
         parameters=parameters,
         hidden_annotations=hidden,

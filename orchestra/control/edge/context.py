@@ -60,11 +60,11 @@ class Edge:
 
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
         self.context = context
+        # Connects the table to the agents' sessions. Each session has an outbox: its queue of updates.
         self._feed = feed
         # `proxies.front_status()` may have changed for these fronts. None stands for all fronts.
         self.front_status_changed: CallbackSignal[[Collection[str] | None]] = CallbackSignal()
-        # `table.conflicts_of()` or `proxies.refusal_reason()` has changed for this source or certificate
-        # name.
+        # `table.conflicts_of()` or `proxies.refusal_reason()` has changed for this source or certificate.
         self.rejections_changed: CallbackSignal[[str]] = CallbackSignal()
         self._has_changes = asyncio.Event()
         self._is_flushed = asyncio.Event()

@@ -137,9 +137,10 @@ class GatewayRoutes:
             for listener in self._listeners_of(routes[name]):
                 for host in (intersection(listener.hostname, each) for each in routes[name].hostnames):
                     if host is not None and "*" not in host:
-                        yield IngressRoute(host or listener.address, path, "", listener.has_tls).url(
-                            listener.port
+                        route = IngressRoute(
+                            host or listener.address, path, service="", has_tls=listener.has_tls
                         )
+                        yield route.url(listener.port)
 
     def _listeners_of(self, route: _RouteInfo) -> Iterator[_Listener]:
         for gateway, section, port in route.parents:

@@ -2,7 +2,8 @@
 
 The Scheduler calls `bind` for a pod that has a node. For any other pod it calls `prepare`, which evicts the
 victims of a preemption, selects the node for unbound PersistentVolumeClaims, or reports that the pod is
-unschedulable. A pod's "key" is its namespace/name.
+unschedulable. A pod's "key" is its namespace/name. As in kube-scheduler, a pod is "assumed" on a node from
+the decision until the informer shows its binding.
 """
 
 import asyncio
@@ -44,6 +45,7 @@ class Binder:
         self._objects = objects
         self._cache = cache
         self._preemptor = preemptor
+        # Tracks the nodes' disk space for new volumes.
         self._space = space
         self._recorder = recorder
         self._clock = clock
@@ -62,6 +64,7 @@ class Binder:
             log.warning("binding failed, retrying", pod=key, node=node, error=error)
             self._unassume(pod, key, error)
             if error.is_from_review:
+                # An admission webhook or policy ("review") has denied the binding.
                 self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
         else:
             # The pod leaves the queue only now, so that a crash during the write does not lose it.
@@ -72,8 +75,8 @@ class Binder:
 
     def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
         self._cache.assumed.discard(pod.metadata.uid)
-        # A denial by an admission webhook or policy ("review") is definite. After any other error, this
-        # attempt or an earlier one may have bound the pod, so its resources stay reserved.
+        # A denial by admission is definite. After any other error, this attempt or an earlier one may have
+        # bound the pod, so its resources stay reserved.
         if error.is_from_review:
             self._cache.release(pod.metadata.uid)
         self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
@@ -100,7 +103,8 @@ class Binder:
             self._cache.preparing.discard(pod.metadata.uid)
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
-        # A victim that was never bound is not evicted. It only loses its reservation.
+        # A victim is "harmless" if it is terminating or was never bound. In the second case it is not
+        # evicted, and only loses its reservation.
         for victim in preemption.victims:
             if victim.is_harmless and not victim.pod.spec.nodeName:
                 self._cache.release(victim.pod.metadata.uid)

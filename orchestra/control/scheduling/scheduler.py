@@ -76,8 +76,7 @@ class _Attempt(NamedTuple):
 
     # The node on which the pod is now reserved, or None.
     node: str | None
-    # The constraints of the pod's claims. If no node fits as it is, their `obstacle` has the message for
-    # that.
+    # The constraints of the pod's claims. If no node fits without preemption, `needs.obstacle` says why.
     needs: VolumeNeeds
     # The victims that have to leave `node` first, or None.
     preemption: Preemption | None
@@ -105,6 +104,7 @@ class Scheduler:
         # Tracks the disk space for new volumes.
         self.space = CapacityTracker(on_room=partial(self._retry_pods_of_claim, UNBOUND))
         self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
+        # Records an Event on each unschedulable pod, which names the node that comes closest to fitting it.
         self._nearest = NearestNodeReporter(self._pods, recorder, lambda: self._cache.cycle)
         self._reset()
         self._has_run = False
@@ -209,7 +209,7 @@ class Scheduler:
             self._start_over()
         self._has_run = True
         self._wake.set()
-        await run_workers(self._run_round, 1, SCHEDULER)
+        await run_workers(self._run_round, count=1, author=SCHEDULER)
 
     async def _run_round(self) -> None:
         """Runs one round. If one of its writes waits for a webhook, the next round starts concurrently."""
@@ -250,6 +250,7 @@ class Scheduler:
         """Schedules up to BATCH pods. Returns False if none was due."""
         cache = self._cache
         began_ns = self._clock.monotonic_ns()
+        # A pod's failure on a node lowers that node's score for the pod's replacements, for a limited time.
         cache.view.expire_failures(began_ns)
         writes: list[_Write] = []
         is_due = False
@@ -287,6 +288,7 @@ class Scheduler:
         cache = self._cache
         uid = self._cache.uids[key]
         node, needs, preemption, rejected_shape = self._place(key, uid, pod)
+        # Unschedulable pods of the same shape are retried one at a time. `following` is the key of the next.
         if (following := cache.unschedulable.attempt_finished(key)) is not None:
             self._queue.retry(following)
         if rejected_shape is None:
@@ -354,6 +356,7 @@ class Scheduler:
                 if node is None:
                     preemption = self._preemptor.plan(cache, pod, constrained)
             if node is None:
+                # Retry the pod once a disk that was too full for its claims has enough space.
                 self.space.notify_when_satisfiable(needs.refused)
                 if preemption:
                     node = preemption.node

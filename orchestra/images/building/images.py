@@ -24,6 +24,7 @@ from orchestra.images.oci.manifests import (
 )
 from orchestra.images.oci.targets import NodeTarget
 
+# How deeply indexes may be nested.
 _DEPTH_MAX: Final = 4
 # The bytes of a blob, its file, or a function that makes or fetches the file. The function is called only if
 # the blob is needed, for example because the target registry lacks it.
@@ -78,6 +79,7 @@ class ImageTree(NamedTuple):
         """
         if not self.images:
             return self
+        # `node.kernel` is the platform of the node's kernel, which may be 64-bit under 32-bit programs.
         entry = Index("", tuple(each.descriptor for each in self.images)).choose(node.kernel, node)
         return next(each for each in self.images if each.descriptor == entry).image_for_node(node)
 

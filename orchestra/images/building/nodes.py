@@ -16,6 +16,7 @@ from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.platforms import Platform, platform_of
 from orchestra.images.oci.targets import ARM_ON_64_BITS, NodeTarget, version_numbers
 
+# The most kinds of nodes that one push builds images for.
 TARGETS_MAX: Final = 16
 _NAMES_MAX: Final = 5
 
@@ -56,6 +57,7 @@ def names_of(nodes: Iterable[TargetNode]) -> str:
 
 def build_platform_for(platform: Platform) -> Platform:
     """Returns the platform to build for, given a node's. Hardly any base image or wheel exists for arm/v8."""
+    # ARM_ON_64_BITS is arm/v8: 32-bit programs on a 64-bit kernel.
     return platform._replace(variant="v7") if platform == ARM_ON_64_BITS else platform
 
 
@@ -90,8 +92,8 @@ def targets_for(
             "choose some with --platform or --python"
         )
     targets = [
-        NodeTarget(platform, own, min(each, key=version_numbers))
-        for (platform, own, _), each in libcs.items()
+        NodeTarget(platform, python_version, min(versions, key=version_numbers))
+        for (platform, python_version, _), versions in libcs.items()
     ]
     return sorted(targets, key=lambda each: (each.platform, version_numbers(each.python), each.libc))
 
@@ -141,6 +143,7 @@ async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: Node
     except FormatError:
         # The registry also stores artifacts that are not container images, and are not meant to run.
         return ""
+    # `member` reads a field of a JSON object, and checks its type.
     architecture = platform_of(member(config, "architecture", str)).architecture
     if architecture not in (
         "",

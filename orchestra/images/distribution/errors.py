@@ -26,6 +26,7 @@ def error_text_of(body: bytes) -> str:
     """Returns the messages in the body of an error response, as one short line that is safe to print."""
     try:
         document = load_object(body, "the answer", len(body))
+        # `member` and `members` read a field of a JSON object, and check the type of its value or its items.
         errors = members(document, "errors", dict)
         text = "; ".join(member(each, "message", str) or member(each, "code", str) for each in errors)
     except FormatError:

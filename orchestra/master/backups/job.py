@@ -16,6 +16,7 @@ from orchestra.base.records import dataclass
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import Location
 
+# How long to wait for a killed child to exit.
 _EXIT_SECONDS = 5.0
 
 
@@ -25,9 +26,11 @@ class BackupJob:
 
     # The new backup. The job may use the folder that it is in as scratch space.
     file: Path
+    # The description of the backup in `file`.
     backup: Backup
     # The scheduled time that the backup is taken for, in Unix seconds.
     due: int
+    # Where backups are kept: a local folder, or a folder in an S3 bucket.
     location: Location
     # How many backups to keep. 0 keeps all.
     keep: int

@@ -42,18 +42,19 @@ def start_maintenance(
 
     def send_reboot(node: str, reboot: Reboot) -> None:
         session = plane.hub.session(node)
+        # A session is `synced` once the agent has applied its initial snapshot of the cluster's state.
         if session is not None and session.synced:
             session.outbox.send(
                 agent.MasterMessage(reboot=agent.Reboot(id=reboot.id, boot_id=reboot.boot_id))
             )
 
-    def is_automatic(now: int) -> bool:
+    def is_in_window(now: int) -> bool:
+        """Whether automatic reboots are allowed at a time, in seconds since the epoch."""
         window = settings().reboot_window
         return settings().auto_reboot and (window is None or window.is_open(now))
 
-    reboots = Controller(
-        "reboot", RebootsReconciler(plane.controllers.context, master_liveness, send_reboot, is_automatic), 1
-    )
+    reconciler = RebootsReconciler(plane.controllers.context, master_liveness, send_reboot, is_in_window)
+    reboots = Controller("reboot", reconciler, workers=1)
     supervisor.start("controller/reboot", reboots.run, queue_length=partial(len, reboots.queue))
     recorder = plane.recorder.for_component("rebalancer")
     rebalancer = Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)

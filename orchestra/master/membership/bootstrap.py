@@ -112,6 +112,8 @@ async def _confirm_is_new(settings: MasterSettings, planned: Bootstrap, keys: Ma
             logged = True
             silent = [name for name, at in others.items() if isinstance(answers[at], ApiError)]
             log.info("waiting for other masters of the initial cluster", silent=",".join(silent))
+            # Report readiness to the service manager, so that the machine's boot does not wait for other
+            # machines.
             notify.report_ready("waiting for the other masters")
         await asyncio.sleep(backoff.next_ms() / 1000)
 
@@ -125,6 +127,7 @@ def _check_hello(
         return
     name = settings.name
     advice = "start it with --join and the API address of another master in place of --initial-cluster"
+    # The `context` of a Raft configuration has the serialized list of members.
     members = pb.Membership.FromString(answer.configuration.context).members
     own = next((member for member in members if member.name == name), None)
     if own is not None and own.started and settings.peer_advertise in own.peer_addresses:

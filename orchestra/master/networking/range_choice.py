@@ -51,8 +51,9 @@ def choose(
 ) -> tuple[ClusterRanges, list[str]]:
     """Returns the ranges of a new cluster, and a log message for each default range that had to be avoided.
 
-    `requested` has the ranges from the flags. `versions` are the IP versions to use if no flag names a range.
-    `reserved` are the ranges of other clusters on this machine.
+    `requested` has the ranges from the flags. Its `pool` is the text of --load-balancer-pool. `versions` are
+    the IP versions to use if no flag names a range. `routes` is this machine's routing table, and `reserved`
+    are the ranges of other clusters on this machine.
 
     Raises: OrchestraError.
     """
@@ -67,7 +68,7 @@ def choose(
     used |= dict.fromkeys(own, "another range of this cluster")
     versions = [int(each.version) for each in requested.pods or requested.services] or versions
     notes: list[str] = []
-    # The networks into which a pod range must never grow.
+    # The networks into which a pod range must never grow. An agent route leads to Orchestra's own pods.
     obstacles = [*(route.network for route in routes if not route.is_agent_route), *own]
     pods = requested.pods or tuple(
         _first_free_range(_PODS, each, used, notes, obstacles) for each in versions

@@ -94,6 +94,7 @@ class Child:
             server = parts.server
             supervisor = parts.supervisor
             parts.port = startup.port
+            # Actors are supervised tasks.
             parts.parent_actors = lambda: backend.state.actors
             parts.consume_planned_stop = backend.election.consume_planned_stop
             parts.registry.uploads = LinkedUploads(parts.registry.disk, self._link)
@@ -101,6 +102,7 @@ class Child:
             parts.registry.disk.has_old_drafts = False
             parts.network.update(startup.state.ranges)
             server.all_metrics = self._all_metrics
+            # Keeps this process's cache of the CustomResourceDefinitions current.
             supervisor.start("definitions", parts.objects.defined.run)
             if self._name == CONTROLLERS:
                 runner = await load_runner(parts)
@@ -238,8 +240,7 @@ def main() -> int:
     # Have the kernel kill this process when the parent dies. A hung process would not notice the closed link.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     # A terminal or a service manager signals all processes at once, but the parent must stop its children in
-    # order. The signals get an empty handler, because programs that this process starts would inherit
-    # SIG_IGN.
+    # order. The handler is empty, and not SIG_IGN, which the programs that this process starts would inherit.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: None)
     descriptors = list(map(int, numbers))

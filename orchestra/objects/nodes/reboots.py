@@ -13,7 +13,8 @@ from orchestra.pb import core
 
 ANNOTATION: Final = "orchestra.dev/reboot"
 
-# The stages, in order. Waits until no other node reboots, all masters run, and the node is ready.
+# The stages follow, in order.
+# Waits until no other node reboots, all masters run, and the node is ready.
 WAITING = "Waiting"
 # The node is cordoned, and its pods are being evicted.
 DRAINING = "Draining"

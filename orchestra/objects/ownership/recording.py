@@ -93,6 +93,7 @@ def _check_no_status_owner(pack: bytes) -> tuple[bool, int]:
     return bool(entries) and not any(owner.subresource == "status" for owner in entries), len(pack)
 
 
+# `memo[argument]` returns the function's cached result. The number is the cache's limit in bytes.
 _has_no_status_owner: Final = Memo(_check_no_status_owner, 128 << 10)
 
 
@@ -138,6 +139,7 @@ def with_explicit_reset(body: dict[str, Any]) -> dict[str, Any]:
 def _pack_of_create(scope: WriteScope, new: ApiObject) -> bytes:
     """Returns the pack of a new object. Objects that differ only in name, uid etc. share a cache entry."""
     nameless = copy_of(new)
+    # No manager owns these fields of the metadata.
     for name in UNOWNED:
         nameless.metadata.ClearField(name)
     # The reference is weak so that the cache does not keep the schema of a deleted CustomResourceDefinition.
@@ -153,7 +155,7 @@ def _first_pack(key: tuple[str, Any, Any, bytes]) -> tuple[bytes, int]:
     The key has the manager, a weak reference to the form, the message class, and the serialized object.
     """
     manager, form, message, data = key
-    scope = WriteScope(manager, form(), "", 0, lambda _: None)
+    scope = WriteScope(manager, form(), subresource="", seconds=0, form_of=lambda _: None)
     pack = packing.packed(entries_after_update(scope, {}, None, message.FromString(data)))
     return pack, len(data) + len(pack)
 

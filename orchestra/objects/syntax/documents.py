@@ -22,7 +22,7 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
     """
     if len(data) > BYTES_MAX:
         raise Unreadable(
-            1,
+            1,  # The line number.
             f"the text is longer than the {BYTES_MAX} bytes ({BYTES_MAX // 2**20} MiB) "
             "that a manifest may be: split it into several files",
         )
@@ -33,6 +33,7 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
     try:
         yield from read_json(text, budget)
     except Unreadable as not_json:
+        # Exceeding the limit on alias expansion (`is_used_up`) or on the number of values is final.
         if budget.is_used_up or budget.values < 0:
             raise
         # The text may be YAML in flow style, such as {a: b}. If not, report the JSON error.

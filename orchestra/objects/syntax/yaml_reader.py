@@ -119,7 +119,8 @@ def _feed(builder: TreeBuilder, event: Any, offset: int) -> None:
 
 
 def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
-    # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag.
+    # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag. The
+    # functions of `invisible` return an invisible character that is probably a mistake, or "".
     if builder.wants_key():
         if event.anchor:
             raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')

@@ -60,10 +60,13 @@ class _Group:
         return PolicyUpdate(("group", self.id), b"\x12" + varint(len(body)) + body)
 
     def selects(self, endpoint: TrafficEndpoint) -> bool:
+        """Whether an endpoint has one of the group's types (`roles`), and matches its pod selector."""
         return endpoint.role in self.definition.roles and self.definition.scope.pods.matches(endpoint.labels)
 
     def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:
         """Returns the serialized members for one address of an endpoint that the group selects."""
+        # If the policy uses named ports, a member is an address with a port number. Each name is a pair that
+        # begins with the protocol. `spans` then may limit the members to sorted (first, last) address ranges.
         names = self.definition.names
         spans = self.definition.spans
         if not names:

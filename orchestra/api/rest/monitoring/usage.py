@@ -95,6 +95,7 @@ async def _respond(call: RestCall, rows: Sequence[Row]) -> HttpResponse | None:
         raise not_found(
             f"{call.route.kind.lower()}.{target.group}", f"{target.namespace}/{target.name}".lstrip("/")
         )
+    # `as_kind` is the parameter `as` of the Accept header: "Table", or "" for the objects themselves.
     if not response_format.as_kind:
         if target.name:
             return call.object_response(rows[0][0])

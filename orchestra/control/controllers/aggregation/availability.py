@@ -4,7 +4,9 @@ A check first looks at the APIService's Service and endpoints, and then requests
 discovery document. The resulting *verdict* is the status, reason and message of the condition.
 
 A server's workload may use Orchestra's scale to zero (docs/scale-to-zero.md): it *sleeps* with zero replicas
-while it is unused, and a connection *wakes* it. Such a server stays available without ready endpoints.
+while it is unused, and a connection *wakes* it. Such a server stays available without ready endpoints: the
+nodes
+*hold* connections to it, for up to HOLD_SECONDS, until a pod is ready.
 """
 
 from typing import Final
@@ -136,7 +138,7 @@ class AvailabilityReconciler:
             await self._write_condition(api, verdict)
             return DONE
         try:
-            # A routine call does not wake a sleeping server or keep it awake.
+            # The check of an available server is "routine": it neither wakes the server nor keeps it awake.
             with routine_calls(is_available(api)):
                 kinds = await self._apis.discover(api)
         except ApiError as error:

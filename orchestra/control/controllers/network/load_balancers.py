@@ -5,8 +5,8 @@ an annotation of the default ServiceCIDR. The nodes' agents announce them on the
 allocated exactly as long as a Service has it in its status, so no address can leak.
 
 When the pool changes, its previous ranges are stored as the *former pool* until all Services have been moved
-out of them. A Service with an address outside both pools belongs to another controller, such as MetalLB or a
-cloud provider's, and is left alone.
+out of them. A Service with a *foreign* address, which is outside both pools, belongs to another controller,
+such as MetalLB or a cloud provider's, and is left alone.
 """
 
 from collections.abc import Sequence

@@ -91,6 +91,7 @@ class RebootsReconciler:
         )
         for informer in (self._daemon_sets, *self._owners):
             informer.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
+        # Without `replays`, the handler is not called for the nodes that are cached already.
         self._nodes.subscribe(self._node_changed, replays=False)
         self.informers = (self._nodes, self._pods, self._volumes, self._daemon_sets, *self._owners)
 
@@ -108,7 +109,8 @@ class RebootsReconciler:
         if not any([_has_pending_reboot(node) async for node in self._nodes.iterate()]):
             return DONE
         # An earlier write with an unknown outcome may have begun a reboot or evicted a pod. So confirm with
-        # the store that this master still leads, and wait until the caches show everything that is stored.
+        # the store that this master still leads (the "guard" of all its writes), and wait until the caches
+        # show everything that is stored.
         await self._objects.check_guards()
         for informer in (self._nodes, self._pods):
             await informer.wait_revision(self._objects.store.revision)
@@ -166,7 +168,9 @@ class RebootsReconciler:
         except TooManyRequests as error:
             return error.message
         if evicted is not None:
-            self._writes.expect(_ALL, evicted[0])
+            # The next reconcile waits until the cache shows this state of the pod.
+            last_state, _ = evicted
+            self._writes.expect(_ALL, last_state)
         self.queue.add(_ALL)
         return ""
 

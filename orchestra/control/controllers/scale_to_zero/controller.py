@@ -95,7 +95,9 @@ class ScaleToZeroReconciler:
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
     ) -> None:
         self.queue = scale_to_zero_index.queue
+        # Has an entry for each workload that has opted in.
         self._scale_to_zero_index = scale_to_zero_index
+        # Receives the reports that a Service is being used.
         self._service_use = service_use
         self._objects = context.objects
         self._clock = context.clock
@@ -128,6 +130,7 @@ class ScaleToZeroReconciler:
             *(cache.subscribe(self._configuration_changed) for cache in self._webhook_configurations),
             informers.of(NODE).subscribe(self._node_changed),
             informers.of(SERVICE).subscribe(self._service_index.service_changed),
+            # Without `replays`, the handler is not called for the pods that are cached already.
             self._pods.subscribe(self._pod_changed, replays=False),
             self._slices.subscribe(self._slice_changed),
         ]
@@ -274,7 +277,9 @@ class ScaleToZeroReconciler:
         is_settled = _is_settled(entry, pods)
         return SleepObserved(
             idle_ns_of(entry.kind, workload),
+            # Only a sleeping workload has a number of replicas to wake with.
             is_asleep=bool(waking_replicas(workload)),
+            # `entry.services` maps the name of each Service to whether it has a cluster IP.
             is_reachable=any(entry.services.values()),
             # During a rollout, a Service may still select the pods of an earlier template.
             partial_services=sorted(selecting - entry.services.keys()) if is_settled else (),

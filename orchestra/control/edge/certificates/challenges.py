@@ -2,8 +2,8 @@
 
 During an order, `acme_orders.py` temporarily puts rules into the leader's route table (`Edge.table`) that
 answer each challenge with a fixed text. A front is a port on which the proxies listen. Its name is
-"nodes/PORT", or
-"NAMESPACE/GATEWAY/PORT" for a Gateway's own address. A source is the owner of some rules in the table.
+"nodes/PORT", or "NAMESPACE/GATEWAY/PORT" for a Gateway's own address. A source is the owner of some rules in
+the table.
 """
 
 import asyncio
@@ -37,7 +37,8 @@ class ChallengeNotServed(AcmeError):
 def _http_fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
     """Returns the HTTP fronts on port 80 that may get the hosts' requests.
 
-    These are the nodes' front, those of the namespace's Gateways, and those of any Gateway that has a host.
+    These are the nodes' front, those of the namespace's Gateways, and those of any Gateway that serves one of
+    the hosts.
     """
     owners = {front.rpartition("/")[0] for host in hosts for front, _, _ in edge.table.sources_of(host)}
     return [
@@ -99,6 +100,7 @@ async def serving_challenges(
     for host, token, text in answers:
         path = routes.Match(type=routes.Match.EXACT, value=_PATH + token)
         rule = routes.Rule(source=source, path=path, answer=routes.Answer(status=200, text=text))
+        # Rules of the tier CHALLENGE take precedence over all others.
         hosts |= {HostKey(front, host): HostPart([rank_rule(rule, Tier.CHALLENGE)]) for front in fronts}
     edge.table.put(SourceRoutes(source, _YOUNGEST, hosts, own_fronts))
     try:

@@ -5,7 +5,8 @@ under .lan), or starts an ACME order in `acme_orders.py`. `controllers.py` runs 
 
 Each host name is owned by one namespace, and only that namespace gets a certificate for it (see
 `requesters.py`). A Secret is "managed" if Orchestra has created it and no user has replaced its certificate.
-A `CertificateStatus` is the status of one Secret's certificate, which `status.py` shows to users.
+A Secret's "standing" is the `CertificateStatus` of its certificate, which `status.py` shows to users. The
+"requesters" of a Secret are the Ingresses and Gateways that name it.
 """
 
 import asyncio
@@ -79,7 +80,7 @@ class CertificateIssuer:
         self._secrets = edge.secrets.informer
         self.informers = (self._secrets,)
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
-        # The namespace that owns each host.
+        # The namespace that owns each host. "holders" is a part of the records' keys in the store.
         self._owners = RecordStore(self._objects, "holders")
         settings = edge.context.settings.acme
         self._orders = None if settings is None else AcmeOrders(edge, settings, self, connect, resolve)
@@ -179,6 +180,7 @@ class CertificateIssuer:
         """Returns the Secret's standing (or None), and the Unix time of its next reconcile (or None)."""
         secret_requesters = self._requesters.requesters_of(key)
         now = self._owners.now()
+        # `desired.secrets` has the hosts that a requester wants, by the name of the Secret.
         hosts = sorted({host for each in secret_requesters for host in each.desired.secrets[key[1]]})
         requested_issuer = secret_requesters[0].desired.issuer
         issuer = desired_certificates.resolve_issuer(requested_issuer, hosts)
@@ -218,8 +220,7 @@ class CertificateIssuer:
             return standing._replace(problem=problem), now + _POLL_SECONDS
         if decision.order:
             # The standing of the last attempt stays while the next one runs, unless the hosts or the
-            # certificate have changed. The write of the Secret, or the end of the order, queues the key
-            # again.
+            # certificate have changed. Writing the Secret, or the end of the order, queues the key again.
             previous = self.standings.get(key)
             is_same = previous is not None and (
                 previous._replace(next=standing.next, problem=standing.problem) == standing
@@ -325,6 +326,7 @@ class CertificateIssuer:
         assert self._orders is not None
         settings = self._orders.settings
         records = self._orders.records
+        # `is_limited` is whether orders have to stay within Let's Encrypt's rate limits.
         wanted = WantedCertificate(*key, hosts, settings.directory, self._read(key)[1], settings.is_limited)
         self.wanted[key] = wanted
         if key in self._retried:
@@ -335,6 +337,7 @@ class CertificateIssuer:
             self._ordering.add(key)
             name = "order/" + "/".join(key)
             self._tasks.start(name, partial(self._attempt, self._orders, key))
+            # The task keeps running, but the supervisor drops it from its status once it has ended.
             self._tasks.forget(name)
         return decision
 

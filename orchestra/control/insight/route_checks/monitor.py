@@ -4,6 +4,10 @@
 over all these objects. It reads only the leader's caches, and asks the agents on which ports their pods
 listen. To limit its load, it yields to the event loop between objects, and is followed by a pause of twenty
 times its CPU time.
+
+An `Observation` is the result of one check. BAD is its worst state, and a lower `rank` is worse.
+An "entry
+point" is an Ingress, a Gateway or a route. `sources.hub` has the agents' sessions and the informers.
 """
 
 import asyncio
@@ -54,7 +58,7 @@ class SiteMonitor:
         self._sources = sources
         self._clock = clock
         self._sockets = SocketCache(sources.hub, clock)
-        # The problems of each namespace, those that fail requests first. The key "" has all namespaces'.
+        # The problems of each namespace, the BAD ones first. The key "" has the problems of all namespaces.
         self.problems: Mapping[str, Sequence[SiteProblem]] = {}
         self._sweeping = asyncio.Lock()
         # When the last sweep began, and when the pause after it ends, by the event loop's clock.

@@ -47,8 +47,7 @@ class Observation:
     advice: str = ""
     command: str = ""
     # Whether a BUSY observation is harmless or will probably go away. Only `orchestra why` and the
-    # dashboard's
-    # "Why?" show such an observation.
+    # dashboard's "Why?" show such an observation.
     is_minor: bool = False
     cause: Cause = Cause.OTHER
     # For Cause.TARGET_PORT: the name of a pod that does not listen on the port.

@@ -6,7 +6,8 @@ scheduler, so only advice that works is reported.
 The "subject" is the pod or workload that the user asks about, with its `placed`, `waiting` and `outdated`
 (old revision) pods, and its `source` is the API object. The "model" is a simulated copy of the cluster, and a
 "trial" is a block whose changes to it are undone. The "stuck" pod is the first that gets no node. A "cap" is
-an upper limit to which the requests of the pod's containers are lowered.
+an upper limit to which the requests of the pod's containers are lowered. It is a multiple of the resource's
+entry in REQUEST_STEPS.
 """
 
 from bisect import bisect_left
@@ -123,6 +124,7 @@ class AdviceSearch:
         """Returns a sort key: advice that places all pods first, then the least disruptive."""
         outcome = advice.outcome
         victims = sum(len(each.victims) for each in outcome.placements)
+        # Preempting other pods counts like one more change that affects other pods (WIDE).
         impact = advice.impact + ChangeImpact.WIDE if victims else advice.impact
         return outcome.stuck is not None, impact, -outcome.placed, victims
 
@@ -136,8 +138,7 @@ class AdviceSearch:
             shape, _ = self._model.shape(self._pod)
             proposer = ChangeProposer(self._model, self._subject, self._pod, shape, self._usages)
             for node, reasons in nearest.items():
-                # The alternatives for each reason. A string means lowering the pod's request of that
-                # resource.
+                # The alternatives for each reason. A string means lowering the request of that resource.
                 options: list[list[ProposedChange | str]] = []
                 for reason in reasons:
                     alternatives: list[ProposedChange | str] = []

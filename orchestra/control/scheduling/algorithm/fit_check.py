@@ -74,6 +74,7 @@ def _why_excluded(
             if all(reasons):
                 return f'pod "{remaining[0][0]}" ({reasons[0]})'
             _, shape = remaining.pop(reasons.index(""))
+            # Add the pod to the node's totals and the topology counts (1), and subtract it at the end (-1).
             view.count(target, shape, 1)
             undo.callback(view.count, target, shape, -1)
     return ""

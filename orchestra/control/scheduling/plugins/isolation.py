@@ -25,6 +25,8 @@ class NodeIsolation:
         if not shape.isolation:
             return None
         labels = node.labels
+        # The labels have the node's runtime and, if its agent runs without root, the agent's user ID and the
+        # limit of the user IDs that containers can have.
         missing = first_unmet_requirement(
             shape.isolation, *(labels.get(key, "") for key in (RUNTIME_LABEL, USER_LABEL, IDS_LABEL))
         )

@@ -54,6 +54,7 @@ def build_endpoints(
     """
     built = core.Endpoints() if existing is None else core.Endpoints(metadata=existing.metadata)
     metadata = built.metadata
+    # The Service's labels, and two more that only slices have.
     labels = labels_of(service)
     metadata.namespace = service.metadata.namespace
     metadata.name = service.metadata.name

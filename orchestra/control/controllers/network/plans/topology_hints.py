@@ -51,7 +51,8 @@ def cpu_by_zone(capacities: Iterable[tuple[str, int]]) -> dict[str, int] | None:
 def add_hints(endpoints: Sequence[discovery.Endpoint], zone_cpus: Mapping[str, int] | None) -> Steps[str]:
     """Sets the zone hints of the ready endpoints in place. All endpoints have one Service and IP family.
 
-    Returns "", or the reason why no hints can be set. Without hints, every node uses all endpoints.
+    This is a generator that pauses between batches. It returns "", or the reason why no hints can be set.
+    Without hints, every node uses all endpoints.
     """
     ready = [each for each in endpoints if each.conditions.ready]
     if not zone_cpus:
@@ -95,8 +96,7 @@ def _loans(
         borrower = min(surplus, key=surplus.__getitem__)
         spare = surplus[lender]
         lacking = -surplus[borrower]
-        # A lent endpoint causes traffic between zones, so it must bring both zones clearly nearer their
-        # shares.
+        # Lending causes traffic between zones, so it must bring both zones clearly nearer their shares.
         if min(spare, lacking) < 0.5 or max(spare, lacking) < 1:
             return loans
         loans.setdefault(lender, []).append(borrower)

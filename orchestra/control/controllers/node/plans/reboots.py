@@ -114,6 +114,7 @@ def _controller_uid(pod: core.Pod) -> str:
 def _pods_to_drain(cluster: RebootObserved, node: core.Node) -> list[core.Pod]:
     """Returns the pods that a drain evicts: all but finished pods, DaemonSet pods and mirror pods."""
     pods = cluster.pods_on(name_of(node))
+    # Only mirror pods have a mirrored hash.
     return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or mirrored_hash(pod))]
 
 
@@ -189,6 +190,7 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         p for p in _pods_to_drain(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1
     ]
     evict, wait_reasons = choose_evictions(cluster.workload, pods)
+    # `pending_message` is "" unless the workload has pods that are worth waiting for.
     wait_reasons += [
         workload.pending_message
         for workload in _degraded_workloads(cluster, reboot)

@@ -5,6 +5,9 @@ These are pure functions, which the PersistentVolume controller (`storage.binder
 Binding takes two writes, and each fails if its object has changed since it was read. First the volume is
 *reserved*: its claimRef gets the claim's uid. Then the claim's volumeName is set, which happens only once.
 Pods use only a claim and a volume that refer to each other.
+
+A `BinderStep` has a verb ("status" updates that subresource), the object to write, and an event. Orchestra's
+built-in provisioner creates volumes that are folders on one node.
 """
 
 from collections.abc import Sequence
@@ -219,8 +222,7 @@ def _set_bound(claim: Claim, volume: Volume) -> None:
         status.currentVolumeAttributesClassName = volume.spec.volumeAttributesClassName
     status.phase = "Bound"
     status.accessModes[:] = volume.spec.accessModes
-    # The annotation PROVIDED has the size that the node's agent has applied. Only Orchestra's volumes have
-    # it.
+    # The annotation PROVIDED, on Orchestra's own volumes, has the size that the node's agent has applied.
     if not status.capacity or volume.metadata.annotations.get(volumes.PROVIDED, size.string) == size.string:
         status.capacity["storage"].CopyFrom(size)
     resizing = next((each for each in status.conditions if each.type == "Resizing"), None)

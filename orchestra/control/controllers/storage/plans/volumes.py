@@ -7,7 +7,8 @@ backup or from saved manifests. Data is erased only if the volume has a record o
 being deleted itself.
 
 To erase a volume, the plan sets the annotation `ERASE`. The volume's *holders* are the nodes that have its
-data or a copy of it. Each holder that has erased its files is added to the annotation `ERASED_ON`.
+data or a copy of it, in its *home* folder. Each holder that has erased its files is added to the annotation
+`ERASED_ON`. A volume *is provisioned* if Orchestra's built-in provisioner has created it.
 """
 
 from collections.abc import Collection
@@ -130,8 +131,7 @@ def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int
             ("Normal", "Erasing", f"erasing the data{_location_phrase(volume)}: {cause} was deleted"),
         )
     pending_nodes = sorted(set(volumes.holders(volume)) - volumes.listed_nodes(volume, volumes.ERASED_ON))
-    # A holder whose Node was deleted may register again, so it is waited for, unless a user deletes the
-    # volume.
+    # A holder whose Node was deleted may register again, so wait for it unless a user deletes the volume.
     if any(node in nodes or not is_deleted for node in pending_nodes):
         return _set_phase(
             volume, "Released", f"waiting for {', '.join(pending_nodes)} to erase the data", now_ns

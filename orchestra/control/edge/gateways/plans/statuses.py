@@ -151,6 +151,7 @@ def route_status(
     if plan is not None:
         for parent, accepted in plan.parents:
             condition = _amend_accepted(accepted, refusal, conflicts) if accepted.is_true else accepted
+            # `plan.dropped` describes the route's invalid rules, which are left out.
             dropped = ConditionValue(True, "UnsupportedValue", f"Dropped Rule {'; '.join(plan.dropped)}")
             wanted = {
                 "Accepted": condition,

@@ -3,8 +3,8 @@
 A *chore* (`Cleanup`) is an entry in the volume's record of copies, and stands for clean-up that a node still
 has to do after a move, a restore or a similar task. It is carried out once that node is connected. A chore
 either removes the folders in `remove`, or renames the node's outdated data to the snapshot or replica in
-`keep`. If it has both, `keep` describes data that an interrupted task may have set aside, and is recorded if
-it exists.
+`keep`. If it has both, `keep` describes data that an interrupted task may have set aside, which is recorded
+as a snapshot if it exists.
 
 On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replica or an incoming copy. Every
 deletion of a copy is planned here.
@@ -50,6 +50,7 @@ def required_nodes(observed: VolumeObserved, chore: Cleanup) -> list[str]:
 
 def _job_for(observed: VolumeObserved, chore: Cleanup) -> RunJob:
     is_elsewhere = chore.node != observed.node
+    # RETIRE renames the node's DATA_FOLDER to `target`.
     verb = CopyCommand.RETIRE if chore.keep and not chore.remove else CopyCommand.REMOVE
     commands = [
         observed.command(

@@ -48,6 +48,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if not node:
         return Wait()
     members = _members_on_same_node(observed)
+    # A lost node counts as dead only after a delay, by which time its lease has expired.
     dead_ns = max(each.dead_at_ns(lost_ns) for each in members)
     if observed.now_ns < dead_ns:
         return Wait(dead_ns)
@@ -181,6 +182,7 @@ def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> Co
     chores = [
         each for each in copies.chores if (each.node, each.remove, each.keep) != (node, [COPY_FOLDER], None)
     ]
+    # `copies.replica.node` has the current replica, and `copies.replica_node` is to get the next one.
     if copies.replica_node not in ("", node, copies.replica.node):
         chores.append(Cleanup(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
     if (chores, node) != (copies.chores, copies.replica_node):

@@ -1,8 +1,9 @@
 """Coordinates the moves of volumes that share a pod, since the pod can run only where all of them are.
 
 `tasks` calls these pure functions. A user requests the move of one volume, as a *task* in the volume's record
-of copies. The other volumes of its colocation group then join with a task of the same id, and all pass
-through the stages together:
+of copies (`observed.copies()`), whose field `ended` has the outcome of the last task. The other volumes of
+its colocation group, which is all volumes that share pods with it, then join with a task of the same id, and
+all pass through the stages together:
 
 - No volume stops the pods before all have been copied once while the pods still ran.
 - No volume switches to the new node before all have copied their final changes.
@@ -15,6 +16,7 @@ from orchestra.control.controllers.storage.plans.copies.model import VolumeObser
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import Task, title
 
+# The stages of a move, in order. In the last one, the copy on the new node becomes the volume's data.
 _STAGES = (record.ASKED, record.COPYING, record.STOPPING, record.INSTALLING)
 
 
