@@ -46,7 +46,9 @@ class StoreBackend(Protocol):
         ...
 
     @property
-    def disk_bytes_written(self) -> int: ...
+    def disk_bytes_written(self) -> int:
+        """How many bytes this master's store has written to disk. It is 0 on etcd."""
+        ...
 
     def cluster_id(self) -> str:
         """Identifies the store's cluster. A restore from a backup gives it another id."""

@@ -38,7 +38,11 @@ UNREACHABLE_HINT = "; check that etcd runs, and that these are its client addres
 
 
 class EtcdBackend:
-    """A StoreBackend on an external etcd. `stack` owns the connection to etcd and the election."""
+    """A StoreBackend on an external etcd.
+
+    stack: owns the connection to etcd and the election.
+    gate: the master's access control, which also holds the master's name and cryptographic keys.
+    """
 
     members: Members | None = None
     # etcd writes the store's data, not the master.
@@ -53,7 +57,7 @@ class EtcdBackend:
         presence: MasterPresence,
     ) -> None:
         self.gate = gate
-        # It never reports a problem, because the masters form no group that this master could lose.
+        # Tracks the contact with a Raft group. These masters form none, so it never reports a problem.
         self.contact = GroupContact()
         self._store = store
         self._election = election
@@ -80,6 +84,7 @@ class EtcdBackend:
 
     def image_replica_count(self) -> int:
         """Returns how many running masters store images. This master counts even before it is announced."""
+        # `masters` maps API addresses to the masters' names.
         return len({self.gate.keys.name, *filter(None, self._presence.masters.values())})
 
     async def live_addresses(self) -> list[str]:
@@ -131,6 +136,7 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
                 await EtcdStore.open(settings.etcd, access=settings.etcd_access)
             )
         except StoreUnavailable as error:
+            # NotProposed is raised for refused credentials or a TLS problem, and then names the cause itself.
             hint = "" if isinstance(error, NotProposed) else UNREACHABLE_HINT
             scheme = "https" if settings.etcd_access.tls else "etcd"
             raise OrchestraError(f"--store={scheme}://{','.join(settings.etcd)}: {error}{hint}") from error

@@ -87,12 +87,14 @@ def _serve() -> None:
         signal.setitimer(signal.ITIMER_PROF, CPU_SECONDS_MAX)
         regexp, seconds = compile_timed(pattern, memory_bytes)
         if isinstance(regexp, str):
-            answer = PatternAnswer(regexp, 0, seconds, [])
+            answer = PatternAnswer(problem=regexp, instructions=0, compile_seconds=seconds, spans=[])
         else:
             spans = [
                 match.span() for _, match in zip(range(matches_max), regexp.finditer(text), strict=False)
             ]
-            answer = PatternAnswer("", regexp.programsize, seconds, spans)
+            answer = PatternAnswer(
+                problem="", instructions=regexp.programsize, compile_seconds=seconds, spans=spans
+            )
         signal.setitimer(signal.ITIMER_PROF, 0)
         sys.stdout.buffer.write(marshal.dumps(tuple(answer)))
         sys.stdout.buffer.flush()

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 class HttpDispatcher:
     """Dispatches HTTP requests by path. The REST API and the dashboard are imported at their first request.
 
-    `server` is a function because the API server is created after this object.
+    `registry` is the image registry. `server` is a function because the API server is created after this
+    object. The backend's `gate` is the master's access control.
     """
 
     def __init__(

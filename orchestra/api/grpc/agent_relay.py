@@ -131,6 +131,7 @@ class AgentRelay:
             (each for each in self._connections if each.sessions < CONNECTION_SESSIONS_MAX), None
         )
         if connection is None:
+            # A sibling is a copy of the client that calls the leader, with a connection of its own.
             connection = _LeaderConnection(self._forwarding.sibling(LARGE_CLUSTER_KEEPALIVE))
             self._connections.append(connection)
         return connection

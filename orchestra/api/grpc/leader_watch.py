@@ -78,7 +78,7 @@ class LeaderWatch:
                 self.notify()
                 await leader_changed()
         except Exception as error:  # noqa: BLE001 - waiters still wake up every POLL_SECONDS
-            # _watching stays set, so that the watch is not restarted only to fail again.
+            # `_watch_task` stays set, so that the watch is not restarted only to fail again.
             log.warning("cannot watch for a new leader", why=error)
 
 

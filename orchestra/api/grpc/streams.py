@@ -31,8 +31,8 @@ class StreamsService:
     async def Open(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
         request = _request_in(await anext(requests, b""))
         await CALLER.get().require(right_to_open(request))
-        # If another master has forwarded the stream, that master has run admission already. `actor` is the
-        # authenticated user before impersonation, which for a master is a superuser.
+        # `review_stream` runs admission. If another master has forwarded the stream, that master has done so
+        # already. `actor` is the authenticated user before impersonation, which for a master is a superuser.
         if not (CALLER.get().actor.is_superuser and FORWARDED_BY in dict(context.invocation_metadata())):
             await review_stream(self._objects, request)
         async with aclosing(self._pod_streams.open(request, requests, context)) as outputs:
@@ -46,6 +46,7 @@ def _request_in(message: bytes) -> streams.StreamRequest:
         first = streams.StreamInput.FromString(message)
     except DecodeError:
         raise BadRequest("the first message is not a StreamInput") from None
+    # The oneof is named `what`. Its case `use` only keeps a Service from being scaled to zero.
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or node_log")
     return first.open

@@ -3,6 +3,9 @@
 It serves both formats. Legacy discovery has one document for each group and version. Aggregated discovery
 (`APIGroupDiscoveryList`) has all resources in the response to /api or /apis. Both include custom kinds, and
 the APIs that an APIService delegates to an extension API server. `assembly.py` calls `add_discovery`.
+
+A route's `resource` is its kind in one API version, and `resource.stored` is that kind as the store has it.
+`Routes.defined` follows the CustomResourceDefinitions, and its `catch_up` waits for their latest changes.
 """
 
 import base64

@@ -112,6 +112,7 @@ def of_workload(
     if not progress.wanted and not ready and progress.complete:
         if kind is kinds.DAEMON_SET:
             return Health(IDLE, "Wanted on no node")
+        # A workload is asleep if it was scaled to zero while idle. It then records the replicas to wake with.
         return Health(IDLE, "Asleep" if waking_replicas(obj) else "Scaled to zero")
     if progress.complete and ready >= progress.wanted:
         return Health(WELL, ready_text)
@@ -212,6 +213,7 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return Health(LEAVING, "Being deleted")
     if volume is None or phase != "Bound":
         return Health(BAD if phase == "Lost" else IDLE, phase or "Pending")
+    # Findings are the faults that `orchestra doctor` reports.
     if any(volume_findings([volume])):
         return Health(BAD, "At risk")
     # The copy, move or restore that is in progress.

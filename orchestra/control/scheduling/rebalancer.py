@@ -33,6 +33,7 @@ from orchestra.store.objects.verbs.evicting import BY_API
 
 log = get_logger("rebalancer")
 
+# The reason and the message of an evicted pod's DisruptionTarget condition. The reason is the Eviction API's.
 _CAUSE: Final = replace(BY_API, message="another node suits the pod better")
 # Planning yields to the event loop after this time.
 _SLICE_NS: Final = 2_000_000
@@ -105,6 +106,7 @@ class Rebalancer:
         if self._last_move is not None:
             move, began_ns = self._last_move
             workload = self._workload(move)
+            # A workload is settled when all its replicas are ready and no other pod is left.
             if workload and not workload.is_settled and now_ns - began_ns < _COOLDOWN_NS:
                 return False
             if workload and not move.has_helped(workload):
@@ -132,6 +134,7 @@ class Rebalancer:
             policies,
             informer_of(NAMESPACE).list(),
         ):
+            # The planner yields None wherever it may be paused.
             if move is not None:
                 return move
             if self._now_ns() - slice_began_ns > _SLICE_NS:

@@ -93,6 +93,7 @@ class PodClaims:
                 return f"is not bound: see `orchestra describe pvc {claim.metadata.name}`"
             needs.unbound.append(claim)
         if volume is not None:
+            # A volume is held while no pod may start with it, for example while it is being erased.
             if held := volumes.why_held(volume):
                 return f"waits: {held}"
             needs.nodes.append(self._nodes_of(volume, claim.metadata.name))

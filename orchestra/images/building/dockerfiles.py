@@ -132,7 +132,8 @@ class DockerfileBuild:
                     f"docker without buildx would pass over {ignore.file}: "
                     "save it as .dockerignore in UTF-8, or install buildx"
                 )
-        # Docker from a snap cannot read our cache folder, so copies are made only when they are needed.
+        # Docker from a snap cannot read our cache folder, so copies are made only when they are needed. A
+        # plain file is in UTF-8, with LF line ends and no byte order mark.
         if is_missed or not is_plain(file):
             file = write_lines(self._workspace.new_path() / file.name, lines_of(file))
         if not ignore or (is_docker and file == self._dockerfile):
@@ -149,7 +150,9 @@ class DockerfileBuild:
         # After `FROM scratch`, podman 4 and its buildah take another platform's image from their cache.
         for extra_options in ((), ("--no-cache",)):
             image = await self._build(platform, extra_options)
+            # `member` reads a key of a JSON object, and checks the type of its value.
             if (architecture := member(await image.config(), "architecture", str)) == platform.architecture:
+                # The image brings its own libraries, so it needs nothing of a node but the platform.
                 return image.with_target(NodeTarget(platform))
         raise BuildError(
             f"{self._builder.name} has built {self._dockerfile} for {architecture!r:.50}, not {platform}"

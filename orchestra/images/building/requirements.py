@@ -50,6 +50,7 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
         if option in _INCLUDES and os.path.isfile(path):
             yield from inputs_of(path, start, seen)
         elif option in _LINKS and os.path.isdir(path):
+            # Only the fingerprint matters here, so the entries get "" as their path in an image.
             found_there = entries_of(path, "", ignores=False)
             yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
         elif os.path.isfile(path):
@@ -66,6 +67,7 @@ def for_pip(file: Path, workspace: BuildWorkspace, ancestors: frozenset[Path] = 
     if file.resolve() in ancestors:
         raise BuildError(f"{file} includes itself")
     lines = []
+    # A plain file is in UTF-8, with LF line ends and no byte order mark.
     needs_copy = not is_plain(file)
     for line in lines_of(file):
         found = _LINE.match(line)

@@ -56,7 +56,7 @@ class FetchedManifest(NamedTuple):
 class RegistryClient:
     """A client of one registry with equivalent endpoints. It uses one endpoint until that fails.
 
-        async with Registry([master_endpoint(each, tls, metadata) for each in addresses]) as masters:
+        async with RegistryClient([master_endpoint(each, tls, metadata) for each in addresses]) as masters:
             digest, manifest = await masters.resolve("web", "2", platform_of(os.uname().machine))
 
     A version is a tag or a digest. Methods raise RegistryError, and FormatError for damaged contents.
@@ -114,7 +114,10 @@ class RegistryClient:
     async def resolve(
         self, repository: str, version: str, platform: Platform, node: NodeTarget | None = None
     ) -> tuple[str, Manifest]:
-        """Returns the digest of a version, which may be that of an index, and the manifest for a platform."""
+        """Returns the digest of a version, which may be that of an index, and the manifest for a platform.
+
+        `node` describes the node's Python and C library, on which an image without a base image depends.
+        """
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
             if isinstance(found, Manifest):
@@ -206,6 +209,7 @@ class RegistryClient:
                     location = location_of(response)
                 url = URL(f"{location}{'&' if location.query_string else '?'}digest={digest}", encoded=True)
                 try:
+                    # `repeats=False` keeps the session from retrying after a server error.
                     async with session.request("PUT", url, scope, _OCTETS, contents, repeats=False):
                         return
                 except RegistryError as error:
@@ -265,6 +269,7 @@ class RegistryClient:
                 )
                 async with session.request("GET", url, scope) as response:
                     body = await read_up_to(response, MANIFEST_BYTES_MAX + 1)
+                    # `members` returns the JSON list under `key`, after checking that its items are strings.
                     names += members(load_object(body, f"the list of {key}", MANIFEST_BYTES_MAX), key, str)
                     if "next" not in response.links:
                         return names

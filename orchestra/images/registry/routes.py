@@ -2,7 +2,8 @@
 
 `server.py` creates a `RegistryRequest` for each HTTP request, has access control check its `rights`, and then
 calls `answer`. Beyond the specification, the path /v2/_pieces/ lets masters copy blobs and manifests
-("pieces") to each other. Contents are files on each master's disk, and metadata are records in the store.
+("pieces") to each other. Contents are files on each master's disk, and metadata are records in the store. A
+"draft" is the temporary file of an upload, and `disk.run` calls a blocking function in a thread.
 """
 
 import re
@@ -57,6 +58,7 @@ class RegistryRequest:
         self._verb, self._handler = route
         self.rights = [image_right(self._verb, self._repository)] if self._verb else []
         if part == "_pieces":
+            # The permission for the calls that masters make to each other.
             self.rights = [CONNECT_PEER]
 
     async def answer(self) -> HttpResponse | None:
@@ -105,6 +107,7 @@ class RegistryRequest:
         if is_repository(source) and is_digest(digest) and await CALLER.get().may(image_right("get", source)):
             found = await self._records.find(key_of(BLOBS, source, digest))
             if found is not None and await self._is_available(found):
+                # The new record is written only if the record in the source repository still exists.
                 original = found.key, Descriptor("", digest, found.size)
                 await self._records.add(found._replace(repository=self._repository), [original])
                 return self._created("blobs", digest)
@@ -213,6 +216,7 @@ class RegistryRequest:
         )
         await disk.run(disk.write, data, digest)
         await self._pieces.replicate(record)
+        # The record is written only if the blobs or manifests that this manifest refers to exist.
         await self._records.add(record, parts_of(self._repository, parsed), tag)
         return self._created("manifests", digest, *([("oci-subject", subject)] if subject else []))
 

@@ -60,10 +60,12 @@ class RegistryServer:
         try:
             self._refuse_browsers(request)
             problem = self._service.unavailable_reason()
-            # A client that knows other masters is sent to them while this master is cut off from its peers.
+            # With this header, a client states that it can try other masters. It is refused at once while
+            # this master is cut off from its peers.
             if problem and request.header(HAS_OTHER_MASTERS[0]):
                 raise Unavailable(problem)
             registry_request = RegistryRequest(self._service, request)
+            # The gate authenticates the caller and checks these RBAC permissions before `_answer` runs.
             reply = await WebContext(request).run_guarded(
                 self._service.gate, lambda _: registry_request.rights, self._answer, registry_request
             )
@@ -95,6 +97,7 @@ class RegistryServer:
         except OSError as error:
             log.warning("cannot use the disk for images", why=error)
             status = 507 if error.errno == errno.ENOSPC else 500
+            # `pieces` replicates image files between the masters, and `master` is this master's name.
             raise RegistryApiError(
                 status, "UNKNOWN", f"the disk of master {self._service.pieces.master}: {error.strerror}"
             ) from error
@@ -120,6 +123,7 @@ class RegistryServer:
             _ = address.port
         except ValueError:
             raise BadRequest("the header Host is not HOST:PORT") from None
+        # `ip_problem` returns a message if the host is not an IP address.
         if host not in self._hosts and ip_problem(host):
             raise Forbidden("without TLS, call this master by its IP address or as localhost")
 

@@ -48,8 +48,10 @@ def contents_of(file: Path) -> Contents:
     """Describes a backup file whose checksums the caller has verified. Raises: StorageError."""
     store = store_of(file)
     with closing(Annex(SystemDisk(), file)) as annex:
+        # The pieces are the blobs and manifests of images. An item's `problem` is why it could not be saved.
         pieces = annex.items(BACKUP_ITEM_PREFIX)
         volumes = annex.items(VOLUMES_PREFIX)
+    # The image registry's records of blobs, manifests and tags.
     records = records_in(store)
     failed = {each.name: each.problem for each in pieces if each.problem}
     held = {each.name for each in pieces} - failed.keys()
@@ -83,6 +85,7 @@ def _custom_objects(store: KvStateMachine) -> dict[str, int]:
     for kv in keys_under(CUSTOM_RESOURCE_DEFINITION.prefix).kvs:
         name = kv.key.decode(errors="replace").rpartition("/")[2]
         plural, _, group = name.partition(".")
+        # REGISTRY is the prefix of all objects' store keys, and has nothing to do with images.
         counts[name] = keys_under(f"{REGISTRY}{group}/{plural}/").count
     return counts
 

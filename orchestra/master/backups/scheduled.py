@@ -3,6 +3,9 @@
 An attempt writes a snapshot of the store to a scratch file, and appends pushed images and volume data (the
 "items") if the settings ask for them. A child process (`job.py`) then stores the file, restores it as a test
 (the trial restore), and deletes old backups. Results are reported as Events and metrics.
+
+A "series" is the set of backups of one cluster. Its random name is part of each file name. `BackupProgress`
+is the stored record of the series and of its last good backup, whose time is `taken`.
 """
 
 import asyncio
@@ -104,6 +107,7 @@ class ScheduledBackups:
         self._progress = after
         self._attempts["success"] += 1
         where = f"{self._settings.location}/{backup.name}"
+        # `left_out` names the data that the settings exclude, such as "2 volumes (--backup-volumes)".
         without = f"; it is without {outcome.left_out}" if outcome.left_out else ""
         _report(recorder, "Normal", "BackupSaved", f"saved {where}, and restored it on trial{without}")
         if outcome.warning:

@@ -26,18 +26,21 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
     secrets/NAMESPACE/NAME. Raises: OrchestraError.
     """
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
+    # `store_of` reads the backup's key-value state. A cluster without authentication has no keys.
     keys = restored_keys(store_of(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
         # Count at the backup's revision, because leases begin to expire once the store runs. The range from
         # "\0" to "\0" means all entries, as in etcd.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
+        # `prefixes` returns the key prefixes of the resources that are encrypted at rest.
         encrypted = [await member.store.range(Range(each, prefix_end(each))) for each in prefixes(keys.trust)]
     finally:
         await member.close()
     if everything.count != info.keys:
         raise OrchestraError(f"the restored store has {everything.count} keys of {info.keys}")
     undecryptable = (kv.key for each in encrypted for kv in each.kvs if not _can_decrypt(kv, keys.keyring))
+    # REGISTRY is the prefix of all objects' store keys, and has nothing to do with images.
     return [key.removeprefix(REGISTRY.encode()).decode(errors="replace") for key in undecryptable]
 
 

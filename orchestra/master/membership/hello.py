@@ -37,8 +37,10 @@ def _answer(member: Member) -> pb.HelloResponse:
     The leader answers with the committed configuration. A member stops permanently if the leader does not
     list it, and an uncommitted removal may never take effect.
     """
+    # The Raft state machine. `node` is its own id, and `commit` its commit index.
     core = member.core
     leads = core.leader == core.node
+    # The problem of this member's disk, such as being full, or None.
     condition = member.disk_condition()
     return pb.HelloResponse(
         reason=condition.reason if condition else "",

@@ -10,7 +10,8 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.master.processes.shared_state import CONTROLLERS, STORE
 
 # Metrics that describe the whole master are taken from one process. This maps a prefix of their names to that
-# process. The first matching prefix counts.
+# process: STORE is the parent, and CONTROLLERS the child with the control plane. The first matching prefix
+# counts.
 _SOURCE_PROCESS_BY_PREFIX: Final = {
     "orchestra_store_unavailable": CONTROLLERS,
     "orchestra_store_": STORE,

@@ -10,6 +10,9 @@ the whole master and not for each process.
 
 A term is one period of leadership of this master. Its guards are the comparisons that make the store reject a
 write after the term has ended.
+
+`MasterParts` has this process's components. Its `live` holds the current, reloadable settings, and its
+"actors" are the statuses of supervised tasks. The `gate` is the master's access control.
 """
 
 import asyncio
@@ -94,6 +97,7 @@ class Parent:
         self._last_assigned_term: LeaderTerm | None = None
         # Whether the control plane of this process has used the current term before it was stopped.
         self._is_term_used_locally = False
+        # A page of shared memory, through which the children learn the store's revision.
         self._revision_descriptor = file_in_memory()
         os.ftruncate(self._revision_descriptor, REVISION_BYTES)
         self._revision = SharedRevision(mmap.mmap(self._revision_descriptor, REVISION_BYTES))
@@ -105,9 +109,11 @@ class Parent:
         log.info("this master runs as several processes", processes=",".join((STORE, *self._names)))
         parts.extra_actors = self._tasks.status
         parts.server.all_metrics = self._all_metrics
+        # From now on, collect this process's own charges, so that they can be sent to the children.
         gate.usage.unshared = Charges()
         gate.keys.wait_for_processes = self._wait_for_children_keys
         parts.stop_children = self._tasks.stop
+        # The HTTP server offers each new connection to `_hand_over` before it serves the connection itself.
         self._engine.divert(self._hand_over)
         self._backend.contact.on_loss.append(self.broadcast_state)
         try:
@@ -176,6 +182,7 @@ class Parent:
                 charges: Charges = await process.link.call("exchange", self._state(), pending_charges)
             except StoreUnavailable:
                 await process.until_ended()
+            # Reset the count by which `until_hung` detects a child that does not answer.
             process.silent_intervals = 0
             process.open_streams.add_streams(charges.streams)
             self._distribute_charges(charges, process)
@@ -187,7 +194,8 @@ class Parent:
             # Agents and masters that are connected here come back on new connections.
             self._engine.drain_connections()
             await run_to_completion(self._stop_local_control_plane())
-            # The child has filled its caches before it reported that it is ready.
+            # A "cold" master has no filled caches, and the election avoids it. The child has filled its
+            # caches before it reported that it is ready.
             self._backend.set_cold(False)
             leader = self._backend.election.leader
             self._is_term_used_locally = leader is not None and leader.name == self._parts.live.value.name

@@ -111,5 +111,5 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
         yield Finding(
             problem.format(node=worst, others=join_first_names(sorted(peers[worst])), percent=percent),
             remedy,
-            False,
+            is_fatal=False,
         )

@@ -160,6 +160,7 @@ def _parse_cidr(word: str) -> Network:
 
 def parse_domain(text: str) -> str:
     """Checks the cluster's DNS domain, and returns it."""
+    # `dns_label` returns an error message for an invalid label, and None for a valid one.
     if len(text) > _DOMAIN_CHARS_MAX or any(map(names.dns_label, text.split("."))):
         raise ValueError(
             f"must be a DNS name in lower case of up to {_DOMAIN_CHARS_MAX} characters, such as "

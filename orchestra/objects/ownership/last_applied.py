@@ -1,9 +1,12 @@
 """Migrates an object from client-side apply to server-side apply, without spurious conflicts.
 
 Client-side apply keeps the last applied manifest in an annotation. When kubectl or `orchestra apply` later
-applies the object on the server's side, `applies` uses that manifest to hand the fields over to the new field
-manager. A `VersionForm` is one API version of the object's kind, and `live` is the current object's JSON in
-it.
+applies the object on the server's side, `applies.py` uses that manifest to hand the fields over to the new
+field manager.
+
+A `VersionForm` is one API version of the object's kind, and its *layout* is the schema for merging. `live` is
+the current object's JSON in that version. `Entries` are the object's managedFields by `Owner`: the manager,
+operation, API version and subresource of an entry.
 """
 
 from typing import Any, Final
@@ -83,6 +86,7 @@ def take_over_client_side_fields(
     last = _last_applied_manifest(form, live)
     if last is None:
         return value, entries
+    # `ownable` drops the fields that no manager can own.
     applied_fields = ownable(fields_of(layout_in(form), _without_annotation(last)))
     new_entries = dict(entries)
     for other, entry in entries.items():

@@ -2,7 +2,11 @@
 
 A `Layout` is the merge schema of a value: which parts are atomic, and which fields identify a list's items. A
 `FieldSet` is a tree of paths in the FieldsV1 format. Each of its keys is a *step* of a path, such as
-`f:spec`, and the subtree under a step is a *branch*.
+`f:spec`, and the subtree under a step is a *branch*. A path is a *member* of the set if its branch is empty
+or has the key SELF, which `with_self` adds.
+
+`layout.member(name)` is the layout of an object's field, and `layout.member("")` that of a list's items.
+`layout.is_whole(value)` is true if the value is owned as one unit, like a scalar or an atomic list.
 
 No function modifies its arguments, and results may share parts with them.
 """

@@ -37,7 +37,10 @@ def compose(data: bytes) -> yaml.Node | None:
 
 
 def _invisible_characters(text: str) -> Iterator[tuple[int, str]]:
-    """Yields the line number and the character for each invisible character that is outside of quotes."""
+    """Yields the line number and the character for invisible characters in unquoted values.
+
+    It finds those that replace a space or are at an end of the value, such as a no-break space.
+    """
     if text.isascii():
         return
     for token in yaml.scan(text, Loader=yaml.SafeLoader):

@@ -131,7 +131,7 @@ class Budget:
         self.values = VALUES_MAX
 
     def take(self, line: int) -> None:
-        """Counts one value. Raises: Unreadable beyond the limit."""
+        """Counts one value against the document's limit. Raises: Unreadable beyond the limit."""
         self.values -= 1
         if self.values < 0:
             raise Unreadable(line, f"more than {VALUES_MAX} values: split the document")

@@ -4,8 +4,8 @@ In the compiled policy, a peer's selectors are replaced by the id of a *group*: 
 selectors match. This module only defines the groups. `groups` keeps track of their members, which are sent to
 the nodes separately, so that a pod's arrival does not change the policy.
 
-Selectors match not only pods. Each node's ingress proxy and DNS server count as pods in kube-system with the
-labels PROXY_LABELS and DNS_LABELS; see `Role`.
+Selectors match not only pods. Each node's ingress proxy and DNS server count as pods in kube-system (SYSTEM)
+with the labels PROXY_LABELS and DNS_LABELS. A `Role` is one of these three types of endpoint.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

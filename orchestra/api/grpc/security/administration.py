@@ -59,6 +59,7 @@ class AccessService:
     ) -> None:
         self._gate = gate
         self._keys = gate.keys
+        # Caches the credentials and writes the Trust record. Its `members()` returns the masters' names.
         self._credential_cache = gate.credential_cache
         self._credentials = CredentialManager(gate.credential_cache)
         self._objects = objects
@@ -133,6 +134,7 @@ class AccessService:
             )
         if self._members is not None and name in self._credential_cache.members():
             await self._members.remove(api.MemberRequest(member=name))
+        # `former` lists the masters that have been removed already.
         elif name not in (*self._keys.trust.masters, *self._keys.trust.former):
             raise NotFound(f'master "{name}" not found: see `orchestra member list`', name=name)
 
@@ -161,6 +163,7 @@ class AccessService:
         trust = self._keys.trust
         if trust.stage == OPEN:
             return pb.SecurityStatus()
+        # Identifies the current set of authorities. A node's credential has the version that the node stores.
         version = trusts.authorities_version(trust)
         nodes = {node.metadata.name for node in (await self._objects.list(NODE)).items}
         node_credentials = [
@@ -172,6 +175,7 @@ class AccessService:
         return pb.SecurityStatus(
             stage=trust.stage,
             caller_is_local=await self._gate.is_local(context),
+            # A `founding` authority is derived from the initial masters' shared token. Only they trust it.
             authorities=[each for each in trust.authorities if not each.founding],
             masters_behind=trusts.masters_behind(trust, self._credential_cache.members()),
             nodes_behind=sorted(nodes - {each.name for each in node_credentials if each.version == version}),
@@ -248,7 +252,10 @@ class AccessService:
         await self._credential_cache.wait_ready()
         name = request.name
         key = request.public_key
+        # Raises BadRequest for a malformed key.
         load_public(key)
+        # `checked_join` validates the name and logs the outcome. `token` is the id of the caller's join
+        # token.
         with checked_join(self._gate, name, context) as token:
             if self._members is not None:
                 self._members.check_reachable()

@@ -132,6 +132,7 @@ class ApiServiceDocuments:
 
         Raises: RemoteError; ValueError unless the status is 200 or in `other_statuses`.
         """
+        # AS_AGGREGATOR has the identity headers of the user system:kube-aggregator.
         headers = [*AS_AGGREGATOR, ("accept", "application/json")]
         if etag:
             headers.append(("if-none-match", etag))

@@ -5,7 +5,9 @@ asks for a reference to each type that a path uses. Afterwards the writer of the
 definitions, and all that they refer to. The module does no I/O.
 
 `Schema`, `Field` and `Shape` are the JSON codec's description of a message, of a field, and of a field's JSON
-type. A `Resource` is a kind in one API version, and a `CustomVersion` is that of a custom kind.
+type. A `Resource` is a kind in one API version, and a `CustomVersion` is that of a custom kind. A `BodyType`
+is the apiVersion, kind and message of a request or response body. `Steps` is a generator that yields wherever
+it may be paused, and returns its result.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -260,6 +262,7 @@ class Definitions:
         has_zero_default = field.plain and field.always_written and "type" in value
         if self.major == 3 and (field.key_default or has_zero_default):
             # A client that merges lists like the server needs the default of a key that an item omits.
+            # `served_zero` is the JSON value that the API writes for the field when it is unset.
             extra_keys["default"] = field.key_default or served_zero(field)
         return self._extend(value, {**extra_keys, **atomic})
 

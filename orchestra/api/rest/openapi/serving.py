@@ -4,6 +4,9 @@ OpenAPI v2 is one document for all APIs. OpenAPI v3 has an index, and one docume
 an API version, such as `apis/apps/v1`. A document is built at its first request, and kept compressed until
 its kinds change. The APIs of APIServices (aggregated APIs) are merged into the v2 document, and their v3
 documents are proxied. `add_openapi` loads this module with the first request.
+
+A `Resource` is a kind in one API version, and its attribute `stored` is that `Kind`. `Members` are the (name,
+JSON) entries of `paths` or `definitions`, with a None wherever their encoding may pause.
 """
 
 import asyncio
@@ -86,6 +89,7 @@ class OpenApi:
         self._sections: dict[Kind | None, dict[tuple[str, Resource | None], _Section]] = {}
         self._v2_lock = asyncio.Lock()
         self._v3_lock = asyncio.Lock()
+        # The registry of kinds calls this for each kind that is added, replaced or removed.
         routes.kinds.follow(self._forget)
 
     def _forget(self, kind: Kind) -> None:
@@ -95,6 +99,7 @@ class OpenApi:
         """Answers a GET of /openapi/v2, of the index /openapi/v3, or of a document that it lists."""
         path = call.target.path.rstrip("/")
         media_type = _negotiate_media_type(call, (V2_PROTOBUF, _V2_PROTOBUF_LEGACY) if path == V2 else ())
+        # Wait until this master knows all CustomResourceDefinitions that have been stored so far.
         await self._routes.defined.catch_up()
         if path == V2:
             fetched = [each for each in await self._aggregated_documents() if each.v2 is not None]
@@ -180,6 +185,7 @@ class OpenApi:
             )
         path_parts = [each.paths for each in sections]
         definition_parts = [each.definitions for each in sections]
+        # The bytes before the paths, between the paths and the definitions, and after the definitions.
         head, middle, end = writer.frame(
             sum(part.size for part in path_parts), sum(part.size for part in definition_parts)
         )
@@ -247,6 +253,7 @@ async def _aggregated_part(
     """Encodes an aggregated API's paths or definitions, except those in `taken`, and adds them to `taken`."""
     new = [each for each in members.items() if each[0] not in taken]
     taken.update(members)
+    # False: this is not the document's first section.
     return await _compress(write(new, False) if new else ())
 
 
@@ -278,12 +285,14 @@ async def _compress(pieces: Iterable[bytes], *, is_slow: bool = False) -> _Compr
     """
     steps = _compression_steps(pieces)
     if is_slow:
+        # `finish` runs all steps without a pause.
         return await compute_in_thread(partial(finish, steps), "openapi")
     return await run_time_sliced(steps)
 
 
 def _compression_steps(pieces: Iterable[bytes]) -> Steps[_Compressed]:
     digest = hashlib.sha256()
+    # 4 is the compression level.
     compressor = zlib.compressobj(4, wbits=_GZIP)
     parts = []
     size = 0

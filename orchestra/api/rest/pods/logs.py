@@ -101,6 +101,7 @@ async def _log_data(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator
 
 
 async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIterator[bytes]) -> None:
+    # With `is_bulk`, closing waits for a slow client, which would otherwise lose the end of the log.
     socket = await request.websocket(protocol, is_bulk=True)
 
     async def send() -> None:

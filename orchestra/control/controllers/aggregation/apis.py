@@ -158,7 +158,6 @@ class AggregatedApis:
                 or is_in_namespace != from_servers_in_namespace
             ):
                 continue
-                continue
             try:
                 kinds = await self._kinds_of(api)
             except ApiError as error:

@@ -104,6 +104,7 @@ class MirroringReconciler:
             ):
                 await unless_gone(self._writes.delete(key, endpoints))
             return DONE
+        # The slices that the EndpointSlice controller has derived from the Service's selector.
         managed = list(filter(is_managed, slices))
         if not managed or not needs_managed_slices(service) or service.metadata.HasField("deletionTimestamp"):
             return DONE
@@ -111,7 +112,8 @@ class MirroringReconciler:
             if not self._burst_throttle.may_write(key):
                 # The throttle queues the key again.
                 return DONE
-            # Spending no tokens only asks whether the limit is exceeded.
+            # `spend` returns how long to wait, in ns. Spending no tokens only asks whether the limit is
+            # exceeded.
             if self._rate_limiter.spend(self._now_ns(), tokens=0):
                 self._prepaid.add(key)
                 wait_ns = self._rate_limiter.spend(self._now_ns())

@@ -44,6 +44,7 @@ class IngressClassReconciler:
         has_other_default = any(
             classes.is_default(each) for each in self._classes.list() if each is not existing
         )
+        # The class is served unless an annotation disables it.
         if not has_other_default and classes.is_served(wanted):
             wanted.metadata.annotations.setdefault(classes.DEFAULT_ANNOTATION, "true")
         elif classes.is_default(wanted):

@@ -46,7 +46,8 @@ class PolicyStatusReconciler:
             return DONE
         # The type checker is imported late, so that a cluster without policies never loads it.
         checking = await import_in_thread("orchestra.objects.expressions.type_checking")
-        # The resources that the expressions are checked against.
+        # The kinds, each in one API version, that the expressions are checked against: those that the
+        # policy's rules match, and its paramKind.
         resources = checking.forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation

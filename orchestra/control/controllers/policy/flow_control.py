@@ -1,8 +1,8 @@
 """The controller of API Priority and Fairness objects.
 
 It maintains the default FlowSchemas and PriorityLevelConfigurations (*schemas* and *levels*), and the
-Dangling condition of each schema, which reports whether the schema's level exists. `plans.flow_control`
-decides.
+Dangling condition of each schema, which reports whether the schema's level exists. The pure functions in
+`plans.flow_control` decide what to write.
 """
 
 import contextlib
@@ -74,6 +74,7 @@ class FlowControlReconciler:
                 return
             corrected = None if default is None else corrected_default(stored, default)
             if default is None and is_outdated_default(stored):
+                # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(_ALL, stored, unchanged=True)
             elif corrected is not None:
                 await self._writes.update(_ALL, corrected)

@@ -99,6 +99,7 @@ class BinderReconciler:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
+            # A volume whose data is to be erased on its node need not wait for a node that is gone.
             self._enqueue(
                 [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
             )
@@ -126,6 +127,7 @@ class BinderReconciler:
             if step.verb == "create":
                 await self._writes.create(key, step.obj)
             elif step.verb == "delete":
+                # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(key, step.obj, unchanged=True)
             else:
                 await self._writes.update(key, step.obj, "status" if step.verb == "status" else "")

@@ -68,11 +68,11 @@ async def _run_controllers(edge: Edge) -> None:
     async with Supervisor("certificates", rng=context.objects.rng) as tasks:
         issuer = CertificateIssuer(edge, requesters, tasks, acme_client.connect, acme_orders.resolve)
         # A "standing" is the status of one Secret's certificate.
-        status = CertificateStatusReconciler(context, requesters, issuer.standings)
+        status = CertificateStatusReconciler(context, requesters, issuer.statuses)
         requesters.secret_changed = issuer.enqueue
         requesters.retry_requested = issuer.retry
         requesters.object_changed = status.queue.add
-        issuer.standing_changed = status.standing_changed
+        issuer.status_changed = status.status_changed
         with ExitStack() as stack:
             stack.callback(issuer.queue.close)
             stack.callback(status.queue.close)

@@ -61,7 +61,7 @@ _POLL_SECONDS: Final = 30
 class CertificateIssuer:
     """Reconciles Secrets. An ACME order runs in a task of its own, so it delays no reconcile.
 
-    standing_changed: called with a Secret whose entry in `standings` has changed.
+    status_changed: called with a Secret whose entry in `statuses` has changed.
     """
 
     def __init__(
@@ -90,8 +90,8 @@ class CertificateIssuer:
         self._retried: set[SecretKey] = set()
         # The Secrets that need a certificate from the ACME server.
         self.wanted: dict[SecretKey, WantedCertificate] = {}
-        self.standings: dict[SecretKey, CertificateStatus] = {}
-        self.standing_changed: Callable[[SecretKey], None] = lambda key: None
+        self.statuses: dict[SecretKey, CertificateStatus] = {}
+        self.status_changed: Callable[[SecretKey], None] = lambda key: None
 
     async def start(self) -> None:
         """Loads the stored records, and starts the background tasks. Raises: ApiError."""
@@ -140,20 +140,20 @@ class CertificateIssuer:
             self.queue.add(key)
 
     async def reconcile(self, key: SecretKey) -> ReconcileResult:
-        """Issues a certificate or starts an order if one is due, and updates the Secret's standing."""
+        """Issues a certificate or starts an order if one is due, and updates the Secret's status."""
         await self._writes.wait_until_cached(key, self._secrets)
-        standing, requeue_time = (
+        status, requeue_time = (
             await self._reconcile_secret(key) if key in self._requesters.secrets else (None, None)
         )
-        if standing is None or standing.issuer in ("", CLUSTER):
+        if status is None or status.issuer in ("", CLUSTER):
             self._retried.discard(key)
-        if standing is None:
+        if status is None:
             self.wanted.pop(key, None)
-            self.standings.pop(key, None)
+            self.statuses.pop(key, None)
             return DONE
-        if self.standings.get(key) != standing:
-            self.standings[key] = standing
-            self.standing_changed(key)
+        if self.statuses.get(key) != status:
+            self.statuses[key] = status
+            self.status_changed(key)
         return requeue_at(
             requeue_time * NS_PER_SECOND if requeue_time else None, self._objects.clock.wall_ns()
         )
@@ -177,7 +177,7 @@ class CertificateIssuer:
         )
 
     async def _reconcile_secret(self, key: SecretKey) -> tuple[CertificateStatus | None, int | None]:
-        """Returns the Secret's standing (or None), and the Unix time of its next reconcile (or None)."""
+        """Returns the Secret's status (or None), and the Unix time of its next reconcile (or None)."""
         secret_requesters = self._requesters.requesters_of(key)
         now = self._owners.now()
         # `desired.secrets` has the hosts that a requester wants, by the name of the Secret.
@@ -188,16 +188,16 @@ class CertificateIssuer:
         await self._assign_owners(key[0], hosts, lambda host: False)
         secret, current, is_managed = self._read(key)
         named = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
-        standing = CertificateStatus(key[1], named, issuer=self._issuer_name(issuer) if is_managed else "")
+        status = CertificateStatus(key[1], named, issuer=self._issuer_name(issuer) if is_managed else "")
         if current is not None:
             covered = tuple(sorted(current.hosts.intersection(named))) if is_managed else named
-            standing = CertificateStatus(key[1], covered, current.issuer, current.begins, current.expires)
+            status = CertificateStatus(key[1], covered, current.issuer, current.begins, current.expires)
         if problem := self._secret_problem(key, secret, is_managed, issuer, len(hosts)):
             self.wanted.pop(key, None)
-            return standing._replace(problem=problem), None
+            return status._replace(problem=problem), None
         if not is_managed:
             self.wanted.pop(key, None)
-            return standing, None
+            return status, None
         try:
             authority = await home_authority(self._objects) if issuer == CLUSTER else None
             domains = None if authority is None else authority.domains
@@ -217,19 +217,19 @@ class CertificateIssuer:
                 decision = await self._order(key, granted)
         except (BadRequest, Forbidden, Invalid, InternalError) as error:
             problem = f"no certificate is issued: {error.message:.400}"
-            return standing._replace(problem=problem), now + _POLL_SECONDS
+            return status._replace(problem=problem), now + _POLL_SECONDS
         if decision.order:
-            # The standing of the last attempt stays while the next one runs, unless the hosts or the
+            # The status of the last attempt stays while the next one runs, unless the hosts or the
             # certificate have changed. Writing the Secret, or the end of the order, queues the key again.
-            previous = self.standings.get(key)
+            previous = self.statuses.get(key)
             is_same = previous is not None and (
-                previous._replace(next=standing.next, problem=standing.problem) == standing
+                previous._replace(next=status.next, problem=status.problem) == status
             )
-            return (previous if issuer == CLUSTER or is_same else standing), None
+            return (previous if issuer == CLUSTER or is_same else status), None
         requeue_time = decision.next_at
         if any(each != key[0] for each in owners.values()):
             requeue_time = min(requeue_time or now + _POLL_SECONDS, now + _POLL_SECONDS)
-        return standing._replace(
+        return status._replace(
             next=decision.next_at, problem=desired_certificates.summarize([*problems, *decision.problems])
         ), requeue_time
 
@@ -247,7 +247,7 @@ class CertificateIssuer:
         return owners
 
     def _issuer_name(self, issuer: str) -> str:
-        """Returns the issuer as a standing shows it: ACME is replaced by the URL of its directory."""
+        """Returns the issuer as a status shows it: ACME is replaced by the URL of its directory."""
         return self._orders.settings.directory if issuer == ACME and self._orders else issuer
 
     def _secret_problem(

@@ -1,8 +1,9 @@
 """The reconciler that reports the status of TLS certificates on the Ingresses and Gateways that request them.
 
 `issuer.py` computes a `CertificateStatus` for each Secret: the certificate's hosts, issuer and validity, the
-time of the next attempt, and any problem. This module writes the standings into the annotation STANDINGS of
-each object, and records an Event for each change. `controllers.py` runs it on the leader.
+time of the next attempt, and any problem. This module writes these statuses into STATUS_ANNOTATION of each
+requester (an Ingress or a Gateway), and records an Event for each change. `controllers.py` runs it on the
+leader.
 """
 
 import json
@@ -30,7 +31,10 @@ from orchestra.store.informer import Informer
 def events_for_change(
     before: CertificateStatus | None, after: CertificateStatus
 ) -> list[tuple[EventType, str, str]]:
-    """Returns (type, reason, message) of the Events for a change of a certificate's standing."""
+    """Returns (type, reason, message) of the Events for a change of a certificate's status.
+
+    The `issuer` is CLUSTER for the cluster's own CA, the URL of an ACME directory, or "" for a user's Secret.
+    """
     events: list[tuple[EventType, str, str]] = []
     secret = f'the Secret "{after.secret}"'
     hosts = summarize(after.hosts).replace(";", ",")
@@ -64,15 +68,15 @@ class CertificateStatusReconciler:
         self,
         context: ControllerContext,
         requesters: RequesterIndex,
-        standings: Mapping[SecretKey, CertificateStatus],
+        statuses: Mapping[SecretKey, CertificateStatus],
     ) -> None:
         self.queue: WorkQueue[RequesterRef] = WorkQueue(rng=context.objects.rng)
         self.informers: tuple[Informer, ...] = ()
         self._objects = context.objects
         self._requesters = requesters
-        self._standings = standings
+        self._statuses = statuses
         self._recorder = context.recorder("certificates")
-        # The uid and the last reported standings of each object. The annotation is not enough: the cached
+        # The uid and the last reported statuses of each object. The annotation is not enough: the cached
         # object may not show it yet, or the patch may have been refused.
         self._reported: dict[RequesterRef, tuple[str, list[CertificateStatus]]] = {}
 
@@ -80,7 +84,7 @@ class CertificateStatusReconciler:
         """Returns every Ingress and Gateway."""
         return list(self._requesters.objects)
 
-    def standing_changed(self, key: SecretKey) -> None:
+    def status_changed(self, key: SecretKey) -> None:
         """Queues the objects that request a Secret."""
         for ref in self._requesters.secrets.get(key, ()):
             self.queue.add(ref)
@@ -92,23 +96,24 @@ class CertificateStatusReconciler:
         if requester is None:
             return DONE
         metadata = requester.obj.metadata
+        # The object's requested hosts by Secret name, and the mistakes in its request.
         desired = requester.desired
         before = {
             each.secret: each
             for each in (reported if uid == metadata.uid else read_certificate_statuses(metadata.annotations))
         }
-        standings = [CertificateStatus("", problem=summarize(desired.problems))] if desired.problems else []
+        statuses = [CertificateStatus("", problem=summarize(desired.problems))] if desired.problems else []
         for name, hosts in sorted(desired.secrets.items()):
-            if found := self._standings.get((key.namespace, name)) or before.get(name):
+            if found := self._statuses.get((key.namespace, name)) or before.get(name):
                 # Other objects may have more hosts in the same Secret.
                 own = tuple(each for each in found.hosts if each in hosts) or tuple(sorted(hosts))
-                standings.append(found._replace(hosts=own, problem=found.problem[:900]))
-        for each in standings:
+                statuses.append(found._replace(hosts=own, problem=found.problem[:900]))
+        for each in statuses:
             for event in events_for_change(before.get(each.secret), each):
                 self._recorder.record(requester.obj, *event)
-        if standings:
-            self._reported[key] = metadata.uid, standings
-        text = encode_certificate_statuses(standings) if standings else None
+        if statuses:
+            self._reported[key] = metadata.uid, statuses
+        text = encode_certificate_statuses(statuses) if statuses else None
         if metadata.annotations.get(STATUS_ANNOTATION) != text:
             patch = json.dumps(
                 {"metadata": {"uid": metadata.uid, "annotations": {STATUS_ANNOTATION: text}}}

@@ -48,6 +48,7 @@ class _RecordedChange(NamedTuple):
     user: str
     reason: str
     subject: ObjectName
+    # The subject's controller, from its owner references.
     owner: ObjectName | None
     # The object before and after an update, if they are to be compared.
     versions: tuple[ApiObject, ApiObject] | None
@@ -59,6 +60,7 @@ class ChangeRecorder(Plugin):
     `is_secret` returns whether a kind's field values must be kept out of the history.
     """
 
+    # The plugin runs only for the writes of API callers, and not for those of Orchestra's own controllers.
     needs_caller = True
 
     def __init__(self, clock: Clock, is_secret: Callable[[Kind], bool]) -> None:
@@ -92,6 +94,7 @@ class ChangeRecorder(Plugin):
             versions = None
         else:
             reason = "Changed"
+            # `existing` is the object as it was stored before this update.
             versions = (request.existing, obj) if self._may_compare() else None
         now_ns = self._clock.wall_ns()
         revision = int(obj.metadata.resourceVersion or 0)

@@ -34,6 +34,7 @@ async def query_history(
     """Returns the history that the current caller has asked for."""
     name = ObjectName.from_ref(request.subject)
     permissions = CallerPermissions()
+    # Filters out the history of a deleted namespace or object whose name has been taken by a new one.
     lifetimes = Lifetimes(objects)
     since = request.since
     until = request.until or math.inf
@@ -70,6 +71,7 @@ async def query_history(
     kept = sorted(found, key=lambda mark: mark.type == pb.Mark.EVENT)[:MARKS_MAX]
     for mark in kept:
         await yield_if_due(for_response=True)
+        # If the changed object has been deleted since, the mark no longer shows its fields' values.
         await lifetimes.drop_deleted_values(mark)
     response.marks.extend(sorted(kept, key=lambda mark: -mark.time))
     response.more_marks = len(found) - len(kept)
@@ -79,7 +81,7 @@ async def query_history(
 async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermissions, namespace: str) -> bool:
     """Whether the caller may list the kind of a mark's subject, or Events if the mark is an Event."""
     if not mark.HasField("subject"):
-        # The mark is about a change of the leading master.
+        # The mark is about a change of the leading master. MEMBERS is the permission to list the masters.
         return await permissions.has(MEMBERS)
     if mark.type == pb.Mark.EVENT:
         return await permissions.may_list(kinds.EVENT, namespace if mark.subject.namespace else "")
@@ -118,6 +120,7 @@ async def _busiest(
             await yield_if_due(for_response=True)
             packed = await lifetimes.samples(history.series.get(subject), workload_namespace, since, until)
             if samples := list(unpack(packed)):
+                # The mean of the cpu usage, the peak of the memory, and the sum of the restarts.
                 total = merged(samples)
                 cores, memory = (
                     0.0 if math.isnan(value) else value for value in (total.cores, total.memory_bytes)

@@ -3,6 +3,8 @@
 Filters and scores take a PodShape instead of a Pod. The replicas of a workload have equal shapes, so they
 share one object in memory, and results can be cached by shape. Shapes are themselves cached by the pod's
 "excerpt": its serialized form without the fields that are irrelevant to scheduling (see `shape_keys.py`).
+
+Repeated protobuf fields are read through `[:]`, because a slice is faster to iterate than the field itself.
 """
 
 from dataclasses import replace
@@ -91,6 +93,7 @@ class PodShape:
     affinity_bytes: bytes = b""
     namespace: str = ""
     labels: tuple[tuple[str, str], ...] = ()
+    # The pod's inter-pod affinity, anti-affinity and topology spread constraints.
     rules: PlacementRules = NO_RULES
     # The pod is being deleted. It still uses its resources, but no longer counts for topology spread.
     is_terminating: bool = False
@@ -107,7 +110,9 @@ class PodShape:
 
 
 # Pods that request or limit resources tolerate memory pressure. Source: Kubernetes, "Taints and Tolerations".
-_MEMORY_PRESSURE = Toleration("node.kubernetes.io/memory-pressure", True, "", "NoSchedule")
+_MEMORY_PRESSURE = Toleration(
+    "node.kubernetes.io/memory-pressure", exists=True, value="", effect="NoSchedule"
+)
 
 
 def requests_of(pod: core.Pod) -> dict[str, int]:
@@ -125,6 +130,7 @@ def requests_of(pod: core.Pod) -> dict[str, int]:
     statuses = {each.name: each for each in status.containerStatuses[:] + status.initContainerStatuses[:]}
     spec = core.PodSpec()
     spec.CopyFrom(pod.spec)
+    # The regular containers and the sidecars.
     for container in long_running_containers(spec):
         container_status = statuses.get(container.name)
         if container_status is None or not (

@@ -49,6 +49,7 @@ KINDS: Final = (REFERENCE_GRANT, TLS_POLICY, GATEWAY_CLASS, GATEWAY, HTTP_ROUTE,
 class Planner:
     """Holds all plans. The cost of planning one object does not depend on how many other objects there are.
 
+    ports: allocates the port on which the nodes' proxies listen for each port of a Gateway.
     enqueue_status: called with each object whose status may have to change.
     """
 
@@ -66,7 +67,8 @@ class Planner:
         self.classes: dict[ResourceRef, ClassPlan] = {}
         self.gateways: dict[ResourceRef, GatewayPlan] = {}
         self.routes: dict[ResourceRef, RoutePlan] = {}
-        # The facts on which each object's plan depends, and the facts that it provides.
+        # The facts on which each object's plan depends, and the facts that it provides. A Relation is a
+        # many-to-many mapping, whose `owners(fact)` returns the objects that have a fact.
         self._dependencies: Relation[ResourceRef, Fact] = Relation()
         self._provided: Relation[ResourceRef, Fact] = Relation()
         # The objects to plan, by kind, in the order in which they became outdated.
@@ -144,11 +146,14 @@ class Planner:
             if class_ref in self.classes:
                 plan = plan_gateway(resource, self.classes[class_ref], inputs, self._ports, self.gateways)
         if before and plan and before.age != plan.age:
-            # It was deleted and created again, so other Gateways may now win the ports of the nodes.
+            # The Gateway was deleted and created again. The older Gateway wins a conflict over the nodes'
+            # ports, so other Gateways may win now.
             self._set_provided(ref, ())
         if (before and before.listeners) != (plan and plan.listeners):
             # The routes that refer to this Gateway depend on its listeners.
             self.invalidate_dependents(ref)
+        # `fronts` has the Gateway's listening ports as keys. If other ports are freed, retry the Gateways
+        # that were waiting for a free port.
         if self._ports.keep_only(ref, plan.fronts if plan else ()):
             self.invalidate_dependents(FREE_PORT_FACT)
         if plan is None:
