@@ -5,8 +5,7 @@ discovery document. The resulting *verdict* is the status, reason and message of
 
 A server's workload may use Orchestra's scale to zero (docs/scale-to-zero.md): it *sleeps* with zero replicas
 while it is unused, and a connection *wakes* it. Such a server stays available without ready endpoints: the
-nodes
-*hold* connections to it, for up to HOLD_SECONDS, until a pod is ready.
+nodes *hold* connections to it, for up to HOLD_SECONDS, until a pod is ready.
 """
 
 from typing import Final

@@ -5,9 +5,8 @@ over all these objects. It reads only the leader's caches, and asks the agents o
 listen. To limit its load, it yields to the event loop between objects, and is followed by a pause of twenty
 times its CPU time.
 
-An `Observation` is the result of one check. BAD is its worst state, and a lower `rank` is worse.
-An "entry
-point" is an Ingress, a Gateway or a route. `sources.hub` has the agents' sessions and the informers.
+An `Observation` is the result of one check. BAD is its worst state, and a lower `rank` is worse. An entry
+point is an Ingress, a Gateway or a route. `sources.hub` has the agents' sessions and the informers.
 """
 
 import asyncio
