@@ -90,7 +90,7 @@ class ControlPlane:
         # Whether the masters create the default ServiceCIDR, which holds the cluster's address ranges.
         self._needs_ranges = settings.default_objects
         self.informers = Informers(self.objects, self._report_unreadable)
-        # No agent has connected yet: every node gets the full grace period to do so.
+        # The connection state of each node. No agent has connected yet, and each gets the full grace period.
         self.liveness = Liveness()
         self.recorder = EventRecorder(self.objects, "master", host=name)
         self.scheduler = Scheduler(
@@ -108,6 +108,7 @@ class ControlPlane:
             None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
             self.scheduler.why_unplaced,
         )
+        # A workload that scales to zero shares its rate limit for Events with its ever-changing pods.
         self.recorder.rate_limit_group = self.controllers.scale_to_zero_index.event_rate_limit_group
         self.hub: AgentHub = AgentHub(
             self.objects,
@@ -119,10 +120,11 @@ class ControlPlane:
             lease_ms=settings.node_lease_ms,
             eviction_grace_ms=settings.node_eviction_grace_ms,
             service_use=self.controllers.service_use,
-            loads=self.controllers.context.loads,
-            space=self.scheduler.space,
+            loads=self.controllers.context.loads,  # The measured load of pods, for autoscalers.
+            space=self.scheduler.space,  # The nodes' disk space for new volumes.
             large_nodes=settings.large_nodes,
         )
+        # `rounds` paces the updates that go to all agents. In a burst, controllers create many pods at once.
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
         # It loads and starts the controllers for Ingresses and Gateways ("the edge") with the first route.
         self.edge_loader = EdgeLoader(self.controllers.context, self.hub.routes)
@@ -134,9 +136,12 @@ class ControlPlane:
         """Starts the informers and their event handlers, for standby. Nothing is written to the store."""
         for controller in self.controllers.controllers:
             controller.pause()
+        # The hub subscribes to the informers, but accepts no sessions yet.
         self.hub.follow()
         self.informers.of(POD).before_list = self._prepare_for_pods
+        # On standby, bursts of changes to pods are merged to save CPU.
         self.informers.of(POD).set_coalescing(is_on=True)
+        # NO_PART means that the handler needs no updates, so the informers may skip it for those.
         self.informers.subscribe_all(lambda kind: kind is not EVENT, self._count_deletion, NO_PART)
         supervisor.start("image-tags", self.hub.tags.run)
         supervisor.start("informers", self.informers.run)
@@ -192,6 +197,7 @@ class ControlPlane:
         self.scheduler.start(supervisor)
         supervisor.start("edge", self.edge_loader.run)
         await self._wait_for_ranges()
+        # The table of objects that all agents get. Revisions can be compared only within one cluster.
         self.hub.rounds.table.cluster = cluster
         if cluster:
             guards = self.objects.guarded_store.guards
@@ -233,7 +239,7 @@ class ControlPlane:
                 await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _ensure_namespaces(self) -> None:
-        # In this order, the first Service of a new cluster gets its address with its create.
+        # With the ranges in place, the first Service of a new cluster gets its address when it is created.
         await self._wait_for_ranges()
         await self.objects.ensure_namespaces()
 

@@ -36,6 +36,7 @@ class MasterParts:
     network: MasterNetwork
     # The built-in image registry.
     registry: RegistryService
+    # Dispatches the plain HTTP requests on the API port, such as those of the REST API.
     web: HttpDispatcher
     server: ApiServer
     # The layer below `objects` that encrypts Secrets at rest.

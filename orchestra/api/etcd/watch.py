@@ -143,6 +143,7 @@ class _WatchStream:
         context: Context,
         progress_seconds: float,
     ) -> None:
+        # Its `notified_revision` is the newest revision of which it has notified watches.
         self._store = backend.store
         self._headers = headers
         self._encoder = encoder
@@ -212,8 +213,9 @@ class _WatchStream:
     async def _create(self, request: pb.WatchCreateRequest) -> None:
         key = request.key or _FROM_KEY
         reason = ""
-        # If the watch starts before its namespace was created, and the caller must not see the objects of an
-        # earlier namespace with that name: the revision of the creation. It is reported as a compaction.
+        # Normally 0. If the watch starts before its namespace was created, and the caller must not see the
+        # objects of an earlier namespace with that name, it is the revision of the namespace's creation. The
+        # client is then told that older revisions are compacted.
         first_readable = 0
         if request.range_end not in (b"", _FROM_KEY) and key >= request.range_end:
             reason = WATCH_RANGE_EMPTY
@@ -221,6 +223,7 @@ class _WatchStream:
             reason = WATCH_DUPLICATE_ID
         else:
             try:
+                # The RBAC permission that the caller needs for these keys.
                 right = right_to("watch", key, request.range_end)
                 await CALLER.get().require(right)
                 first_readable = await first_readable_revision(self._store, right, request.start_revision)

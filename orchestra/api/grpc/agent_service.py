@@ -65,6 +65,7 @@ class AgentsService:
     leader: returns the current leader.
     leader_changed: waits until the leader changes. If it is None, only this master's own election wakes the
         waiting agents at once.
+    forwarding: sends calls on to the leader.
     """
 
     def __init__(
@@ -78,6 +79,7 @@ class AgentsService:
         self._session_relay = AgentRelay(self._forwarding)
         self._name = name
         self._leader = leader
+        # Wakes the calls that wait for a leader. A call is registered with it inside a `with` block.
         self._watch = LeaderWatch(leader_changed, self._end_outdated_sessions)
         self._hub: AgentHub | None = None
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.

@@ -146,6 +146,7 @@ class BackupsService:
             raise Unavailable(
                 f'its node "{node}" is not connected: if the node is permanently gone, '
                 f"run `orchestra delete node {node}`",
+                # `not_done` marks the request as having had no effect, so that the client may retry it.
                 not_done=hub.is_awaiting_new_leader(node),
             )
         result = await run_commands(hub, [(node, _copy_command(volume, CopyCommand.LOOK))])

@@ -101,6 +101,7 @@ class ClusterService:
                 await self._objects.store.range(Range(REGISTRY, count_only=True))
             return await self._forwarding.unary(_STATUS, request.SerializeToString(), context)
         if request.try_masters:
+            # Asks a sample of nodes to connect to every master, which updates the detours.
             await hub.reachability.try_masters()
         leader = self._leader()
         stored = await self._objects.store.range(

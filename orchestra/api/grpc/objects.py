@@ -2,7 +2,8 @@
 
 It is the gRPC counterpart of Kubernetes' REST API, and any master (control-plane server) serves it. The
 ObjectStore implements the semantics. Each handler first gets the `ObjectRepresentation` of the request's
-kind, which hides the differences between built-in and custom kinds.
+kind, which hides the differences between built-in and custom kinds. Its `version`, which the store calls the
+`form`, is the requested API version of a custom kind, or None for a built-in kind.
 
 Most handlers return encoded responses, which `wire.py` assembles from the stored bytes without decoding them.
 A *revision* is the store's change counter, which clients see as a resourceVersion.
@@ -301,12 +302,13 @@ class _WatchEncoder:
                 and entries
                 and (self._is_in_initial_list or event.revision != last_revision)
             ):
-                yield wire.watch_response(entries, None if self._is_in_initial_list else last_revision, False)
+                resume_revision = None if self._is_in_initial_list else last_revision
+                yield wire.watch_response(entries, resume_revision, initial_end=False)
                 entries = []
                 size = 0
             elif size + len(entry) > self._bytes_max and entries:
                 # A watch cannot resume in the middle of a revision, so this response has no resource_version.
-                yield wire.watch_response(entries, None, False)
+                yield wire.watch_response(entries, None, initial_end=False)
                 entries = []
                 size = 0
             entries.append(entry)

@@ -1,7 +1,8 @@
 """API discovery for gRPC clients: builds the response of `Objects.Kinds` from the registry of served kinds.
 
 A `Resource` is one kind in one API version. A *view* is an additional version of a built-in kind that is
-converted from the stored one, such as HorizontalPodAutoscaler in autoscaling/v1.
+converted from the stored one, such as HorizontalPodAutoscaler in autoscaling/v1. A resource's `stored` is the
+kind as the store keeps it, whose `number` is its value in the enum `api.Kind`, or 0 for a custom kind.
 """
 
 from functools import partial

@@ -82,6 +82,7 @@ class _Tokens:
         spec = request.spec
         _validate_token_request(request, target.name)
         metadata.name = target.name
+        # This sets the namespace from the URL, and rejects a body that names another namespace.
         call.apply_url_to(request)
         check_audiences_and_lifetime(spec.audiences, spec.expirationSeconds)
         account = await self._objects.get(SERVICE_ACCOUNT, target.namespace, target.name)
@@ -95,8 +96,8 @@ class _Tokens:
         caller = CALLER.get()
         if caller.user.node:
             check_node_token(caller.user.node, bound, spec)
-        # A token that a node requests is tied to the node's credential, and becomes invalid if that is
-        # revoked.
+        # A token that a node requests is tied to the node's credential (the token's `holder`), and becomes
+        # invalid if that credential is revoked.
         node_credential = caller.credential if caller.user.node else ""
         node = None
         if isinstance(bound, POD.message) and bound.spec.nodeName:

@@ -87,6 +87,7 @@ class EdgeLoader:
         objects = self._context.objects
         while True:
             try:
+                # `defined` tracks the kinds that CustomResourceDefinitions define.
                 await objects.defined.catch_up()
                 for cache in tuple(self._caches.values()):
                     await cache.wait_revision(objects.store.revision)

@@ -21,7 +21,8 @@ GatewayUrlLookup = Callable[[str, Collection[str]], Iterable[str]]
 class Addresses(NamedTuple):
     """The addresses of an application. Gateway URLs are separate, because they need other permissions."""
 
-    # First the URLs of Ingresses and load balancers, then the addresses inside the cluster.
+    # The addresses from Ingresses and Services: first the URLs of Ingresses and load balancers, then the
+    # addresses inside the cluster.
     built_in: list[str]
     of_gateways: list[str]
 

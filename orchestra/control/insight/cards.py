@@ -27,7 +27,8 @@ from orchestra.store.informer import BY_CONTROLLER, Key
 # A card lists at most this many pods, and this many copies (the replica and the snapshots) of a volume.
 PODS_MAX: Final = 120
 _COPIES_MAX: Final = 4
-# If a card has too many pods, it shows those whose state has the lowest rank.
+# If a card has too many pods, it shows those whose state has the lowest rank. The states are the values of
+# `State` in insight_v1.proto.
 _URGENCY: Final = {
     state: rank for rank, state in enumerate((pb.BAD, pb.BUSY, pb.LEAVING, pb.WELL, pb.FAILED, pb.IDLE))
 }
@@ -83,6 +84,7 @@ def fill_node(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb
 
 def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb.Card) -> None:
     """Adds an application's pods and its addresses."""
+    # `name.workload` is the application's kind if that is a built-in workload, and otherwise None.
     obj = index.find(name.workload, name.namespace, name.name) if name.workload else None
     current = "" if obj is None else _current_revision(index, obj)
     for (_, pod), row in _pods_to_show(entry.pods):

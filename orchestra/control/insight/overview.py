@@ -7,7 +7,7 @@ The overview has a summary and three lists: nodes, applications (top-level workl
 and volume claims. A "card" describes one item of a list, and a "window" is the requested page of a list. A
 "site" is an Ingress, a Gateway, a route or a Service. A "finding" is a problem that `orchestra doctor`
 reports. The state BAD means that an object needs attention, and BUSY that it is making progress or has a
-warning.
+warning. The publisher's `machines` has the findings about nodes and volumes, and the nodes' total capacity.
 """
 
 import time
@@ -177,6 +177,7 @@ class _Viewer:
         self._listed = listed
         self._sees_masters = sees_masters
         self._hidden = hidden
+        # Whether the first update has been built.
         self.has_begun = False
         self._summary: pb.Summary | None = None
         # The publisher's count of usage refreshes when the nodes' usage was last sent.
@@ -316,7 +317,8 @@ class _Viewer:
         self, entries: EntryList, is_seen: Callable[[ObjectName], bool], limit: int
     ) -> Iterator[pb.Problem]:
         """Yields a problem for each of the first BAD entries. Those come first in the list's order."""
-        bad = (name for _, _, name in takewhile(lambda rank: not rank[0], entries.order))
+        # The first element of a sort key is False for an entry that is BAD.
+        bad = (name for _, _, name in takewhile(lambda sort_key: not sort_key[0], entries.order))
         for name in islice(filter(is_seen, bad), limit):
             entry = entries.by_name[name]
             assert entry.health is not None

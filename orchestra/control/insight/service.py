@@ -56,8 +56,7 @@ class InsightLeader:
         self._usage = usage
         self.publisher = OverviewPublisher(sources, masters, objects)
         self.marker = MarkRecorder(history, objects, self._hub.informers, masters.own_name)
-        # By (caller, pod's uid, scheduler's message): (the event loop's time at which it expires, the
-        # advice).
+        # Maps (caller, pod's uid, scheduler's message) to (expiry in the event loop's time, advice).
         self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
 
     async def run(self, interval_seconds: float) -> None:
@@ -96,6 +95,7 @@ class InsightLeader:
         return await (await self._chain()).explain_url(url)
 
     async def _chain(self) -> "RouteChain":
+        """Creates the object that explains an object or a URL to the current caller."""
         # These modules are loaded on first use, in a thread so that the import does not block the event loop.
         module = await import_in_thread("orchestra.control.insight.why.route_chain")
         checks = await import_in_thread("orchestra.control.insight.route_checks.services")

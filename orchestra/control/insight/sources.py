@@ -23,7 +23,8 @@ class MastersInfo:
     own_name: str
     # Returns the members of the Raft group, or none if the masters keep their data in an external etcd.
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
-    # Returns when the last scheduled backup was taken: 0 before the first, None if none are scheduled.
+    # Returns the Unix time of the last scheduled backup, or 0 before the first. The field is None if no
+    # backups are scheduled.
     last_backup: Callable[[], Awaitable[int | None]] | None = None
 
 

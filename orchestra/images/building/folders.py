@@ -80,6 +80,7 @@ def entries_of(
             ignored = verdict or bool(ignoring)
             if not ignored and (is_folder or each.is_symlink() or each.is_file()):
                 found.append(FileEntry(f"{target}/{path}", each.path, each.stat(follow_symlinks=False)))
+            # `looks_inside` means that a `!` exception in that ignore file can match below an ignored folder.
             if is_folder and not verdict and all(docker.looks_inside for docker in ignoring):
                 waiting.append((f"{path}/", rules, verdict))
             elif is_folder and any(other.startswith(f"{path}/") for other in wanted):
@@ -91,7 +92,7 @@ def entries_of(
 
 
 def executable_entry(name: str, source: Path) -> FileEntry:
-    """Returns an Entry for a file that is executable in the image, whatever its mode is here."""
+    """Returns a FileEntry for a file that is executable in the image, whatever its mode is here."""
     status = source.stat()
     times = {"st_mtime_ns": status.st_mtime_ns, "st_ctime_ns": status.st_ctime_ns}
     return FileEntry(name, str(source), os.stat_result((status.st_mode | stat.S_IXUSR, *status[1:]), times))

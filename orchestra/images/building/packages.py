@@ -29,6 +29,7 @@ _USUAL_LIBC: Final = "glibc-2.31"
 _WHEEL_SETS_MAX: Final = 2
 # The machine names in wheel tags, where they differ from Go's architecture names.
 _MACHINES: Final = {"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "loong64": "loongarch64"}
+# A console script. The placeholders are its module, the name to import from it, and the function to call.
 _SCRIPT: Final = """#!/usr/bin/env python3
 import sys
 from {} import {}
@@ -60,6 +61,7 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     """
     source = source.absolute()
     is_wheel = source.suffix == ".whl"
+    # What the result depends on, for the cache's key. For a wheel, that is the file's fingerprint.
     inputs = (
         fingerprint([executable_entry("", source)])
         if is_wheel
@@ -92,6 +94,7 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
         raise PipInstallError(f"pip cannot install {source} for {target}:\n{failure}")
     _replace_launchers(target_folder)
     _remove_local_paths(target_folder)
+    # The cache keeps as many installations as one image may have kinds of nodes.
     workspace.add_to_cache(target_folder, cached, TARGETS_MAX)
     return cached
 

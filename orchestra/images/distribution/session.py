@@ -1,7 +1,8 @@
 """The HTTP layer of the registry client: TLS, proxies, retries, redirects and authentication for one server.
 
 `client.py` builds the requests of the OCI distribution protocol on it. A scope is the access that a request
-needs, in the syntax of the registry token protocol, such as "repository:library/nginx:pull".
+needs, in the syntax of the registry token protocol, such as "repository:library/nginx:pull". An endpoint that
+is `in_cluster` is served by the cluster itself, such as the registry that is built into the masters.
 """
 
 import asyncio
@@ -232,7 +233,7 @@ class RegistrySession:
     async def _token(self, requests: Sequence[tokens.TokenRequest]) -> str:
         refusals = []
         for request in requests:
-            response = await self._follow(*request, None)
+            response = await self._follow(*request, scope=None)
             if response.status < 300:
                 async with response:
                     return tokens.token_in(await read_up_to(response, tokens.ANSWER_BYTES_MAX + 1))

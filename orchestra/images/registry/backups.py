@@ -43,6 +43,7 @@ def restore_pieces(annex: Annex, data_dir: Path) -> None:
     disk = RegistryDisk(data_dir / FOLDER)
     for item in annex.items(BACKUP_ITEM_PREFIX):
         if not item.problem:
+            # A draft is a temporary file. `commit` checks its digest, and stores it as the piece.
             draft = disk.draft()
             try:
                 for chunk in annex.chunks(item.name):

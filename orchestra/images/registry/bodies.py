@@ -1,6 +1,7 @@
 """Streams HTTP bodies between connections and files, for the handlers of the masters' image registry.
 
-A transfer holds about one chunk in memory, and is aborted after a minute without progress.
+A transfer holds about one chunk in memory, and is aborted after a minute without progress. `disk.run` runs a
+blocking call in a thread.
 """
 
 import asyncio

@@ -28,7 +28,8 @@ _COPY_SECONDS: Final = 20
 class PeerTransfer:
     """Sends one piece to the other masters, or fetches it from them. An instance serves one transfer.
 
-    `addresses` are those of all masters, including this one.
+    `name` is this master's name. `addresses` are those of all masters, including this one. `tls` returns the
+    TLS settings for an address.
     """
 
     def __init__(
@@ -92,12 +93,12 @@ class PeerTransfer:
         disk = self._disk
         async with aclosing(self._others()) as others:
             async for session in others:
+                # A draft is a temporary file, which `commit` stores as the piece. `run` uses a thread.
                 draft = await disk.run(disk.draft)
                 url = session.url(f"_pieces/{digest}")
                 try:
-                    async with aclosing(
-                        download(session, url, "", Descriptor("", digest, size), 0)
-                    ) as chunks:
+                    piece = Descriptor(media_type="", digest=digest, size=size)
+                    async with aclosing(download(session, url, "", piece, offset=0)) as chunks:
                         async for chunk in chunks:
                             await disk.run(draft.append, chunk)
                     await disk.run(disk.commit, draft, digest)

@@ -2,7 +2,8 @@
 
 A piece is a blob or a manifest. A push is acknowledged once a majority of masters has the piece
 (`replicate`). The other masters fetch it in the background, or when a client asks for it (`ensure_local`).
-`peers.py` does the transfers.
+`peers.py` does the transfers. A piece's record is its metadata in the replicated store, and `disk.run` runs a
+blocking call in a thread.
 """
 
 import asyncio
@@ -38,6 +39,7 @@ class ReplicatedPieces:
 
     def __init__(self, disk: RegistryDisk, masters: RegistryMasters, keys: MasterKeys) -> None:
         self.disk = disk
+        # This master's name. `keys` also has the TLS settings for calling the other masters.
         self.master = keys.name
         self._masters = masters
         self._keys = keys
@@ -83,7 +85,7 @@ class ReplicatedPieces:
             data = await self.disk.run(path.read_bytes)
             if await self.disk.run(digest_of, data, record.digest) == record.digest:
                 return data
-            await self.disk.run(path.unlink, True)
+            await self.disk.run(path.unlink, True)  # missing_ok=True
         raise Unavailable(f"the disk of master {self.master} damages {record.digest}")
 
     async def chunks(self, record: ImageRecord) -> AsyncGenerator[bytes, None]:

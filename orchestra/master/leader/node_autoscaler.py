@@ -31,5 +31,7 @@ def create_node_autoscaler(
         )
 
     run = partial(run_program, settings.command, timeout_seconds=settings.timeout_seconds)
+    # `shapes` are the types of machine that the program can create.
     provider = Provider(run, settings.shapes, settings.idle_seconds, settings.timeout_seconds)
+    # The scheduler's `space` tracks the nodes' disk space for new volumes.
     return NodeAutoscaler(plane.controllers.context, plane.scheduler.space, provider, is_master)

@@ -56,12 +56,16 @@ class ParentService(StoreService):
         # Completes when the child is ready, with the address at which its control plane accepts calls, or ""
         # for an API process.
         self.is_ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        # The child calls these attributes like methods.
+        # The child calls the following attributes like methods.
+
+        # Returns the metrics of all processes of the master.
         self.scrape_all = parent.scrape_all
+        # Returns the API addresses of the running masters.
         self.live_addresses = parts.backend.live_addresses
         self.begin_upload = self._uploads.begin
         self.end_upload = self._uploads.end
         self.add_audit_line = parts.backend.gate.audit.add_line
+        # Sets whether this master's caches are still being filled. An election then prefers other masters.
         self.set_cold = parts.backend.set_cold
 
     async def startup_info(self) -> StartupInfo:

@@ -18,6 +18,7 @@ def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> 
     subject = f"the certificate of {kind_of(obj).kind.lower()} {metadata.namespace}/{metadata.name}"
     remedy = f"see `orchestra certificate list -n {metadata.namespace}`"
     if status.expires and not status.issuer:
+        # The Secret has a certificate that Orchestra has not issued.
         remedy = f'renew the Secret "{status.secret}", or delete it so that Orchestra makes one'
     seconds_left = status.expires - now
     # Warn only in the last fifth of the lifetime, so that a short-lived certificate is reported only well
@@ -25,5 +26,9 @@ def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> 
     if status.expires and seconds_left < min(_WARNING_SECONDS, (status.expires - status.begins) // 5):
         when = f"expires in {human_duration(seconds_left)}" if seconds_left > 0 else "has expired"
         why = f": {status.problem}" if status.problem else ""
-        return Finding(f"{subject} {when}{why}", remedy, False)
-    return Finding(f"{subject} has a problem: {status.problem}", remedy, False) if status.problem else None
+        return Finding(f"{subject} {when}{why}", remedy, is_fatal=False)
+    return (
+        Finding(f"{subject} has a problem: {status.problem}", remedy, is_fatal=False)
+        if status.problem
+        else None
+    )

@@ -27,35 +27,42 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
     """Yields the faults of the masters. `members` is empty if they store their data in an external etcd."""
     if members and not any(member.leader for member in members):
         remedy = "start more than half of the masters; if they are lost, see docs/masters.md"
-        yield Finding("no master leads, so nothing can change", remedy, True)
+        yield Finding("no master leads, so nothing can change", remedy, is_fatal=True)
     for member in members:
         name = member.name or member.id
         remedy = f"start it, or run `orchestra member remove {name}` if it is permanently gone"
+        # `active` is whether the leader has heard from the member lately. Only the leader reports it.
         is_silent = member.HasField("active") and not member.active
         # Prefer a master's report about itself, since it knows the state of its disk best.
         self_report = next(
             (each for each in views.get(member.id, ()) if each.id == member.id and each.reason), member
         )
         if not member.started:
-            yield Finding(f"master {name} has never started", remedy, False)
+            yield Finding(f"master {name} has never started", remedy, is_fatal=False)
         elif self_report.reason in _DISK_REMEDIES:
-            yield Finding(f"master {name}: {self_report.problem}", _DISK_REMEDIES[self_report.reason], False)
+            yield Finding(
+                f"master {name}: {self_report.problem}", _DISK_REMEDIES[self_report.reason], is_fatal=False
+            )
         elif is_silent and member.leader:
             problem = f"master {name} leads, but this machine does not reach it at {member.api_address}"
-            yield Finding(problem, _LINK_REMEDY, False)
+            yield Finding(problem, _LINK_REMEDY, is_fatal=False)
         elif is_silent:
             why = f" ({member.problem})" if member.problem else ""
             if member.id in views:
-                yield Finding(f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY, False)
+                yield Finding(
+                    f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY, is_fatal=False
+                )
             else:
-                yield Finding(f"master {name} at {member.api_address} does not answer{why}", remedy, False)
+                yield Finding(
+                    f"master {name} at {member.api_address} does not answer{why}", remedy, is_fatal=False
+                )
         elif member.problem:
             remedy = "run `orchestra doctor` as root there"
-            yield Finding(f"master {name} has a problem: {member.problem}", remedy, False)
+            yield Finding(f"master {name} has a problem: {member.problem}", remedy, is_fatal=False)
     voters = sum(not member.learner for member in members)
     if voters and voters % 2 == 0:
         problem = f"{voters} masters tolerate no more failed machines than {voters - 1} would"
-        yield Finding(problem, "add a master, or remove one", False)
+        yield Finding(problem, "add a master, or remove one", is_fatal=False)
 
 
 def link_findings(views: Views) -> Iterator[Finding]:
@@ -68,7 +75,9 @@ def link_findings(views: Views) -> Iterator[Finding]:
             if each.unreached and each.id in views
         ]
         if missed:
-            yield Finding(f"master {name} does not reach {join_first_names(missed)}", _LINK_REMEDY, False)
+            yield Finding(
+                f"master {name} does not reach {join_first_names(missed)}", _LINK_REMEDY, is_fatal=False
+            )
 
 
 def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
@@ -94,4 +103,4 @@ def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.Cluster
         problem = f"{subject} not reach {master} at {address}"
         if member.leader and relays[address]:
             problem += f", which leads; relayed by {join_first_names(sorted(relays[address]))}"
-        yield Finding(problem, _LINK_REMEDY, False)
+        yield Finding(problem, _LINK_REMEDY, is_fatal=False)

@@ -34,14 +34,16 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     try:
         copies = read_copies(volume)
     except BadRequest as error:
-        yield Finding(error.message, "undo the change to that annotation", False)
+        yield Finding(error.message, "undo the change to that annotation", is_fatal=False)
         return
     if why := annotations.get(FAILURE):
-        yield Finding(f"node {volumes.node_of(volume)} cannot provide {claim}: {why}", describe_hint, False)
+        yield Finding(
+            f"node {volumes.node_of(volume)} cannot provide {claim}: {why}", describe_hint, is_fatal=False
+        )
     if notice := annotations.get(FOUND):
         remedy = f"check its data; then run `orchestra annotate pv {volume.metadata.name} {FOUND}-`"
-        yield Finding(f"{claim}: {notice[0].lower()}{notice[1:]}", remedy, False)
+        yield Finding(f"{claim}: {notice[0].lower()}{notice[1:]}", remedy, is_fatal=False)
     if copies.problem:
-        yield Finding(f"{claim} is not being copied: {copies.problem}", describe_hint, False)
+        yield Finding(f"{claim} is not being copied: {copies.problem}", describe_hint, is_fatal=False)
     if why := annotations.get(NO_FAILOVER):
-        yield Finding(f"{claim} cannot fail over: {why}", describe_hint, False)
+        yield Finding(f"{claim} cannot fail over: {why}", describe_hint, is_fatal=False)

@@ -62,7 +62,7 @@ ANYTHING: Final = Layout((dict, list, str, int, float, bool), "any value")
 ANYTHING.items = ANYTHING
 # For the parts of a custom kind without a schema: each member of an object has its own owner, and lists are
 # atomic. Kubernetes calls this type "deduced".
-DEDUCED: Final = Layout(ANYTHING.types, ANYTHING.expected, False)
+DEDUCED: Final = Layout(ANYTHING.types, ANYTHING.expected, atomic=False)
 DEDUCED.items = DEDUCED
 
 STRING: Final = Layout((str,), "string")
@@ -85,7 +85,7 @@ _LEAVES: Final = {
 @cache
 def layout_of(message_type: type[Message]) -> Layout:
     """Returns the layout of a message's JSON, without apiVersion and kind."""
-    return Layout((dict,), "map", False, _fields[schema_of(message_type)])
+    return Layout((dict,), "map", atomic=False, fields=_fields[schema_of(message_type)])
 
 
 def _fill_fields(schema: Schema, fields: dict[str, Layout]) -> None:
@@ -118,6 +118,7 @@ def _field_layout(message_field: Field) -> Layout:
 
 def _key_default(key: Field) -> str | int | None:
     """Returns the value that a list's key field has in an item that omits it, or None if it has none."""
+    # `always_written` means that Kubernetes' JSON has the field even when it is unset.
     if key.key_default or key.always_written:
         return key.key_default if key.shape is Shape.STRING else 0
     return None

@@ -80,7 +80,7 @@ def set_pack(metadata: meta.ObjectMeta, pack: bytes) -> None:
 
 
 def packed(entries: Entries) -> bytes:
-    """Returns the pack of the entries, or b"" if there are none. Raises: TooLarge."""
+    """Returns the pack of the entries, or b"" if there are none. Raises: PackTooLarge."""
     if len(entries) > ENTRIES_MAX:
         raise PackTooLarge
     records = [
@@ -234,6 +234,7 @@ def _parse(piece: bytes) -> tuple[tuple[Owner, ManagedEntry], int]:
     return found, 10 * len(entry)
 
 
+# Indexing a Memo calls its function, unless the result is cached. The number is the cache's limit in bytes.
 _deflated: Final = Memo(_deflate, 256 << 10)
 _inflated: Final = Memo(_inflate, 512 << 10)
 _parsed: Final = Memo(_parse, 1 << 20)

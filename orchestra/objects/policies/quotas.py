@@ -155,6 +155,7 @@ def usage_may_differ(old: Any, new: Any) -> bool:
     if kind is PERSISTENT_VOLUME_CLAIM and old.status != new.status:
         # The status names VolumeAttributesClasses, by which a quota's scope may select claims.
         return True
+    # Without a usage function, only the number of objects matters, which an update does not change.
     return kind in USAGE_FUNCTIONS and bool(old.spec != new.spec)
 
 
@@ -199,8 +200,8 @@ class UsageTally:
         if old is not None:
             self.size -= 1
             was_terminating = self._terminating.pop(old.metadata.name, None) is not None
-            # Subtract exactly what was added. Objects are added as of time 0, but `used_at` adds a pod whose
-            # grace period is over again, as of the end of that period.
+            # Subtract exactly what was added. An object is added as of time 0, when no grace period is over.
+            # But once a pod's grace period has ended, `used_at` replaces its usage by that as of this end.
             counted_at_ns = 0 if was_terminating else (self._until_ns(old) or 0)
             self._add(old, counted_at_ns, -1)
         if new is not None:

@@ -81,7 +81,7 @@ class _Reader:
                 return nodes
             if re.match(r"range\s", action):
                 paths = [parse_path(action[5:].strip(), self.text)]
-                nodes.append(_Node(paths=paths, body=self.template(True, depth + 1)))
+                nodes.append(_Node(paths=paths, body=self.template(in_range=True, depth=depth + 1)))
             else:
                 nodes.append(_Node(paths=[parse_path(part, self.text) for part in _split_action(action)]))
         if in_range:

@@ -14,6 +14,7 @@ from orchestra.objects.traffic.peers import DNS_PORT, Role, TrafficEndpoint
 DROPPED: Final = "PolicyDropped"
 _NAMES_SHOWN: Final = 3
 _PROTOCOLS: Final = {1: "ICMP", 6: "TCP", 17: "UDP", 58: "ICMPv6", 132: "SCTP"}
+# Finds the direction (group 1) and the remote IP address (group 2) in a result of `drop_message`.
 _PEER: Final = lazy_pattern(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})(?=,)")
 
 

@@ -14,6 +14,7 @@ class PolicySelections:
     """An index of policies by their pod selectors."""
 
     def __init__(self, policies: Iterable[networking.NetworkPolicy] = ()) -> None:
+        # The pod selector of each policy, by the policy's (namespace, name).
         self._selectors: dict[tuple[str, str], Selector] = {}
         self._index = SelectorIndex[tuple[str, str]]()
         for policy in policies:

@@ -31,9 +31,8 @@ NO_FAILOVER: Final = "orchestra.dev/no-failover"
 
 def lacks_last_copy(volume: storage.PersistentVolume) -> bool:
     """Whether a replicated volume may have data that is missing from its replica."""
-    return volume.metadata.annotations.get(
-        REPLICA_STATE, WHOLE
-    ) != WHOLE and not volumes.is_marked_for_erasure(volume)
+    state = volume.metadata.annotations.get(REPLICA_STATE, WHOLE)
+    return state != WHOLE and not volumes.is_marked_for_erasure(volume)
 
 
 def why_no_last_copy(volume: storage.PersistentVolume) -> str:
@@ -42,6 +41,8 @@ def why_no_last_copy(volume: storage.PersistentVolume) -> str:
         copies = read_copies(volume)
     except BadRequest as error:
         return error.message
+    # `problem` is why the last update of the replica failed. A volume is "on hold" while no pod may start
+    # with it. That counts as a reason only if no task, such as a move or a restore, is in progress.
     return copies.problem or ("" if copies.task else volumes.why_held(volume))
 
 

@@ -97,6 +97,7 @@ class IdentityService:
         keys = self._keys
         caller = CALLER.get()
         # While authentication is being turned on in a cluster, MOVING is the first stage with certificates.
+        # The keyring has the private keys with which this master signs.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
         # A master with a stale cache would send the authorities that the caller has already replaced.
         await self._gate.credential_cache.catch_up()
@@ -106,6 +107,7 @@ class IdentityService:
             return
         if request.version == authorities_version(keys.trust):
             await self._credentials.confirm_version(credential.id, request.version)
+        # `authorities_version` identifies the cluster's current CA certificates, which `keys.trust` lists.
         await keys.wait_until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
         yield keys.certificate(caller.user.name, credential.public_key)
 
@@ -126,8 +128,7 @@ class IdentityService:
         account = self._cached(node, SERVICE_ACCOUNT, namespace, name) or await self._get_account(
             namespace, name
         )
-        # An automatic token is one that the pod has not admission_input for, so the ServiceAccount can turn
-        # it off.
+        # An automatic token is one that the pod has not asked for, so the ServiceAccount can turn it off.
         if (
             request.automatic
             and account.HasField("automountServiceAccountToken")
@@ -141,6 +142,7 @@ class IdentityService:
         # A mutating webhook may have changed the audiences and the lifetime.
         seconds = spec.expirationSeconds
         check_audiences_and_lifetime(spec.audiences, seconds)
+        # A node's token is tied to the node's credential (`holder`), and becomes invalid if that is revoked.
         token, _ = signed_token(
             self._gate, account, spec.audiences, seconds, bound=pod, node=await self._node_of(pod, node),
             holder=caller.credential if node else "",

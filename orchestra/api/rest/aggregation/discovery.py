@@ -35,6 +35,7 @@ def merge_groups(
 
     def group_rank(name: str) -> tuple[int, int, str]:
         """Sorts by highest priority first, then by GROUP_ORDER (unlisted groups last), then by name."""
+        # `priorities` returns an APIService's (groupPriorityMinimum, versionPriority).
         highest = max(priorities(f"{version}.{name}", services)[0] for version in groups[name])
         return -highest, (*GROUP_ORDER, name).index(name), name
 

@@ -22,10 +22,13 @@ _Encode: TypeAlias = Callable[[Any], bytes]
 
 
 class V2ProtobufWriter(V2JsonWriter):
-    """Writes the same parts as its base class, as fields of the messages Document, Paths and Definitions."""
+    """Writes the same parts as its base class, as fields of the messages Document, Paths and Definitions.
+
+    Each of the `members` is a (name, JSON value) pair, or None at a point where the consumer may pause.
+    """
 
     def definitions(self) -> Definitions:
-        return Definitions(2, _schema_in_steps)
+        return Definitions(2, _schema_in_steps)  # Here 2 is the version of OpenAPI.
 
     def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
         return (_field(2, _named(each[0], _path_item(each[1]))) if each else b"" for each in members)
@@ -34,6 +37,7 @@ class V2ProtobufWriter(V2JsonWriter):
         return (_field(1, _named(each[0], _schema(each[1]))) if each else b"" for each in members)
 
     def frame(self, paths_size: int, definitions_size: int) -> tuple[bytes, bytes, bytes]:
+        """Returns the bytes before the paths, between the paths and the definitions, and at the end."""
         # The fields of Document: 1 is swagger, 2 is info, 8 is paths, and 9 is definitions.
         head = _field(1, b"2.0") + _field(
             2, _string_field(1)(INFO["title"]) + _string_field(2)(INFO["version"])

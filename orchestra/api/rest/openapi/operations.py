@@ -168,7 +168,7 @@ def _operation(route: RestRoute, verb_name: str, subject: str, definitions: Defi
         return {**operation, **_responses(("200",), {"type": "string"}, ("*/*",), major)}
     media_types = _CUSTOM_MEDIA_TYPES if route.is_custom else _MEDIA_TYPES
     patch_types = _CUSTOM_PATCHES if route.is_custom else _PATCHES
-    parameters = [_parameter(each, False, major) for each in verb.parameters]
+    parameters = [_parameter(each, is_in_path=False, major=major) for each in verb.parameters]
     if verb.method != "get":
         is_required = verb.method != "delete"
         body_types = patch_types if verb_name == "patch" else media_types
@@ -191,13 +191,13 @@ def _request_schema(route: RestRoute, verb: str, definitions: Definitions) -> Js
     if verb == "patch":
         return definitions.fixed_ref(PATCH_DEFINITION)
     if verb in ("delete", "deletecollection"):
-        return definitions.kind_ref(_DELETE_OPTIONS, None)
+        return definitions.kind_ref(_DELETE_OPTIONS, resource=None)
     return definitions.kind_ref(route.type, route.resource)
 
 
 def _response_schema(route: RestRoute, verb: str, definitions: Definitions) -> Json:
     if verb in ("delete", "deletecollection"):
-        return definitions.kind_ref(STATUS, None)
+        return definitions.kind_ref(STATUS, resource=None)
     if verb == "list":
         return definitions.list_ref(route.type, route.resource)
     return definitions.kind_ref(route.type, route.resource)

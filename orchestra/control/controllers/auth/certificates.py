@@ -95,6 +95,7 @@ class SigningReconciler:
         times = request.metadata.creationTimestamp, *(c.lastUpdateTime for c in request.status.conditions)
         expires_ns = max(map(ns_of, times)) + _RETENTION_NS
         if expires_ns <= now_ns:
+            # `unchanged` makes the cached resourceVersion a precondition of the deletion.
             await unless_gone(self._writes.delete(key, request, unchanged=True))
             return DONE
         if _awaits_signature(request):

@@ -3,7 +3,8 @@
 It writes the statuses of GatewayClasses, Gateways and routes, maintains a Service for each Gateway, and
 creates the GatewayClass `orchestra`. It works from plans, which are the routes and conditions that the
 `Planner` has computed for each object, and from the nodes' reports about their fronts (the ports on which
-proxies listen).
+proxies listen). The `Edge` holds the state that the leader's HTTP routing controllers share. A "front
+Service" is the Service that leads to a Gateway's fronts.
 """
 
 import hashlib
@@ -119,6 +120,7 @@ class GatewayStatusReconciler:
         if key.kind == GATEWAY:
             return await self._reconcile_gateway(key, obj, now)
         if obj is None:
+            # Create the default class, unless the CustomResourceDefinition of its kind is being deleted.
             if key == DEFAULT_CLASS_REF and not self._objects.defined.is_deleted(cache.kind):
                 with suppress(AlreadyExists):
                     await self._objects.create(default_gateway_class(cache.kind))
@@ -159,6 +161,7 @@ class GatewayStatusReconciler:
         # It is the Service, or why it was refused, or "" if the Gateway needs none.
         service = await self._reconcile_service(plan) if plan.fronts else ""
         proxies = self._edge.proxies
+        # Besides its own fronts, a Gateway may be served at the same ports of the nodes' own addresses.
         fronts = (*plan.fronts.values(), *plan.node_fronts.values())
         front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
@@ -177,7 +180,7 @@ class GatewayStatusReconciler:
         # No watch event shows that a certificate has expired, so a timer is needed.
         if (change := next_certificate_change(plan, now_ns // NS_PER_SECOND)) is not None:
             delays_ns.append(change * NS_PER_SECOND - now_ns)
-        return ReconcileResult(min(delays_ns, default=None), _COOLDOWN_NS)
+        return ReconcileResult(requeue_after_ns=min(delays_ns, default=None), cooldown_ns=_COOLDOWN_NS)
 
     def _is_orphaned(self, key: ResourceRef, obj: custom.CustomObject) -> bool:
         """Whether a Gateway that Orchestra served has lost its class, so that no controller updates it."""

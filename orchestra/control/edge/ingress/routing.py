@@ -5,6 +5,10 @@ the reconciler in `status.py`. `controllers.py` runs it.
 
 An Ingress "secures" a host if it has a usable certificate for that host. All Ingresses of the same namespace
 then redirect the host from HTTP to HTTPS, so they depend on each other through their hosts.
+
+The `Edge` holds the state that the leader's HTTP routing controllers share, such as the route table. The
+"fronts" are the ports 80 and 443 of the nodes' proxies, which are needed only while an Ingress is served. A
+"source" is an object that has routes in the table, and is named KIND/NAMESPACE/NAME.
 """
 
 import asyncio
@@ -50,7 +54,7 @@ def _dependencies_of(ingress: networking.Ingress) -> tuple[_Dependency, ...]:
     backends = [path.backend for rule in spec.rules for path in rule.ingressRuleValue.http.paths]
     dependencies = [("service", namespace, each.service.name) for each in (spec.defaultBackend, *backends)]
     for tls in spec.tls:
-        # An entry without a secretName uses the default certificate.
+        # An entry without a secretName uses the default certificate, whose Secret is SECRET_KEY.
         secret_key = (namespace, tls.secretName) if tls.secretName else SECRET_KEY
         dependencies.append(("secret", *secret_key))
     dependencies += [("host", namespace, rule.host) for rule in spec.rules]
@@ -177,7 +181,9 @@ class RoutingReconciler:
         change_at = min(
             filter(None, (each.next_validity_change(now) for each in usable.values())), default=None
         )
-        return DONE if change_at is None else ReconcileResult(change_at * NS_PER_SECOND - now_ns)
+        if change_at is None:
+            return DONE
+        return ReconcileResult(requeue_after_ns=change_at * NS_PER_SECOND - now_ns)
 
     async def _load_certificates(self, ingress: networking.Ingress) -> dict[str, CheckedCertificate | str]:
         """Returns the certificate for each secretName, or why it has none."""

@@ -6,7 +6,9 @@ Ingress come from its controller in control/edge (the `Edge`), and those of the 
 statuses, so the diagnosis never disagrees with Events and conditions. `services.py` checks the backends.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
-progress) or IDLE (only a remark).
+progress) or IDLE (only a remark). `is_minor` marks a BUSY result that is harmless or will probably go away,
+for example during the first GRACE_NS of an object. An Observation may also list the permissions that a caller
+needs to see its details.
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -43,8 +45,8 @@ from orchestra.store.informer import Informer, Key
 # How long a missing address is normal. The proxy may have to be downloaded and started first.
 _ADDRESS_GRACE_NS: Final = 60 * NS_PER_SECOND
 _MESSAGE_CHARS_MAX: Final = 1024
-# How many certificate statuses ("standings") are read from an object's annotation, which users can write.
-_STANDINGS_MAX: Final = 100
+# How many certificate statuses are read from an object's annotation, which users can write.
+_CERTIFICATE_STATUSES_MAX: Final = 100
 # What reading a malformed object raises. A CustomResourceDefinition without a schema admits any content.
 _MALFORMED_ERRORS: Final = KeyError, TypeError, AttributeError, ValueError, OverflowError
 
@@ -175,9 +177,9 @@ class EntryPointChecks:
         """Yields the problems of the certificates that an object asks Orchestra to issue."""
         now = self._now_ns // NS_PER_SECOND
         if requested_issuer(obj.metadata.annotations):
-            for standing in read_certificate_statuses(obj.metadata.annotations)[:_STANDINGS_MAX]:
-                if (finding := certificate_finding(obj, standing, now)) is not None:
-                    state = pb.BUSY if standing.expires > now else pb.BAD
+            for status in read_certificate_statuses(obj.metadata.annotations)[:_CERTIFICATE_STATUSES_MAX]:
+                if (finding := certificate_finding(obj, status, now)) is not None:
+                    state = pb.BUSY if status.expires > now else pb.BAD
                     text = sentence(finding.problem[:_MESSAGE_CHARS_MAX])
                     yield Observation(state, text, advice=sentence(finding.remedy))
 
@@ -310,7 +312,7 @@ class EntryPointChecks:
                 text = f"No {gateway_name} has accepted it."
                 advice = "Check the name and the namespace in its parentRefs."
                 entry.observations.append(
-                    Observation(pb.BUSY if is_new else pb.BAD, text, (), advice, is_minor=is_new)
+                    Observation(pb.BUSY if is_new else pb.BAD, text, advice=advice, is_minor=is_new)
                 )
             elif not status:
                 text = f"The {gateway_name} has not accepted it yet."

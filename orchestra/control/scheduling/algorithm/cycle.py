@@ -125,7 +125,8 @@ class SchedulingCycle:
                 if reason != affinity.REJECTION_REASON:
                     by_reason = {affinity.REJECTION_REASON: nodes.all ^ node.bit, reason: node.bit}
         else:
-            # The cache key must have every field of the shape that a node filter reads.
+            # The cache key must have every field of the shape that a node filter reads. The needs are
+            # features of the container runtime, a pod network, and the enforcement of a NetworkPolicy.
             needs = shape.isolation, shape.needs_pod_network, shape.policy
             key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
             by_reason = nodes.partition(key, partial(_node_filter_reason, shape))
@@ -155,6 +156,7 @@ class SchedulingCycle:
         if nodes:
             for exclusion in self.exclusions(shape):
                 nodes &= ~exclusion.nodes
+        # `full` has the nodes that are already known to lack room for the pod.
         if capacity.full:
             nodes &= ~capacity.full
         return Candidates(self.view, shape, nodes, capacity.find_node)

@@ -5,7 +5,8 @@ scheduler's Preemptor carries out the result, and `orchestra why` only reports i
 
 A "shape" has the fields of a pod that affect scheduling, and sets of nodes are bitmasks. An "exclusion" is an
 affinity or spread rule with the nodes that it rules out, and its `counter` counts the pods that it selects.
-A "budget" is a PodDisruptionBudget.
+A "budget" is a PodDisruptionBudget. The "view" is the scheduler's model of the cluster. Its `count` and a
+node's `count_pod` add a pod to the totals (sign 1) or subtract it (sign -1).
 """
 
 from collections import Counter
@@ -130,6 +131,7 @@ def _select_victims_on_node(
     Occupants that the pod's required affinity depends on are never victims. The view is unchanged afterwards.
     """
     view = cycle.view
+    # A positive weight means affinity, as opposed to anti-affinity. A scope selects the term's pods.
     affinity_scopes = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
     # Each rule that excludes this node must count at least one occupant, or no eviction can satisfy it.
     queries = [

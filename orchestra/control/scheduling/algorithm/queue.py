@@ -163,6 +163,7 @@ class SchedulingQueue:
             else:
                 # Its retry is already set for the end of its back-off, and costs no token.
                 continue
+            # `spend` takes a token, and returns how long the next retry has to wait.
             self._next_retry_ns = now_ns + self._retry_limiter.spend(now_ns)
 
     def retry(self, key: str) -> None:

@@ -6,7 +6,8 @@ once, instead of each pod. A group that fits "releases" one pod at a time to the
 pod costs one attempt, however many pods wait.
 
 A pod's "key" is its namespace/name. A "pass" checks all groups that some changes may have helped. It may take
-several calls of `pods_to_retry`, which the scheduler makes once in each round.
+several calls of `pods_to_retry`, which the scheduler makes once in each round. The "view" is the scheduler's
+model of the cluster, and its `openings` is a log of the changes that may have freed capacity.
 """
 
 from collections.abc import Callable, Iterator
@@ -58,7 +59,7 @@ class UnschedulablePods:
         self._to_check: dict[_ShapeGroup, None] = {}
         # The former group of each released pod whose attempt is still to come, by the pod's key.
         self._released: dict[str, _ShapeGroup] = {}
-        # The view's version when the last pass began, and its count of changes that may have freed capacity.
+        # The view's version, and the position in its openings, when the last pass began.
         self._version = cycle.view.version
         self._openings = cycle.view.openings.position
         # The time that the current pass has taken in earlier calls. It is 0 if no pass is unfinished.

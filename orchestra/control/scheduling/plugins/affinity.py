@@ -1,7 +1,7 @@
 """The scheduler's filter and score plugin for a pod's nodeSelector and node affinity.
 
 A PodShape has the fields of a pod that affect scheduling. Sets of nodes are bitmasks, and a score is returned
-as such sets by their points. See `contract.py` for the plugin interfaces.
+as a mapping from points to the set of nodes that get them. See `contract.py` for the plugin interfaces.
 """
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue, map_values
@@ -33,6 +33,7 @@ class NodeAffinity:
         preferred = shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
         if not preferred:
             return {}
+        # The nodes by their sum of weights. The first argument is the key under which this is cached.
         weights = view.node_index.partition(
             ("preferred", shape.affinity_bytes),
             lambda node: sum(each.weight for each in preferred if term_matches(each.preference, node)),

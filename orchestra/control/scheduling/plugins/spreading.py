@@ -183,4 +183,5 @@ def spreads_by_zone(view: ClusterView, shape: PodShape) -> bool:
     prefers_nodes = (
         shape.affinity is not None and shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
     )
+    # The terms are those of inter-pod affinity. A negative weight means anti-affinity.
     return not prefers_nodes and all(term.weight < 0 for term in shape.rules.terms)

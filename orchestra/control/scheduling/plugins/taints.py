@@ -1,7 +1,7 @@
 """The scheduler's filter and score plugin for taints and tolerations, like kube-scheduler's TaintToleration.
 
 A PodShape has the fields of a pod that affect scheduling. Sets of nodes are bitmasks, and a score is returned
-as such sets by their points. See `contract.py` for the plugin interfaces.
+as a mapping from points to the set of nodes that get them. See `contract.py` for the plugin interfaces.
 """
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue, map_values
@@ -25,7 +25,8 @@ class TaintToleration:
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
         view, shape, nodes, _ = candidates
-        # The nodes by their number of untolerated PreferNoSchedule taints.
+        # The nodes by their number of untolerated PreferNoSchedule taints. The first argument is the key
+        # under which this is cached.
         by_count = view.node_index.partition(
             ("PreferNoSchedule", shape.tolerations),
             lambda node: sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints),

@@ -12,6 +12,10 @@ up to three stages:
 
 During the last two stages the volume is *on hold*, so that no pod starts with it. The removal of a snapshot
 is a task too, and ends when it is admitted. A *chore* (`Cleanup`) is clean-up that a node does later.
+
+The *replica* is a periodic copy of the volume on another node. Volumes that share a pod move together, which
+`move_groups` coordinates. A `Write` step stores the changed record, and a `RunJob` step sends commands to the
+nodes' agents.
 """
 
 from dataclasses import replace
@@ -174,9 +178,8 @@ def _why_pods_block(observed: VolumeObserved, task: Task) -> str:
 def _admit(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     task.node = task.node or observed.node
     if task.verb == record.MOVE and task.node == observed.node:
-        return Write(
-            replace(copies, task=None, ended=TaskOutcome(task.id, False, f"is on node {task.node} already"))
-        )
+        outcome = TaskOutcome(task.id, failed=False, message=f"is on node {task.node} already")
+        return Write(replace(copies, task=None, ended=outcome))
     lost_ns = observed.lost_since_ns(task.node)
     exists = any(node.metadata.name == task.node for node in observed.nodes())
     if exists and lost_ns is not None and observed.now_ns < lost_ns + RECONNECT_GRACE_NS:
@@ -302,6 +305,7 @@ def _displaced_data_snapshot(observed: VolumeObserved, task: Task) -> Copy:
 
 def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result: CopyResult) -> Write:
     """Finishes the task. If the volume has changed its node, adds the chores for both nodes."""
+    # `kept` means that the node had data of the volume, which the install has set aside.
     if result.kept:
         aside = _displaced_data_snapshot(observed, task)
         copies.snapshots.append(aside)
