@@ -31,6 +31,8 @@ _LARGE_LOG_BYTES = 256 * 1024 * 1024
 # The number of entries triggers a snapshot only when there is at least one new entry for this many bytes of
 # the last snapshot. That limits the cost of snapshots per entry, however small the entries are.
 _SNAPSHOT_BYTES_PER_ENTRY = 1024
+# How long `replace_files` waits after a snapshot has failed. Each attempt fills the disk for a moment.
+_REPLACE_RETRY_SECONDS = 60.0
 
 # The log in memory is trimmed in steps. The part that is normally kept consists of this many steps.
 _STEPS = 8
@@ -121,14 +123,20 @@ class SnapshotTaker:
         """Replaces every log file and snapshot, so that none holds data that a compaction has removed.
 
         The master uses this to get rid of Secrets that were stored unencrypted. `write` has to commit any
-        one entry, because each new snapshot needs an index of its own.
+        one entry, because each new snapshot needs an index of its own. While the disk is full, this
+        keeps retrying and does not return.
         """
         await self._log_io.run(self._directory.journal.end_segment)
         for _ in range(KEPT_SNAPSHOTS):
             await write()
-            self._attempt_finished.clear()
-            self._due.set()
-            await self._attempt_finished.wait()
+            mark, _ = self._applied_state()
+            while True:
+                self._attempt_finished.clear()
+                self._due.set()
+                await self._attempt_finished.wait()
+                if self._directory.mark.index >= mark.index:
+                    break
+                await asyncio.sleep(_REPLACE_RETRY_SECONDS)
 
     def stop(self) -> None:
         """Ends `run` soon, and discards an unfinished snapshot."""

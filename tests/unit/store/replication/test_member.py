@@ -389,3 +389,22 @@ async def test_a_disk_that_fails_under_a_snapshot_ends_the_member(tmp_path: Path
             with pytest.raises(DiskFailed, match="check the disk"):
                 await member.failed()
             await writes
+
+
+async def test_replacing_the_files_waits_until_the_disk_has_room(tmp_path: Path) -> None:
+    def is_on_disk() -> bool:
+        return any(b"hunter2" in path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
+
+    disk = FaultyDisk()
+    async with await open_member(tmp_path, disk=disk, settings=SMALL) as member:
+        await put(member.store, b"secret", b"hunter2")
+        await put(member.store, b"secret", b"encrypted")
+        await member.store.compact(await put(member.store, b"other"))
+        disk.only = ".snapshot"
+        disk.write_error = OSError(errno.ENOSPC, "No space left on device")
+        replacing = asyncio.create_task(member.snapshots.replace_files(lambda: put(member.store, b"other")))
+        await asyncio.sleep(1)
+        assert is_on_disk()
+        disk.write_error = None
+        await replacing
+        assert not is_on_disk()
