@@ -20,13 +20,14 @@ from orchestra.api.grpc.backups import BackupItems
 from orchestra.api.grpc.members import Members
 from orchestra.base.clock import SystemClock
 from orchestra.base.log import get_logger
+from orchestra.base.system.portability import sync_directory
 from orchestra.master.membership.bootstrap import has_run, make_data_dir, prepare_bootstrap
 from orchestra.master.membership.health import MemberHealth
 from orchestra.master.membership.hello import HelloResponder
 from orchestra.master.membership.own_member import OwnMember
 from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
-from orchestra.pb import raft_v1_pb2
+from orchestra.pb import raft_v1_pb2, trust_v1_pb2
 from orchestra.security.access.calls import requires_right
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.guard import PortGuard
@@ -49,6 +50,9 @@ log = get_logger("master")
 
 TRANSFER_SECONDS = 1.0
 STOP_GRACE_SECONDS = 0.5
+# An empty file in the data directory. It exists from the first step of `orchestra cluster secure` until the
+# files with plain Secrets are replaced, so that a master that restarts in between still replaces them.
+_PLAIN_FILES_MARKER = "plain-secrets-remain"
 # The authorization rules of the peer port: every method needs the right to connect as a Raft peer.
 _PEER_RULES = {
     path_of(method): requires_right(CONNECT_PEER)
@@ -157,16 +161,24 @@ class EmbeddedBackend:
         if settings.join and not settings.learner:
             supervisor.start("promotion", self._own_member.promote)
             supervisor.forget("promotion")
-        if self._started_insecure:
+        if self._gate is not None:
             supervisor.start("old-files", self._replace_plain_files)
             supervisor.forget("old-files")
 
     async def _replace_plain_files(self) -> None:
         """Waits until an open cluster is made secure, and rewrites the files that held plain Secrets."""
         keys = self.gate.keys
+        marker = self._settings.data_dir / _PLAIN_FILES_MARKER
+        if self._started_insecure:
+            await keys.wait_until(lambda: keys.trust.stage != trust_v1_pb2.OPEN)
+            await asyncio.to_thread(marker.touch)
+            await asyncio.to_thread(sync_directory, marker.parent)
+        elif not await asyncio.to_thread(marker.exists):
+            return
         await keys.wait_until(lambda: keys.is_secure)
         # Each new snapshot needs a log entry of its own. `bump_revision` commits one that changes nothing.
         await self._member.snapshots.replace_files(self.gate.credential_cache.bump_revision)
+        await asyncio.to_thread(marker.unlink)
         log.info("replaced the files that held Secrets in plain text")
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
