@@ -6,6 +6,7 @@ limits what a transaction reads. A single large range is allowed, and its respon
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.rpc.contract import Code
@@ -27,20 +28,28 @@ _READS_TOO_MUCH: Final = RpcStatus(
 
 
 def check_reads(txn: Txn, machine: KvStateMachine) -> None:
-    """Raises EtcdError if a transaction would read too much. The estimate uses the keys that exist now."""
+    """Raises EtcdError if a transaction would read too much."""
     reads = [read for read in _reads(txn) if not read.count_only]
     if len(reads) < 2:
         return
+    # A read at a revision that this member does not have is estimated by the keys that exist now.
+    reads = [
+        read if machine.compact_revision <= read.revision <= machine.revision else replace(read, revision=0)
+        for read in reads
+    ]
     keys = 0
     most_keys = 0
     for read in reads:
-        count = machine.range(Range(read.key, read.range_end, count_only=True)).count
+        count = machine.range(Range(read.key, read.range_end, revision=read.revision, count_only=True)).count
         keys += count
         most_keys = max(most_keys, count)
         if keys - most_keys > KEYS_MAX:
             raise EtcdError(_READS_TOO_MUCH)
     sizes = [
-        sum(len(kv.value) for kv in machine.range(Range(read.key, read.range_end, read.limit)).kvs)
+        sum(
+            len(kv.value)
+            for kv in machine.range(Range(read.key, read.range_end, read.limit, read.revision)).kvs
+        )
         for read in reads
         if not read.keys_only
     ]

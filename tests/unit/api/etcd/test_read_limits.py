@@ -5,7 +5,7 @@ import pytest
 from orchestra.api.etcd.errors import EtcdError
 from orchestra.api.etcd.read_limits import check_reads
 from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, Put, Range, Txn
 
 
 async def test_repeated_reads_are_refused():
@@ -23,3 +23,15 @@ async def test_repeated_reads_are_refused():
     ):
         with pytest.raises(EtcdError, match="reads too much"):
             check_reads(txn, store.machine)
+
+
+async def test_repeated_reads_of_deleted_keys_are_refused():
+    store = MemoryStore()
+    puts = [Put(b"k%d" % number, b"") for number in range(100)]
+    revision = (await store.txn(Txn(success=[*puts, Put(b"large", bytes(1 << 20))]))).revision
+    await store.txn(Txn(success=[DeleteRange(b"a", b"z")]))
+    for reads in ([Range(b"k", b"l", revision=revision)] * 250, [Range(b"large", revision=revision)] * 70):
+        with pytest.raises(EtcdError, match="reads too much"):
+            check_reads(Txn(success=reads), store.machine)
+    # The branch with a future revision may never run.
+    check_reads(Txn(failure=[Range(b"k", revision=99)] * 2), store.machine)
