@@ -30,6 +30,9 @@ _RESEND_BACKOFF_MAX = 4
 # The delay before the next snapshot doubles each time that a follower with a full disk refuses one, up to
 # this many times.
 _REFUSAL_BACKOFF_MAX = 4
+# The transfer to a silent follower ends after this many election timeouts, because it keeps the snapshot's
+# state in the leader's memory.
+_SILENT_TIMEOUTS_MAX = 60
 
 # The follower.
 
@@ -214,6 +217,10 @@ def tick_snapshots(state: RaftState) -> None:
         if outgoing is None:
             continue
         outgoing.ticks_without_progress += 1
+        silent_ticks_max = state.settings.election_ticks * _SILENT_TIMEOUTS_MAX
+        if not progress.is_active and outgoing.ticks_without_progress >= silent_ticks_max:
+            _abort_sending(state, progress)
+            continue
         timeout_ticks = state.settings.election_ticks * (1 + outgoing.resends)
         if not progress.is_active or outgoing.ticks_without_progress < timeout_ticks:
             continue

@@ -302,3 +302,22 @@ class TestNoRoom:
         group.nodes[3].full = False
         group.tick(170)
         assert group.nodes[3].state == group.nodes[1].state
+
+
+def test_the_snapshot_for_a_dead_follower_is_released() -> None:
+    group = behind(snapshot_window=1)
+    for _ in range(12):
+        group[1].tick()
+        for number in (1, 3):
+            group.work(number)
+        waiting, group.network = group.network, []
+        for message in waiting:
+            group.deliver(message)
+    group.nodes[3].crash()
+    state = group[1]._state
+    assert state.followers[3].outgoing_snapshot is not None
+    group.tick(61 * state.settings.election_ticks)
+    assert state.followers[3].outgoing_snapshot is None
+    group.nodes[3].start()
+    group.tick(40)
+    assert group.nodes[3].state == group.nodes[1].state
