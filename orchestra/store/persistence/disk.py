@@ -104,7 +104,9 @@ class SystemDisk:
 
     def make_directory(self, path: Path) -> None:
         if not path.is_dir():
-            path.mkdir(parents=True, exist_ok=True)
+            if path.parent != path:
+                self.make_directory(path.parent)
+            path.mkdir(exist_ok=True)
             self.sync_directory(path.parent)
 
     def names(self, path: Path) -> list[str]:
