@@ -11,6 +11,7 @@ written under a temporary name, and renamed once it is durable. The two newest s
 older one can be used if the newer one is damaged.
 """
 
+import re
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator
 from hashlib import blake2b
@@ -33,6 +34,7 @@ from orchestra.store.persistence.records import (
 )
 
 MAGIC = b"ORCHSNP\n"
+_FILE_NAME = re.compile(r"[0-9a-f]{16}\.snapshot")
 # How many snapshots are kept.
 KEPT_SNAPSHOTS = 2
 # The types of records.
@@ -179,7 +181,7 @@ class Snapshots:
     def indices(self) -> list[int]:
         """The indices of all snapshots, ascending."""
         names = self._disk.names(self._directory)
-        return [int(name.removesuffix(".snapshot"), 16) for name in names if name.endswith(".snapshot")]
+        return [int(name.removesuffix(".snapshot"), 16) for name in names if _FILE_NAME.fullmatch(name)]
 
     def size(self, index: int) -> int:
         """The size of a snapshot in bytes."""

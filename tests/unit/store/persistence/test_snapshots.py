@@ -184,3 +184,9 @@ def test_each_new_level_of_the_directory_is_synced(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr(disk, "sync_directory", synced.append)
     opened(tmp_path / "a" / "b", disk)
     assert synced == [tmp_path, tmp_path / "a"]
+
+
+def test_a_stray_file_is_ignored(tmp_path: Path) -> None:
+    take(opened(tmp_path), 7, b"a")
+    (tmp_path / "old.snapshot").touch()
+    assert opened(tmp_path).load(whole) == (7, [b"a"])
