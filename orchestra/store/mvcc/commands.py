@@ -166,9 +166,14 @@ def check_decodable(data: bytes) -> None:
         raise ValueError("this version does not know the type of the command")
     if which == "txn":
         _check_txn(message.txn)
+    elif which in ("alarm_activate", "alarm_deactivate") and getattr(message, which).alarm >= len(_ALARMS):
+        raise ValueError("this version does not know the alarm of the command")
 
 
 def _check_txn(txn: pb.Txn) -> None:
+    for compare in txn.compare:
+        if compare.target >= len(_TARGETS) or compare.result >= len(_RESULTS):
+            raise ValueError("this version does not know a comparison of the command")
     if txn.HasField("puts"):
         _decode_puts(txn.puts)
     for ops in (txn.success, txn.failure):
@@ -178,6 +183,10 @@ def _check_txn(txn: pb.Txn) -> None:
                 raise ValueError("this version does not know the type of an operation")
             if which == "txn":
                 _check_txn(op.txn)
+            elif which == "range":
+                read = op.range
+                if read.sort_order >= len(_SORT_ORDERS) or read.sort_target >= len(_SORT_TARGETS):
+                    raise ValueError("this version does not know the sort option of an operation")
 
 
 def decode(data: bytes) -> Command:

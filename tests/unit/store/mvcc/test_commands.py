@@ -3,6 +3,7 @@
 import pytest
 
 from orchestra.pb import etcd_rpc_pb2 as etcd
+from orchestra.pb import store_v1_pb2 as pb
 from orchestra.store.mvcc.commands import Compact, LeaseGrant, check_decodable, encode, put_command
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
 
@@ -30,3 +31,18 @@ def test_check_known_accepts_every_command() -> None:
 def test_check_known_refuses_unknown_commands(data: bytes) -> None:
     with pytest.raises(ValueError, match=r"command|operation"):
         check_decodable(data)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        pb.Command(txn={"compare": [{"target": 99}]}),
+        pb.Command(txn={"compare": [{"result": 99}]}),
+        pb.Command(txn={"failure": [{"range": {"sort_order": 99}}]}),
+        pb.Command(txn={"success": [{"range": {"sort_target": 99}}]}),
+        pb.Command(alarm_activate={"alarm": 99}),
+    ],
+)
+def test_unknown_enum_values_are_refused(command: pb.Command) -> None:
+    with pytest.raises(ValueError, match="does not know"):
+        check_decodable(command.SerializeToString())
