@@ -46,6 +46,7 @@ from orchestra.security.auth.model import (
     denial_message,
 )
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT
+from orchestra.store.kv.contract import StoreUnavailable
 
 log = get_logger("access")
 
@@ -178,9 +179,22 @@ async def run_guarded(
         elif isinstance(error, TooManyRequests) and call is not None and not call.is_served:
             await gate.delay_rejection(call.actor)
         await refuse(context, error)
+    except Exception as error:
+        code = _audited_code(error)
+        raise
     finally:
         if call is not None and call.audited is not None:
             call.record(call.audited, code)
+
+
+def _audited_code(error: Exception) -> str:
+    """Returns the status code for an exception that an HTTP server has yet to turn into an ApiError."""
+    if isinstance(error, StoreUnavailable):
+        return "UNAVAILABLE"
+    if isinstance(error, TimeoutError):
+        return "DEADLINE_EXCEEDED"
+    # A ConnectionError means that the client has gone.
+    return "CANCELLED" if isinstance(error, ConnectionError) else "INTERNAL"
 
 
 async def _run_unauthenticated(method: Method, request: Any, context: Context) -> Any:
