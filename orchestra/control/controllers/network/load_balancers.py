@@ -31,7 +31,7 @@ from orchestra.control.controllers.network.plans.load_balancers import (
     plan,
 )
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, ApiObject, name_of
+from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, name_of
 from orchestra.objects.network.ranges import FORMER_POOL, KUBERNETES, Address, Span, parse_pool, ranges_of
 from orchestra.pb import core, networking
 
@@ -87,8 +87,8 @@ class LoadBalancersReconciler:
         self._services.add_index(_BY_REQUESTED_ADDRESS, _requested_addresses)
         self._nodes.add_index(_BY_ADDRESS, lambda node: [each.address for each in node.status.addresses])
         self._services.subscribe(self._service_changed)
-        self._nodes.subscribe(self._node_or_ip_address_changed)
-        self._ip_addresses.subscribe(self._node_or_ip_address_changed)
+        self._nodes.subscribe(self._node_changed)
+        self._ip_addresses.subscribe(self._ip_address_changed)
         self._cidrs.subscribe(self._pool_changed)
 
     def all_keys(self) -> list[Key]:
@@ -114,8 +114,17 @@ class LoadBalancersReconciler:
             if self._former_spans:
                 self.queue.add(_POOL_KEY)
 
-    def _node_or_ip_address_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        """Handles a change of a Node or an IPAddress, whose deletion may free an address of the pool."""
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        """Handles a change of a Node, which may free an address of the pool."""
+        if (
+            self._pending
+            and old is not None
+            and (new is None or old.status.addresses != new.status.addresses)
+        ):
+            self._retry_pending()
+
+    def _ip_address_changed(self, old: networking.IPAddress | None, new: networking.IPAddress | None) -> None:
+        """Handles a change of an IPAddress, whose deletion may free an address of the pool."""
         if new is None:
             self._retry_pending()
 

@@ -213,3 +213,19 @@ def test_large_endpoints_lose_unready_addresses_first():
     _, filled = planned([running(f"p{n}", f"fd00::{n}", ready=n > 5) for n in range(1, 1004)], "IPv6")
     assert (len(filled.subsets[0].addresses), len(filled.subsets[0].notReadyAddresses)) == (998, 2)
     assert filled.metadata.annotations[endpoints_mirroring.OVER_CAPACITY] == "truncated"
+
+
+async def test_an_address_that_a_node_gives_up_goes_to_a_pending_service(world):
+    await world.objects.create(default_cidr(pool="192.0.2.1/32"))
+    address = core.NodeAddress(type="InternalIP", address="192.0.2.1")
+    await world.objects.mutate(
+        NODE, "", "n1", lambda live: live.status.addresses.append(address), subresource="status"
+    )
+    await world.until(NODE, "", "n1", lambda found: found.status.addresses)
+    await balancer(world, "web", loadBalancerIP="192.0.2.1")
+    await is_told(world, "web", "node n1")
+    await asyncio.sleep(1)
+    await world.objects.mutate(
+        NODE, "", "n1", lambda live: live.status.ClearField("addresses"), subresource="status"
+    )
+    await has(world, "web", "192.0.2.1")
