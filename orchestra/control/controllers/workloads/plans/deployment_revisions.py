@@ -36,6 +36,8 @@ _OWN_ANNOTATIONS = frozenset(
     )
 )
 _REVISION_HISTORY_LENGTH_MAX = 2000
+# Kubernetes parses a revision as an int64.
+_REVISION_DIGITS_MAX = 19
 # As in Kubernetes, this value of revisionHistoryLimit means that there is no limit.
 _LIMIT_NONE = 2**31 - 1
 
@@ -73,8 +75,9 @@ def by_age(sets: Iterable[apps.ReplicaSet]) -> list[apps.ReplicaSet]:
 
 def revision_of(annotations: Mapping[str, str]) -> int:
     """Returns the revision number in the annotations, or 0 if it is missing or is not a number."""
+    text = annotations.get(REVISION, "0")
     try:
-        return int(annotations.get(REVISION, "0"))
+        return int(text) if len(text) <= _REVISION_DIGITS_MAX else 0
     except ValueError:
         return 0
 
@@ -97,7 +100,7 @@ def annotate_new(
         if key not in _OWN_ANNOTATIONS and annotations.get(key) != value:
             annotations[key] = value
     before = annotations.get(REVISION, "")
-    if before and not before.isdecimal():
+    if before and not (before.isdecimal() and len(before) <= _REVISION_DIGITS_MAX):
         return
     if revision <= int(before or "0"):
         return

@@ -180,3 +180,11 @@ def test_a_template_that_comes_back_gets_a_new_revision() -> None:
         deployment_revisions.REVISION: "3",
         deployment_revisions.REVISION_HISTORY: "1",
     }
+
+
+@pytest.mark.parametrize("digits", [4300, 5000])
+def test_a_huge_revision_is_no_number(digits: int) -> None:
+    found = draft(0).changed
+    found.metadata.annotations[deployment_revisions.REVISION] = "9" * digits
+    assert deployment_revisions.max_revision([found]) == 0
+    deployment_revisions.annotate_new(deployment(1), found, 1, exists=True)
