@@ -71,7 +71,9 @@ class ChildProcess:
         """Waits until the child has exited, and raises an OrchestraError that describes how."""
         await self.link.lost.wait()
         code = await self._reap()
-        how = f"was ended by {signal.Signals(-code).name}" if code < 0 else f"has exited with code {code}"
+        # Most real-time signals have no name.
+        signal_name = next((each.name for each in signal.Signals if each == -code), f"signal {-code}")
+        how = f"was ended by {signal_name}" if code < 0 else f"has exited with code {code}"
         raise OrchestraError(f"the process {self.name} {how}")
 
     async def stop(self) -> None:
