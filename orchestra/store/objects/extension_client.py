@@ -250,9 +250,9 @@ def failure_message(response: ExtensionResponse) -> str:
     """Returns the error message for an unsuccessful response, in client-go's wording."""
     start = response.body[:_QUOTED_BYTES]
     with suppress(ValueError, RecursionError):
-        match json.loads(start):
+        match json.loads(response.body[:_SMALL_BYTES]):
             case {"kind": "Status", "message": str(message)} if message:
-                return message
+                return message[:_QUOTED_BYTES]
     if known := _MESSAGES_BY_STATUS.get(response.status):
         return known
     text = json.dumps(start.decode(errors="replace").strip() or "unknown")

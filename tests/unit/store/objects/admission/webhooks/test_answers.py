@@ -11,7 +11,7 @@ from orchestra.api.rest.status import failure_status
 from orchestra.base.errors import InternalError, NotFound
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.store.objects.admission.webhooks import reviews
-from orchestra.store.objects.extension_client import ExtensionResponse
+from orchestra.store.objects.extension_client import ExtensionResponse, failure_message
 from tests.unit.store.objects.admission.webhooks.helpers import config_map, install
 from tests.webhook_servers import add, patch
 
@@ -83,3 +83,8 @@ def test_any_response_is_a_verdict_or_a_bad_answer(response):
     assert (verdict.refusal is None) == (response.get("allowed") is True)
     if verdict.refusal is not None:
         assert 400 <= failure_status(verdict.refusal).code < 600
+
+
+def test_the_message_of_a_long_status_is_kept():
+    body = json.dumps({"kind": "Status", "message": "why" * 2000}).encode()
+    assert failure_message(ExtensionResponse(500, body)) == ("why" * 2000)[:2048]
