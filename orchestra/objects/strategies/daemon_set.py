@@ -176,7 +176,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         out.line(f"Number of Nodes Scheduled with Up-to-date Pods: {status.updatedNumberScheduled}")
         out.line(f"Number of Nodes Scheduled with Available Pods: {status.numberAvailable}")
         out.line(f"Number of Nodes Misscheduled: {status.numberMisscheduled}")
-        describe_pods(out, related)
+        describe_pods(out, obj.metadata.uid, related)
         describe_template(out, obj.spec.template)
         out.conditions((each.type, each.status, each.reason) for each in status.conditions)
 

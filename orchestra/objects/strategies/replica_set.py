@@ -94,13 +94,7 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         # A workload that uses Orchestra's scale-to-zero feature shows whether it is scaled down.
         if state := sleep_text(obj):
             out.field("State", state)
-        uid = obj.metadata.uid
-        owned = [
-            pod
-            for pod in related
-            if any(owner.controller and owner.uid == uid for owner in pod.metadata.ownerReferences)
-        ]
-        describe_pods(out, owned)
+        describe_pods(out, obj.metadata.uid, related)
         describe_template(out, obj.spec.template)
         out.conditions((each.type, each.status, each.reason) for each in obj.status.conditions)
 
@@ -129,9 +123,13 @@ class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
             errors.immutable("spec.selector", new.spec.selector)
 
 
-def describe_pods(out: Description, pods: Sequence[core.Pod]) -> None:
-    """Writes the line `Pods Status` of `describe`, which counts a workload's pods by phase."""
-    phases = [pod.status.phase for pod in pods]
+def describe_pods(out: Description, uid: str, pods: Sequence[core.Pod]) -> None:
+    """Writes the line `Pods Status` of `describe`, which counts the pods of the workload `uid` by phase."""
+    phases = [
+        pod.status.phase
+        for pod in pods
+        if any(owner.controller and owner.uid == uid for owner in pod.metadata.ownerReferences)
+    ]
     counts = (
         ("Running", "Running"),
         ("Pending", "Waiting"),

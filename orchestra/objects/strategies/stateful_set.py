@@ -213,7 +213,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             out.field("Partition", update.rollingUpdate.partition, 1)
         if update.rollingUpdate.HasField("maxUnavailable"):
             out.field("MaxUnavailable", intstr.value_of(update.rollingUpdate.maxUnavailable), 1)
-        describe_pods(out, related)
+        describe_pods(out, obj.metadata.uid, related)
         describe_template(out, spec.template)
         _describe_claims(out, spec.volumeClaimTemplates)
         out.conditions((each.type, each.status, each.reason) for each in obj.status.conditions)

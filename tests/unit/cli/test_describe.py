@@ -390,3 +390,15 @@ def test_events_of_one_second_are_sorted_by_revision() -> None:
         event.lastTimestamp.seconds = seconds
         event.metadata.resourceVersion = revision
     assert oldest_first([second, first, older]) == [older, first, second]
+
+
+@pytest.mark.parametrize("kind", ["StatefulSet", "DaemonSet"])
+@pytest.mark.parametrize(("uid", "running"), [("u", 1), ("other", 0)])
+def test_only_a_workloads_own_pods_are_counted(kind: str, uid: str, running: int) -> None:
+    made = obj(f"""
+        apiVersion: apps/v1
+        kind: {kind}
+        metadata: {{name: web, namespace: default, uid: {uid}}}
+        spec: {{selector: {{matchLabels: {{app: web}}}}, {TEMPLATE}}}
+    """)
+    assert f" {running} Running / " in describe(made, [POD], None, NOW_NS)
