@@ -143,5 +143,11 @@ def oldest_first(events: Iterable[core.Event]) -> list[core.Event]:
 
 def _last_seen(event: core.Event) -> tuple[int, int]:
     """Returns (seconds, nanoseconds) of the first of the Event's timestamps that is set."""
-    times = (event.lastTimestamp, event.eventTime, event.firstTimestamp, event.metadata.creationTimestamp)
+    times = (
+        event.series.lastObservedTime,
+        event.lastTimestamp,
+        event.eventTime,
+        event.firstTimestamp,
+        event.metadata.creationTimestamp,
+    )
     return next(((time.seconds, time.nanos) for time in times if time.seconds), (0, 0))

@@ -402,3 +402,9 @@ def test_only_a_workloads_own_pods_are_counted(kind: str, uid: str, running: int
         spec: {{selector: {{matchLabels: {{app: web}}}}, {TEMPLATE}}}
     """)
     assert f" {running} Running / " in describe(made, [POD], None, NOW_NS)
+
+
+def test_a_series_of_events_is_sorted_by_its_last_occurrence() -> None:
+    series = type(EVENT)(eventTime={"seconds": 1}, series={"lastObservedTime": {"seconds": 9}})
+    single = type(EVENT)(eventTime={"seconds": 5})
+    assert oldest_first([series, single]) == [single, series]
