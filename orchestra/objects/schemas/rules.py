@@ -104,6 +104,9 @@ class RuleRunner:
         except cel.EvalError as error:
             self._report_eval_error(error, rule, node, link)
             return
+        # As in Kubernetes, a messageExpression gets oldSelf if any rule of the node uses it.
+        if has_old and any(each.uses_old_self for each in compiled_rules(node, link is None, self._budget)):
+            values.setdefault("oldSelf", old)
         for step in compiled.field_path_steps:
             link = (link, step)
         reason = rule.reason if rule.reason in (DUPLICATE, FORBIDDEN, REQUIRED) else INVALID

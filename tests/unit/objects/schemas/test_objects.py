@@ -186,3 +186,10 @@ def test_a_message_expression_that_gives_null_falls_back_to_the_message():
     names = list_of({**TEXT, "nullable": True}, **{"x-kubernetes-validations": [rule]})
     (violation,) = schema_of(having(names=names)).validate({"names": [None]})
     assert str(violation).endswith(": is wrong")
+
+
+def test_a_message_expression_gets_old_self_if_another_rule_uses_it():
+    rules = [{"rule": "self != oldSelf"}, {"rule": "false", "messageExpression": "'was ' + oldSelf"}]
+    schema = schema_of(having(name={**TEXT, "x-kubernetes-validations": rules}))
+    (violation,) = schema.validate({"name": "b"}, {"name": "a"})
+    assert str(violation).endswith(": was a")
