@@ -128,11 +128,13 @@ class MethodFactory:
         leaderless_checks = 0
         while True:
             if not self._leader_streams:
+                leaderless_checks = 0
                 self._has_leader_streams.clear()
                 await self._has_leader_streams.wait()
             await asyncio.sleep(CHECK_SECONDS)
             leaderless_checks = 0 if self._backend.status().leader else leaderless_checks + 1
             if leaderless_checks >= LEADERLESS_CHECKS:
+                leaderless_checks = 0
                 for task in tuple(self._leader_streams):
                     task.cancel(_NO_LEADER)
 
