@@ -85,6 +85,8 @@ class LeaseService:
             await self._store.read_barrier()
         except LeaseNotFound:
             remaining = -1
+        if request.keys and remaining >= 0:
+            await self._authorize_keys(request.ID, partial(right_to, "get"))
         record = self._store.machine.leases.get(request.ID)
         response = pb.LeaseTimeToLiveResponse(
             header=self._headers.at_current_revision(), ID=request.ID, TTL=-1
@@ -93,7 +95,6 @@ class LeaseService:
             response.TTL = remaining
             response.grantedTTL = record.ttl_seconds
             if request.keys:
-                await self._authorize_keys(request.ID, partial(right_to, "get"))
                 response.keys.extend(self._store.machine.lease_keys(request.ID))
         return response
 

@@ -4,6 +4,9 @@ import asyncio
 from unittest.mock import AsyncMock, Mock
 
 from orchestra.api.etcd.handlers import CHECK_SECONDS, MethodFactory
+from orchestra.api.etcd.header import HeaderFactory
+from orchestra.api.etcd.lease import LeaseService
+from orchestra.pb import etcd_rpc_pb2
 from tests.unit.api.etcd.single_member import MEMBER_ID, SingleMember
 
 
@@ -22,3 +25,12 @@ async def test_a_stream_after_an_outage_survives_a_short_election():
         assert stream.done() == is_ended
     stream.cancel()
     watching.cancel()
+
+
+async def test_a_lease_that_is_revoked_during_authorization_has_no_time_to_live():
+    member = SingleMember()
+    lease = await member.store.lease_grant(60)
+    service = LeaseService(member, HeaderFactory(member), Mock())
+    service._authorize_keys = lambda *_: member.store.lease_revoke(lease)
+    response = await service.time_to_live(etcd_rpc_pb2.LeaseTimeToLiveRequest(ID=lease, keys=True))
+    assert response.TTL == -1
