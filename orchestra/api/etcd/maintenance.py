@@ -7,6 +7,7 @@ from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.errors import (
+    BAD_TRANSFEREE,
     INVALID_DOWNGRADE_TARGET,
     NO_DOWNGRADE,
     NO_SUCH_ALARM,
@@ -133,6 +134,9 @@ class MaintenanceService:
         status = self._backend.status()
         if status.leader != status.id:
             raise EtcdError(NOT_LEADER)
+        # The backend would take 0 to mean any follower.
+        if not request.targetID:
+            raise EtcdError(BAD_TRANSFEREE)
         await self._backend.move_leader(request.targetID)
         return pb.MoveLeaderResponse()
 

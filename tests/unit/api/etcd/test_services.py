@@ -3,10 +3,14 @@
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
+import pytest
+
+from orchestra.api.etcd.errors import EtcdError
 from orchestra.api.etcd.handlers import CHECK_SECONDS, MethodFactory
 from orchestra.api.etcd.header import HeaderFactory
 from orchestra.api.etcd.lease import LeaseService
-from orchestra.pb import etcd_rpc_pb2
+from orchestra.api.etcd.maintenance import MaintenanceService
+from orchestra.pb import etcd_cluster_pb2, etcd_rpc_pb2
 from tests.unit.api.etcd.single_member import MEMBER_ID, SingleMember
 
 
@@ -34,3 +38,11 @@ async def test_a_lease_that_is_revoked_during_authorization_has_no_time_to_live(
     service._authorize_keys = lambda *_: member.store.lease_revoke(lease)
     response = await service.time_to_live(etcd_rpc_pb2.LeaseTimeToLiveRequest(ID=lease, keys=True))
     assert response.TTL == -1
+
+
+async def test_moving_the_leader_needs_a_target():
+    member = SingleMember()
+    with pytest.raises(EtcdError, match="bad leader transferee"):
+        await MaintenanceService(member, HeaderFactory(member)).move_leader(
+            etcd_cluster_pb2.MoveLeaderRequest()
+        )
