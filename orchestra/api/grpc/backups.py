@@ -13,6 +13,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from google.protobuf.message import DecodeError
+
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.grpc.agent_service import AgentsService
@@ -164,7 +166,7 @@ class BackupsService:
                 async for answer in answers:
                     yield answer
             return
-        first = pb.VolumeInput.FromString(await anext(requests, b""))
+        first = _decode_input(await anext(requests, b""))
         volume = await self._objects.get(PERSISTENT_VOLUME, "", first.volume)
         snapshot = next((each for each in read_copies(volume).snapshots if each.name == first.snapshot), None)
         # A snapshot gets its checksum when it has been filled.
@@ -173,7 +175,7 @@ class BackupsService:
 
         async def inputs() -> AsyncIterator[bytes]:
             async for message in requests:
-                yield pb.VolumeInput.FromString(message).data
+                yield _decode_input(message).data
 
         command = _copy_command(volume, CopyCommand.IMPORT, target=snapshot.folder)
         async with aclosing(stream_command(self._require_hub(), snapshot.node, command, inputs())) as outputs:
@@ -184,6 +186,13 @@ class BackupsService:
         if (hub := self._agents.hub) is None:
             raise Unavailable("this master does not lead")
         return hub
+
+
+def _decode_input(message: bytes) -> pb.VolumeInput:
+    try:
+        return pb.VolumeInput.FromString(message)
+    except DecodeError:
+        raise BadRequest("a message is not a VolumeInput") from None
 
 
 def _copy_command(
