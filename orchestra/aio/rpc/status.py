@@ -84,16 +84,15 @@ def to_status(error: ApiError) -> Status:
     message = error.message
     if len(message) > _MESSAGE_CHARS_MAX:
         message = message[:_MESSAGE_CHARS_MAX] + _TRUNCATION_MARK
+    kind = error.kind[:_MESSAGE_CHARS_MAX]
+    name = error.name[:_MESSAGE_CHARS_MAX]
     status = Status(code=code_of(error).value, message=message)
     _add(status, details.ErrorInfo(reason=error.reason, domain=DOMAIN, metadata=_metadata_of(error)))
-    if isinstance(error, _WITH_RESOURCE_INFO) and (error.kind or error.name):
-        _add(
-            status,
-            details.ResourceInfo(resource_type=error.kind, resource_name=error.name, description=message),
-        )
+    if isinstance(error, _WITH_RESOURCE_INFO) and (kind or name):
+        _add(status, details.ResourceInfo(resource_type=kind, resource_name=name, description=message))
     if isinstance(error, _WITH_PRECONDITION_FAILURE):
         failed = details.PreconditionFailure.Violation(
-            type=error.reason, subject=f"{error.kind}/{error.name}", description=message
+            type=error.reason, subject=f"{kind}/{name}", description=message
         )
         _add(status, details.PreconditionFailure(violations=[failed]))
     if error.violations:
@@ -164,7 +163,8 @@ def is_from_orchestra(error: CallError) -> bool:
 
 def _metadata_of(error: ApiError) -> dict[str, str]:
     done = _NO if error.not_done else ""
-    return {key: value for key, value in (("kind", error.kind), ("name", error.name), (_DONE, done)) if value}
+    entries = (("kind", error.kind), ("name", error.name), (_DONE, done))
+    return {key: value[:_MESSAGE_CHARS_MAX] for key, value in entries if value}
 
 
 def _bad_request(error: ApiError) -> details.BadRequest:

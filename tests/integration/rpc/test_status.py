@@ -24,6 +24,7 @@ from orchestra.base.errors import (
     API_ERRORS,
     ApiError,
     BadRequest,
+    Conflict,
     DeadlineExceeded,
     InternalError,
     Invalid,
@@ -333,3 +334,8 @@ def test_valid_addresses(address: str) -> None:
 async def test_not_done_survives_the_wire(not_done: bool) -> None:
     async with serving(raising(Unavailable("no leader", not_done=not_done))) as (_, caller, _):
         assert (await caller.error(caller.call_raw)).not_done is not_done
+
+
+async def test_an_error_about_a_huge_name_arrives() -> None:
+    async with serving(raising(Conflict("changed", kind="Pod", name="x" * 300_000))) as (_, caller, _):
+        assert isinstance(await caller.error(caller.call_raw), Conflict)
