@@ -264,7 +264,9 @@ class _HandlerWrapper:
             with TrackedCall(self.streams):
                 try:
                     self._refuse_when_stopping()
-                    return await inner(requests, context)
+                    answer = await inner(requests, context)
+                    self._count(method, "OK")
+                    return answer
                 except asyncio.CancelledError as error:
                     if error.args != (_ENDED,):
                         # A call that its caller has cancelled needs no answer.

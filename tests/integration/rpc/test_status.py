@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import grpc
 import grpc.aio
@@ -339,3 +340,9 @@ async def test_not_done_survives_the_wire(not_done: bool) -> None:
 async def test_an_error_about_a_huge_name_arrives() -> None:
     async with serving(raising(Conflict("changed", kind="Pod", name="x" * 300_000))) as (_, caller, _):
         assert isinstance(await caller.error(caller.call_raw), Conflict)
+
+
+async def test_a_successful_client_streaming_call_is_counted() -> None:
+    server = RpcServer()
+    await server._wrapper._client_streaming("/T/Upload", AsyncMock())(Mock(), Mock())
+    assert server.handled == {("T", "Upload", "OK"): 1}
