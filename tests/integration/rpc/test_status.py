@@ -17,6 +17,7 @@ from orchestra.aio.rpc.channel import check_address, open_channel
 from orchestra.aio.rpc.contract import CallError, Channel
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.grpcio.errors import plain_cause
+from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.limits import REQUEST_BYTES_MAX
 from orchestra.aio.rpc.server import ListenError, RpcServer
 from orchestra.aio.rpc.services import stub
@@ -346,3 +347,11 @@ async def test_a_successful_client_streaming_call_is_counted() -> None:
     server = RpcServer()
     await server._wrapper._client_streaming("/T/Upload", AsyncMock())(Mock(), Mock())
     assert server.handled == {("T", "Upload", "OK"): 1}
+
+
+async def test_a_closed_channel_does_not_connect() -> None:
+    async with serving(raising(InternalError("unused"))) as (_, caller, _):
+        channel = Http2Channel(caller.target)
+        await channel.close()
+        with pytest.raises(ConnectionRefusedError, match="closed"):
+            await channel.connected()

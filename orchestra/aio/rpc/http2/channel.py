@@ -203,6 +203,8 @@ class Http2Channel:
 
     async def connected(self) -> None:
         """Returns once the channel is connected. Raises: ConnectionRefusedError if an attempt fails."""
+        if self._closed:
+            raise ConnectionRefusedError(f"cannot connect to {self.target}: the channel is closed")
         try:
             await self.get_connection()
         except CallError as error:
