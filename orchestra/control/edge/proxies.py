@@ -165,6 +165,8 @@ class Proxies:
         if has_eligibility_changed and not self._cannot_affect_selection(name, before, after):
             self.selected_nodes = _select_nodes(self._nodes)
         if previous != self.selected_nodes:
+            selected = set(self.selected_nodes)
+            self._is_overdue = {key: value for key, value in self._is_overdue.items() if key[1] in selected}
             self._selection_changed(
                 sorted({*self.selected_nodes} - {*previous}), sorted({*previous} - {*self.selected_nodes})
             )

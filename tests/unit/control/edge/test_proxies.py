@@ -1,5 +1,11 @@
 """Which fronts a node's report concerns. Each Gateway of a named front is reconciled."""
 
+import asyncio
+from unittest.mock import Mock
+
+from orchestra.base.versions import REPORTED_VERSION
+from orchestra.control.edge.proxies import REPORT_SECONDS, Proxies
+from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.leader import ingress, leading
 from tests.waiting import until
@@ -22,3 +28,20 @@ async def test_a_report_concerns_only_the_fronts_in_which_it_differs():
             agent.send_report()
             assert await until(told.copy) == [fronts]
             told.clear()
+
+
+async def test_a_new_node_with_an_old_name_gets_time_to_report():
+    status = {
+        "nodeInfo": {"kubeletVersion": REPORTED_VERSION},
+        "conditions": [{"type": "Ready", "status": "True"}],
+    }
+    node = core.Node(metadata={"name": "n1"}, status=status)
+    nodes = Mock(list=lambda: [node])
+    proxies = Proxies(nodes, Mock(reports={}), Mock(), Mock(), Mock())
+    (node_changed,) = nodes.subscribe.call_args.args
+    assert not proxies.front_status("nodes/80").is_known
+    await asyncio.sleep(REPORT_SECONDS + 1)
+    assert proxies.front_status("nodes/80").is_known
+    node_changed(node, None)
+    node_changed(None, node)
+    assert not proxies.front_status("nodes/80").is_known
