@@ -5,8 +5,10 @@ CONTRIBUTING.md explains the style under "Writing".
 """
 
 import ast
+import os
 import re
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +16,9 @@ ROOT = Path(__file__).resolve().parents[1]
 CHECKED_FOLDERS = ("orchestra", "agents", "scripts")
 # This file names the words that it bans, and the table of old module paths must keep the old names.
 EXEMPT_FILES = (Path(__file__).resolve(), ROOT / "orchestra" / "moved" / "modules.py")
+# A folder with more modules needs subpackages, unless it is a list with one module for each verb or kind.
+MODULES_PER_FOLDER_MAX = 25
+LIST_FOLDERS = (ROOT / "orchestra" / "cli" / "verbs", ROOT / "orchestra" / "objects" / "strategies")
 # A line may keep a banned word with this comment, for example the name of a field that a release has stored.
 EXEMPTION = "# released name"
 
@@ -144,17 +149,28 @@ def findings_in(source: str) -> list[Finding]:
     return sorted([*banned_words(source), *golfed_code(ast.parse(source))])
 
 
+def crowded_folders(sources: list[Path]) -> list[Path]:
+    """Returns the folders that hold too many of these source files."""
+    counts = Counter(path.parent for path in sources if path.parent not in LIST_FOLDERS)
+    return [folder for folder, count in counts.items() if count > MODULES_PER_FOLDER_MAX]
+
+
 def main(arguments: list[str]) -> int:
     places = [Path(argument).resolve() for argument in arguments] or [ROOT / name for name in CHECKED_FOLDERS]
-    status = 0
+    sources = []
     for place in places:
-        for path in sorted(place.rglob("*.py")) if place.is_dir() else [place]:
-            if "_pb2" in path.name or path in EXEMPT_FILES:
-                continue
-            for line, message in findings_in(path.read_text(encoding="utf-8")):
-                print(f"{path.relative_to(ROOT)}:{line}: {message}")
-                status = 1
-    return status
+        sources += sorted(place.rglob("*.py")) if place.is_dir() else [place]
+    sources = [path for path in sources if "_pb2" not in path.name and path not in EXEMPT_FILES]
+    problems = [
+        f"{os.path.relpath(folder)}: more than {MODULES_PER_FOLDER_MAX} modules: group them by subject"
+        for folder in crowded_folders(sources)
+    ]
+    for path in sources:
+        for line, message in findings_in(path.read_text(encoding="utf-8")):
+            problems.append(f"{os.path.relpath(path)}:{line}: {message}")
+    for problem in problems:
+        print(problem)
+    return 1 if problems else 0
 
 
 if __name__ == "__main__":
