@@ -3,7 +3,7 @@ repos:
   - repo: local
     hooks:
       - id: check
-        name: format, lint, types, import floors
+        name: format, lint, types, import layers
         entry: ./scripts/check
         language: system
         pass_filenames: false

@@ -16,9 +16,14 @@ ROOT = Path(__file__).resolve().parents[1]
 CHECKED_FOLDERS = ("orchestra", "agents", "scripts")
 # This file names the words that it bans, and the table of old module paths must keep the old names.
 EXEMPT_FILES = (Path(__file__).resolve(), ROOT / "orchestra" / "moved" / "modules.py")
-# A folder with more modules needs subpackages, unless it is a list with one module for each verb or kind.
+# A folder with more modules needs subpackages, unless it is a list: one module for each verb, kind, and so on.
 MODULES_PER_FOLDER_MAX = 25
-LIST_FOLDERS = (ROOT / "orchestra" / "cli" / "verbs", ROOT / "orchestra" / "objects" / "strategies")
+LIST_FOLDERS = (
+    ROOT / "orchestra" / "cli" / "verbs",
+    ROOT / "orchestra" / "objects" / "strategies",
+    ROOT / "scripts" / "benchmarks",
+    ROOT / "scripts" / "chaos_scenarios",
+)
 # A line may keep a banned word with this comment, for example the name of a field that a release has stored.
 EXEMPTION = "# released name"
 

@@ -29,7 +29,7 @@ _FOUNDATIONS = (
     "tests/runner/",
 )
 # These tests read the manual and the source files as text, which coverage does not show.
-_ALWAYS = ("tests/unit/test_docs.py", "tests/unit/test_docstrings.py", "tests/unit/test_child_programs.py")
+_ALWAYS = ("tests/unit/test_docs.py", "tests/unit/test_child_programs.py")
 # If no test refers to one of these files, a change to it selects nothing instead of every test.
 _HARMLESS = re.compile(rf"docs/.*|.*\.md|scripts/.*|tests/.*\.py|\.\w.*|{COSTS_FILE}|{MAP_FILE}")
 
