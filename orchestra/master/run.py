@@ -5,7 +5,8 @@ components and connects them. If the master splits into several processes, each 
 too (see `processes/child.py`).
 
 `live` holds the current settings, which change when the configuration is reloaded. The gate (`backend.gate`)
-is the access control that authenticates, limits and authorizes every call.
+is the access control that authenticates, limits and authorizes every call. An actor is a supervised
+background task.
 """
 
 import asyncio
@@ -92,10 +93,13 @@ async def run_master(live: LiveSettings[MasterSettings], stop: asyncio.Event) ->
 def tune_process() -> None:
     """Configures the file limit, the allocator and the interpreter, for any process of a master."""
     raise_open_files_limit()
+    # Threads allocate from glibc's main arena, because every other arena retains free memory.
     share_one_heap()
+    # Long work yields to the event loop after a certain time, and not after a number of steps.
     use_timed_budgets()
     # While a thread computes, the event loop waits this long for the GIL after each system call.
     sys.setswitchinterval(0.0005)
+    # Expensive regular expressions are compiled and matched in a worker process.
     PatternWorker.ask = _ask_pattern_worker
 
 
@@ -145,6 +149,8 @@ async def serve(
         supervisor = parts.supervisor
         network = parts.network
         server = parts.server
+        # A marker file records a graceful stop, so that after the restart absent nodes do not count as
+        # crashed.
         planned_stop = PlannedStop(settings.data_dir, settings.name, backend.election)
         parts.consume_planned_stop = planned_stop.consume
         parts.registry.start(supervisor)
@@ -152,6 +158,7 @@ async def serve(
         supervisor.start("ranges", network.follow)
         # This task follows the CustomResourceDefinitions, and serves their kinds.
         supervisor.start("definitions", parts.objects.defined.run)
+        # With `further_hosts`, pods also reach a master that listens only on loopback.
         port = parts.port = await server.start(settings.listen, settings.further_hosts)
         try:
             await backend.start(supervisor, settings.api_address(port), parts.objects)
@@ -198,6 +205,7 @@ async def assemble(
     async with Supervisor("master") as supervisor, contextlib.AsyncExitStack() as stack:
         parts = MasterParts(backend, live, supervisor)
         parts.started_seconds = started_seconds or clock.wall_ns() // NS_PER_SECOND
+        # `secrets` is the encrypting store below `objects`. `changes` records writes for the dashboard.
         objects, secrets, changes = await start_access(
             backend, settings, supervisor, clock, is_parent=is_parent
         )
@@ -228,9 +236,11 @@ async def assemble(
             web=web.answer,
             registry=registry,
         )
+        # Provides the client certificate for calls to aggregated API servers.
         server.outbound.front_proxy = gate.keys.front_proxy_client
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
         server.add(services["Identity"], IdentityService(gate, objects, lambda: server.hub))
+        # Signs a new pod's first service account token, which the leader sends along with the pod.
         server.token_signer = partial(first_token_signer, gate, objects)
         server.add(services["Reviews"], ReviewsService(gate))
         server.add(
@@ -307,6 +317,7 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
         async with asyncio.timeout(WRITABLE_SECONDS):
             await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
             await network.initialize()
+            # No guards: this master writes whether or not it leads.
             await objects.guarded(()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
         why = str(error) or "no majority of masters answers"

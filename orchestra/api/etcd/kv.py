@@ -3,6 +3,7 @@
 Most requests go straight to the store. Keys under /registry/ (OBJECT_PREFIX) hold the cluster's Kubernetes
 objects, and get two additional checks: writes by anyone but a cluster-admin pass the API's validation and
 admission (`object_writes.py`), and reads of old revisions must not reveal a deleted namespace's objects.
+The store's `machine` is its Raft state machine, which holds the keys and leases in memory.
 """
 
 from collections.abc import Iterable
@@ -72,6 +73,7 @@ class KvService:
             if isinstance(each, Txn):
                 await self._check_old_revisions((*each.success, *each.failure))
             elif isinstance(each, Range) and each.revision > 0:
+                # The RBAC permission for this read names the namespace that the keys belong to.
                 right = right_to("get", each.key, each.range_end)
                 if created := await first_readable_revision(self._store, right, each.revision):
                     raise Compacted(created)
@@ -133,6 +135,7 @@ class KvService:
         # A search in the encoded bytes cheaply rules out the transactions that touch no object.
         if OBJECT_PREFIX in data:
             await self._check_old_revisions((txn,))
+        # Rejects a transaction that would read too much.
         check_reads(txn, self._store.machine)
         result = await self._store.txn(txn)
         body = await compute_in_thread_if(is_large_result(result), partial(encoded_txn, result), "encoding")

@@ -40,8 +40,8 @@ class LockService:
         key = prefix + format(lease, "x").encode()
         read_owner = oldest_key_range(prefix)
         with as_unknown_errors():
-            # Create the caller's key if it does not exist, or else read it. Both branches also read the
-            # owner.
+            # Create the caller's key if it does not exist (its create revision is 0), or else read it. Both
+            # branches also read the owner.
             result = await self._store.txn(
                 Txn((created_at(key, 0),), (Put(key, b"", lease), read_owner), (Range(key), read_owner))
             )

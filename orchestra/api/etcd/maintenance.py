@@ -102,6 +102,7 @@ class MaintenanceService:
 
     async def _compute_hash(self, revision: int) -> KeyspaceHash:
         """Hashes the key-value store up to a revision. Revision 0 stands for the newest."""
+        # The store's Raft state machine, which holds the keys and their history in memory.
         machine = self._store.machine
         is_long = len(machine) + len(machine.history) > _HASH_IN_LOOP_MAX
         return await compute_in_thread_if(is_long, prepare_hash(machine, revision), "hash")

@@ -58,6 +58,7 @@ class Routes:
         self._added: dict[tuple[str, str], RestRoute] = {}
         # The routes built so far, by stored kind, then by served version, then by subresource ("" for none).
         self._built: dict[Kind, dict[Resource, Mapping[str, RestRoute]]] = {}
+        # The registry calls `_forget` with each kind whose definition changes or is deleted.
         self.kinds.follow(self._forget)
         # By path. A key that ends with "/*" matches every path below it.
         self._non_resource_routes: dict[str, NonResourceRoute] = {}

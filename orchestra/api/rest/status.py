@@ -102,7 +102,7 @@ def failure_status(error: ApiError, group: str = "") -> Status:
             reason=each.reason, message=_sanitize(each.message), field=_sanitize(each.path) or None
         )
     # Clients retry any request that gets a Retry-After, even a write. So it is sent only if the request
-    # certainly had no effect.
+    # certainly had no effect, which is what `not_done` means.
     if error.retry_after_ms and (error.not_done or status.code == 429):
         details.retryAfterSeconds = math.ceil(error.retry_after_ms / 1000)
     return status

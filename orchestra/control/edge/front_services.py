@@ -145,8 +145,7 @@ class FrontServices:
         owned = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
         stale = {each.metadata.name: each for each in owned if is_front_service(each)}
         if stale and not all(each.is_known for each in statuses.values()):
-            # Some nodes have not reported yet, as after a change of leader. They must not lose their
-            # endpoints.
+            # Some nodes have not reported yet, as after a change of leader. They must keep their endpoints.
             return
         for wanted in _desired_slices(service, {name: each.nodes for name, each in statuses.items()}):
             if (live := stale.pop(wanted.metadata.name, None)) is None:

@@ -3,7 +3,8 @@
 The publisher (`publisher.py`) keeps a ClusterIndex current from the leader's informers while the overview has
 viewers. An "application" is a top-level workload, or a pod without one. An "entry" is a node, an application
 or a claim, with its pods. Its "card" is the summary that the dashboard shows. A "state" is a value of the
-enum `pb.State`, such as WELL or BAD.
+enum `pb.State`, such as WELL or BAD. The "addresses" of an application are the Services and URLs that lead to
+it.
 
 A pod update evaluates only that pod, and marks its node and its application as changed. Those entries are
 evaluated when the overview is next published, so the cost of an update does not grow with the cluster.
@@ -107,6 +108,7 @@ class EntryList:
         """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
+            # Yields to the event loop if the time budget of long responses is spent.
             await yield_if_due(for_response=True)
             if (entry := self.by_name.get(name)) is None:
                 continue
@@ -120,17 +122,17 @@ class EntryList:
             if new is None and not entry.pods:
                 del self.by_name[name]
 
-    def _update_order(self, name: ObjectName, pod_health: Health | None, step: int) -> None:
+    def _update_order(self, name: ObjectName, entry_health: Health | None, step: int) -> None:
         """Adds an entry to `order` and `counts` (step 1), or removes it (step -1)."""
-        if pod_health is None:
+        if entry_health is None:
             return
-        sort_key = pod_health.state != pb.BAD, name.namespace == _SYSTEM_NAMESPACE, name
+        sort_key = entry_health.state != pb.BAD, name.namespace == _SYSTEM_NAMESPACE, name
         if step > 0:
             insort(self.order, sort_key)
         else:
             del self.order[bisect_left(self.order, sort_key)]
         self.version += 1
-        _add_to_count(self.counts, name.namespace, (name.kind, name.group, pod_health.state), step)
+        _add_to_count(self.counts, name.namespace, (name.kind, name.group, entry_health.state), step)
 
 
 def _add_to_count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step: int) -> None:

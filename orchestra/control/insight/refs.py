@@ -86,6 +86,7 @@ def application_of_pod(pod: core.Pod, find: FindObject) -> ObjectName:
     owner = controller_of(pod)
     if owner is None:
         stem = name.name.removesuffix(f"-{pod.spec.nodeName}")
+        # Only the mirror pod of a static pod has such a hash.
         return name._replace(kind=STATIC_PODS, name=stem) if mirrored_hash(pod) else name
     suffix = f"-{pod.metadata.labels.get(HASH_LABEL)}"
     is_of_deployment = owner.workload is kinds.REPLICA_SET and owner.name.endswith(suffix)

@@ -74,6 +74,7 @@ class NearestNodeReporter:
         """Describes why the nearest node rejects the pod. Returns "" if there is no node, or one fits now."""
         cycle = self._cycle()
         # The event's readers may not be allowed to see nodes or other pods, so no names of pods are passed.
+        # An empty `space` means that no node is known to lack disk space for the pod's claims.
         examiner = NodeExaminer(cycle, shape, name_of=None, space={})
         # (distance from fitting, node name, rejection reasons)
         best: tuple[float, str, list[RejectionReason]] | None = None

@@ -86,6 +86,7 @@ class Registries:
                 yield ImageSource(host, reference.repository, endpoints)
 
     def _endpoint(self, url: str, host: str, namespace: str) -> RegistryEndpoint:
+        """Returns a server's endpoint. For a mirror, `namespace` is the registry that it stands in for."""
         config = self._configs.get(host, self._configs.get("*", _Config()))
         try:
             authorities, certificate, key = (

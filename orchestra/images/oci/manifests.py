@@ -89,9 +89,11 @@ class Index(NamedTuple):
                 if is_for_platform and (not node or not needed or node.satisfies(needed)):
                     return each
         offered = {each.target for each in self.manifests if each.target}
+        # Docker's BuildKit lists attestations, which are not images, with the platform unknown/unknown.
         names = sorted({str(each) for each in offered} - {"unknown/unknown"})
         own = node if node and any(each.python or each.libc for each in offered) else platform
         message = f"the image is not built for {own}; it has: {', '.join(names):.300}"
+        # This annotation marks an index that was built for the nodes that the cluster had at the time.
         if self.annotations.get(labels.BUILT_FOR) == labels.NODES:
             message += ". Run `orchestra push` again: it builds for the nodes that the cluster has now"
         raise FormatError(message)

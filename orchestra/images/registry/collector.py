@@ -66,6 +66,7 @@ async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> 
         async for kv in records.scan(PREFIX, revision)
         if not kv.key.startswith(key_of(TAGS))
     }
+    # In a thread, delete the files that have no record and are old enough.
     await pieces.disk.run(
         pieces.disk.sweep, {each.digest for each in found.values()}, now - _UNRECORDED_SECONDS
     )
@@ -73,6 +74,7 @@ async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> 
         return
     ops = plan(found.values(), await _used_keys(records, pieces, found, revision), now)
     for at in range(0, len(ops), RECORDS_PER_TRANSACTION):
+        # Writing REMOVALS_KEY makes a concurrent push check again that the records which it has read exist.
         batch = [*ops[at : at + RECORDS_PER_TRANSACTION], Put(REMOVALS_KEY, b"")]
         done = await records.store.commit([unwritten_since(PREFIX, revision)], batch)
         if not done.succeeded:
@@ -111,7 +113,8 @@ async def _used_keys(
     used.update(key for key, each in found.items() if each.repository in unreadable)
     if any(each.media_type and key not in used for key, each in found.items()):
         # A digest appears as plain text in an encoded object, in a pod template or in a status, so the
-        # objects need not be decoded.
+        # objects need not be decoded. REGISTRY is the store's key prefix of all objects, not the image
+        # registry.
         for plural in _WORKLOADS.split():
             async for kv in records.scan(f"{REGISTRY}{plural}/".encode()):
                 for digest in _DIGEST.findall(kv.value):

@@ -59,6 +59,7 @@ class ImageRecords:
     """
 
     def __init__(self, store: Store, keys: MasterKeys) -> None:
+        # GuardedStore puts a deadline on each call.
         self.store = GuardedStore(store)
         # The garbage collector also scans workloads, which may be encrypted at rest.
         self._decrypting_store = GuardedStore(EncryptedStore(store, keys))

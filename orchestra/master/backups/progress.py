@@ -31,8 +31,8 @@ class BackupProgress:
     # A random name for the series. The cluster's id would not do: an empty cluster with the same
     # --initial-cluster has the same id, and would delete the backups of the cluster that it replaces.
     series: str
-    # Of the last good backup: its Unix time, its size in bytes, and the version of the cluster's secret keys
-    # at that time. All are 0 before the first backup.
+    # Of the last good backup: its Unix time, its size in bytes, and the version of the cluster's keyring (its
+    # cryptographic keys) at that time. All are 0 before the first backup.
     taken: int = 0
     size: int = 0
     keyring_version: int = 0

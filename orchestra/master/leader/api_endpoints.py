@@ -43,7 +43,8 @@ class MasterEndpoints:
         self._backend = backend
         self._network = network
         self._own_address = own_address
-        # IP addresses that are replaced in the result. For a pod, 127.0.0.1 is the pod itself.
+        # IP addresses that are replaced in the result. For a pod, 127.0.0.1 is the pod itself, so a master
+        # that listens there also listens on LOCAL_API_HOST, which pods can reach.
         self._substitutes = {} if is_advertised else {"127.0.0.1": LOCAL_API_HOST}
         # For each host: its IP address or "", and the event loop time at which that expires.
         self._resolved: dict[str, tuple[str, float]] = {}
@@ -81,6 +82,7 @@ class MasterEndpoints:
                 log.warning("cannot resolve a master's name for the service kubernetes", host=host, why=error)
                 return ""
             # Loopback addresses come last, because Debian gives a machine's own name the address 127.0.1.1.
+            # Element 4 of an answer is the socket address, which begins with the IP address.
             found = sorted(
                 {str(each[4][0]) for each in answers}, key=lambda ip: (ip_address(ip).is_loopback, ip)
             )

@@ -1,7 +1,7 @@
 """Adds a new master to a running cluster, for `orchestra master --join`.
 
 `bootstrap.prepare_bootstrap` imports this module only for that flag, because it needs the whole client. The
-new master fetches the cluster's secret keys, and adds itself as a Raft learner. `own_member.py` has it
+new master fetches the cluster's cryptographic keys, and adds itself as a Raft learner. `own_member.py` has it
 promoted later.
 """
 
@@ -42,7 +42,10 @@ WARN_SECONDS = 2.0
 
 
 async def join_cluster(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
-    """Adds this master to a running cluster, as a learner, unless `orchestra member add` has done so."""
+    """Adds this master to a running cluster, as a learner, unless `orchestra member add` has done so.
+
+    Returns the ids and the Raft configuration with which the master's empty store starts.
+    """
     log.info("joining the cluster", masters=",".join(settings.join))
     if not keys.has_keyring:
         await _fetch_keys(settings, keys)
@@ -77,7 +80,7 @@ def _name_taken(settings: MasterSettings) -> OrchestraError:
 
 
 async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
-    """Fetches the cluster's secret keys and saves them.
+    """Fetches the cluster's cryptographic keys and saves them.
 
     It authenticates with the join string (a token and the pinned certificate authority). Without one, it
     relies on the other master trusting local programs of the same user.
@@ -106,6 +109,7 @@ async def _warn_if_slow(client: Client, call: Awaitable[T]) -> T:
     try:
         await asyncio.wait((task,), timeout=WARN_SECONDS)
         if not task.done():
+            # Report to systemd that the start is complete, so that the machine's boot does not wait.
             notify.report_ready("waiting for a master to join")
             log.warning(
                 "no master answers yet: check that these are API addresses of running masters",

@@ -103,7 +103,7 @@ class MasterNetwork:
 
     async def keep_initializing(self) -> None:
         """Retries `initialize` until it succeeds, then waits until cancelled. Raises: OrchestraError."""
-        backoff = Backoff(20, 200, rng=self._objects.rng)
+        backoff = Backoff(initial_ms=20, limit_ms=200, rng=self._objects.rng)
         while not self._is_initialized:
             try:
                 await self.initialize()
@@ -128,7 +128,7 @@ class MasterNetwork:
         """Chooses and stores a new cluster's ranges. If another master was first, returns its choice."""
         routes = machine_networks.routes()
         own = machine_addresses()
-        host = host_of(self._settings.api_address(0)).strip("[]")
+        host = host_of(self._settings.api_address(port=0)).strip("[]")
         if not ip_problem(host):
             own.insert(0, host)
             routes.append(machine_networks.KernelRoute(ip_network(host), "the master's address"))
@@ -166,8 +166,7 @@ class MasterNetwork:
         own = new.metadata.uid[-12:]
         blocks = (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
-        # Only direct routes count. Routes through a gateway may be those that agents add for other nodes'
-        # pods.
+        # Only direct routes count. A route through a gateway may be an agent's route to another node's pods.
         if why := range_choice.describe_overlap(
             ranges, [each for each in machine_networks.routes() if each.is_direct]
         ):

@@ -37,7 +37,7 @@ def actor_findings(status: api.ClusterStatusResponse) -> Iterator[Finding]:
     for actor in status.actors:
         if not actor.running and actor.last_error:
             problem = f"{actor.name} has failed on master {status.master}: {actor.last_error}"
-            yield Finding(problem, "read that master's log, and restart it", False)
+            yield Finding(problem, "read that master's log, and restart it", is_fatal=False)
 
 
 def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
@@ -46,23 +46,24 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         remedy = (
             "run `orchestra agent --join STRING` on a machine; `orchestra token create` prints the string"
         )
-        yield Finding("the cluster has no node, so no pod runs", remedy, True)
+        yield Finding("the cluster has no node, so no pod runs", remedy, is_fatal=True)
     ready = list(filter(_is_ready, nodes))
     not_ready = [node.metadata.name for node in nodes if not _is_ready(node)]
+    # The ready nodes report which other nodes can send packets, but receive none.
     send_only = [name for name in send_only_nodes(ready) if name in not_ready]
     if send_only:
         problem = f"{_nodes_are(send_only)} not ready: packets have come from there, but none arrives there"
-        yield Finding(problem, "check the machine's cable, switch port and firewall", False)
+        yield Finding(problem, "check the machine's cable, switch port and firewall", is_fatal=False)
     down = [name for name in not_ready if name not in send_only]
     if down:
         remedy = (
             f"switch the machine on and {_RUN_DOCTOR_THERE}; if it is permanently gone: "
             f"`orchestra delete node {down[0]}`"
         )
-        yield Finding(f"{_nodes_are(down)} not ready", remedy, len(down) == len(nodes))
+        yield Finding(f"{_nodes_are(down)} not ready", remedy, is_fatal=len(down) == len(nodes))
     if cordoned := [node.metadata.name for node in nodes if node.spec.unschedulable]:
         remedy = f"when the maintenance is over, run `orchestra uncordon {cordoned[0]}`"
-        yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, False)
+        yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, is_fatal=False)
     yield from _condition_findings(ready)
     yield from path_findings(ready)
     yield from _machine_id_findings(ready)
@@ -91,7 +92,7 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         fault, remedy = _CONDITIONS[key]
         first, message = next(iter(by_name.items()))
         why = f" ({first} says: {message})" if message else ""
-        yield Finding(f"{fault} on {join_first_names(list(by_name))}{why}", remedy, False)
+        yield Finding(f"{fault} on {join_first_names(list(by_name))}{why}", remedy, is_fatal=False)
 
 
 def _machine_id_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
@@ -105,4 +106,4 @@ def _machine_id_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         if machine_id and len(names) > 1:
             listed = join_first_names(list(names.values()))
             problem = f"nodes {listed} have one machine id, so DHCP may give them one address"
-            yield Finding(problem, NEW_MACHINE_ID, False)
+            yield Finding(problem, NEW_MACHINE_ID, is_fatal=False)

@@ -49,6 +49,7 @@ def explain(problem: yaml.MarkedYAMLError, text: str, offset: int) -> Unreadable
     line_text = lines[mark.line] if mark.line < len(lines) else ""
     # The parser often reports the line after the mistake.
     for number in range(max(min(first_line, mark.line - 1), 0), len(lines)):
+        # An invisible character may be why the line cannot be parsed.
         character = invisible.in_line(lines[number])
         message = invisible.error_message(character) if character else explain_foreign_syntax(lines[number])
         if message:

@@ -2,7 +2,9 @@
 
 A node needs the policies that select one of its pods, and the *groups* to which those refer. A group is the
 set of IP addresses that a peer's selectors match (see `groups`). The leading master passes every change of
-pods, nodes, namespaces and policies to `NodePolicyTracker` (`control.agents.feeds.policies`).
+pods, nodes, namespaces and policies to `NodePolicyTracker` (`control.agents.feeds.policies`). A *piece* is
+the protobuf message of one update, which adds, replaces or removes a policy, a group or some of a group's
+members.
 
 Policies with the same selector share their count of pods, and selectors are indexed. So the cost of a pod's
 change depends on the policies that select that pod, and not on the total number of policies.
@@ -56,8 +58,8 @@ class _Policy:
 class NodePolicyTracker:
     """Takes the cluster's changes one at a time, and sends the resulting updates to the nodes.
 
-    Methods that return `Steps` are generators, which the caller must exhaust before it makes another change.
-    In the `set_*` methods, None removes the object.
+    Methods that return `Steps` are generators, which yield wherever the caller may pause. The caller must
+    exhaust one before it makes another change. In the `set_*` methods, None removes the object.
     """
 
     def __init__(self, send: Send) -> None:

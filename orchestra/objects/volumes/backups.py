@@ -27,6 +27,7 @@ class SavedVolume(NamedTuple):
 
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:
     """Returns a volume's entry for a backup, or None if Orchestra does not store the volume's data."""
+    # The annotation PROVIDED is set once the node has created the volume's folder.
     exists_on_node = volumes.node_of(volume) and volumes.PROVIDED in volume.metadata.annotations
     if not exists_on_node or volumes.is_marked_for_erasure(volume):
         return None

@@ -135,6 +135,7 @@ class Copies:
     """The whole record of one volume: its copies, its current task, and its nodes' pending clean-ups."""
 
     task: Task | None = None
+    # The outcome of the last task that has ended.
     ended: TaskOutcome | None = None
     snapshots: list[Copy] = field(default_factory=list)
     replica: Copy | None = None
@@ -194,7 +195,10 @@ def read_copies(volume: storage.PersistentVolume) -> Copies:
 
 
 def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
-    """Stores the record in the volume, and updates the annotations HOLD and COPY_NODES to match it."""
+    """Stores the record in the volume, and updates the annotations HOLD and COPY_NODES to match it.
+
+    HOLD has the reason for the hold, and COPY_NODES lists the other nodes that may have files of the volume.
+    """
     annotations = volume.metadata.annotations
     was_held = _hold_reason(read_copies(volume).task)
     fields = {name: value for name, value in asdict(copies).items() if value}

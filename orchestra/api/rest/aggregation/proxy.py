@@ -41,6 +41,7 @@ async def forward(
     # Give up the request's seat in API Priority and Fairness: the server may hang, or call the API itself.
     CURRENT_FLOW_ACCOUNT.get().release_seat()
     try:
+        # `for_user` selects a pool of connections apart from those for the master's availability checks.
         async with pools.exchange(
             aggregated_server(service), outbound, UNARY_SECONDS_MAX, is_stream=is_stream, for_user=True
         ) as connection:
@@ -117,6 +118,7 @@ async def _relay_response(request: HttpRequest, connection: HttpConnection) -> N
         return
     try:
         if connection.status == 101:
+            # The protocol was switched, as to WebSocket: copy bytes in both directions from now on.
             await splice(request, connection.headers, connection.early_bytes, connection.tls)
             return
         await request.begin(connection.status, end_to_end_headers(connection.headers))

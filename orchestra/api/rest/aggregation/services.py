@@ -80,6 +80,7 @@ class Aggregator:
             service = await self._objects.get(API_SERVICE, "", name)
         except NotFound:
             return None
+        # An aggregated API is proxied, except that the masters stand in for an unavailable metrics server.
         return service if is_proxied(service) else None
 
     def route(

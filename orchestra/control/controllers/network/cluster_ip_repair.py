@@ -74,6 +74,7 @@ class ClusterIpsReconciler:
         records = self._records.by_index(_BY_HOLDER, "/".join(key))
         ips_before = addresses_of(service)
         is_consistent = set(ips_before) == {record.metadata.name for record in records}
+        # A complete Service has its IP families set, and a cluster IP for each family if it needs any.
         if is_consistent and (service is None or is_complete(service)):
             return DONE
         if self._cidrs.get("", KUBERNETES) is None:

@@ -1,7 +1,8 @@
-"""Maintains the Service `kubernetes` in the namespace `default_cidr`, through which pods reach the API.
+"""Maintains the Service `kubernetes` in the namespace `default`, through which pods reach the API.
 
 Its Endpoints list the running masters, as kube-apiserver's endpoint reconciler does. In this module,
 `API_SERVICE` is the namespace and the name of this Service. It has nothing to do with the kind APIService.
+`KUBERNETES` is the name of both this Service and the default ServiceCIDR.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -30,7 +31,7 @@ _LABELS = {"component": "apiserver", "provider": "kubernetes"}
 _PORT_NAME = "https"
 _PORT = 443
 # The controller polls every second, because no object changes when a master starts or stops.
-_POLL_AGAIN = ReconcileResult(NS_PER_SECOND)
+_POLL_AGAIN = ReconcileResult(requeue_after_ns=NS_PER_SECOND)
 
 
 def _metadata() -> meta.ObjectMeta:
@@ -71,7 +72,7 @@ class KubernetesServiceReconciler:
         return [API_SERVICE]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # The Service or its Endpoints, the default ServiceCIDR, or the namespace `default_cidr`.
+        # The Service or its Endpoints, the default ServiceCIDR, or the namespace `default`.
         if key_of(latest(old, new)) in (API_SERVICE, ("", KUBERNETES), ("", API_SERVICE[0])):
             self.queue.add(API_SERVICE)
 

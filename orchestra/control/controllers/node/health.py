@@ -34,6 +34,7 @@ class NodeHealth:
         self._nodes = nodes
         self._recorder = recorder
         self._clock = context.clock
+        # The state of each agent's connection to this master.
         self._liveness = context.liveness
         self._grace_ns = context.settings.startup_grace_ms * NS_PER_MS
         self._interval_ns = context.settings.disrupted_eviction_interval_ms * NS_PER_MS
@@ -83,6 +84,7 @@ class NodeHealth:
             return (AgentState.AWAITED if now_ns < until_ns else AgentState.LOST), until_ns
         if connection.shutdown is not None:
             return AgentState.SHUTTING_DOWN, connection.shutdown.critical_at_ns
+        # The time of the disconnection, or the deadline of an expected restart. It is None while connected.
         suspect_ns = connection.suspect_since_ns()
         if suspect_ns is None:
             return AgentState.CONNECTED, None
@@ -134,6 +136,7 @@ class NodeHealth:
         begins_ns = min(
             max(since_ns, self._liveness.last_new_node_ns), since_ns + extensions * self._grace_ns
         )
+        # The slack is how much longer an agent of a large cluster needs to notice that its master is gone.
         return begins_ns + self._grace_ns + self._liveness.slack_ns
 
     def _track(self, name: str, now_ns: int) -> None:

@@ -29,6 +29,7 @@ async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.
     """
     pod_resource = Resource(POD)
     reference = hook.spec.clientConfig.service
+    # `matches_form` compares a rule's API groups, versions and scope with those of pods.
     is_for_pods = any(
         rule.matches_form(pod_resource) and rule.matches_operation("CREATE", POD.plural, "")
         for rule in hook.rules
@@ -63,7 +64,9 @@ async def irreplaceable_pod_uids(
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     uids = set[str]()
-    for hook in (await objects.review_dispatcher.configurations.refresh()).memoized(WebhookIndex).all:
+    # The index of all admission webhooks is built once for each state of the webhook configurations.
+    configurations = await objects.review_dispatcher.configurations.refresh()
+    for hook in configurations.memoized(WebhookIndex).all:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:
             webhook_pods = await self_admitted_pods(objects, hook) or ()
             staying = [pod for pod in webhook_pods if not pod.metadata.HasField("deletionTimestamp")]

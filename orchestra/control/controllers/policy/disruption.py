@@ -46,6 +46,7 @@ class BudgetsReconciler:
         self._owners: dict[Kind, Informer[Any]] = {
             kind: context.informers.of(kind) for kind in KINDS if kind.scalable
         }
+        # Tracks the pods that each budget selects, and queues the budget when one of them changes.
         self._selectors = ControllerSelectors(context.selections, lambda key, old, new: self.queue.add(key))
         self._budgets.subscribe(self._budget_changed)
         for owners in self._owners.values():
@@ -98,6 +99,8 @@ class BudgetsReconciler:
             await self._objects.update(updated, subresource="status")
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
+        # An entry of disruptedPods counts its pod as unhealthy for DISRUPTED_NS. With many pods, the cooldown
+        # delays the next reconcile, so that it handles several changes together.
         expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
         return requeue_at(min(expiries, default=None), now_ns, cooldown_ns=cooldown_ns_for(len(selected)))
 

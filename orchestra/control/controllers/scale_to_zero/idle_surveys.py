@@ -42,8 +42,9 @@ class _Survey:
 class IdleSurveys:
     """Queues the workloads' requests, and runs one survey at a time.
 
-    `serving_nodes` is the set of nodes that must answer, which the caller keeps current. `on_result` is
-    called with a workload's uid when its result is ready.
+    `service_use` is the link to the agents: it has an outbox for messages to each connected agent, and passes
+    on their reports. `serving_nodes` is the set of nodes that must answer, which the caller keeps current.
+    `on_result` is called with a workload's uid when its result is ready.
     """
 
     def __init__(
@@ -107,6 +108,7 @@ class IdleSurveys:
         message = agent.MasterMessage(idle_query=agent.IdleQuery(id=survey.id, services=services))
         unsent = dict(outboxes)
         with suppress(TimeoutError):
+            # `delay_ms` is how much longer an update may take to be sent because the cluster is large.
             async with asyncio.timeout(SURVEY_TIMEOUT_SECONDS + self._service_use.delay_ms() / 1000):
                 # Each agent first has to apply all pending updates, which may withdraw the workload's
                 # endpoints. Otherwise a connection could still reach a pod after the agent has reported it

@@ -30,8 +30,8 @@ from orchestra.store.volume_caches import VolumeCaches
 
 # The most volumes that are copied to their replicas at the same time.
 CONCURRENT_REPLICATIONS_MAX: Final = 4
-# The index of volumes by the ids of their current and their last task. Volumes that move together share an
-# id.
+# The index of volumes by the ids of their current and their last task (a move, a snapshot or the like).
+# Volumes that move together share an id.
 _BY_TASK: Final = "volume-task"
 
 # A function of the pods to place, a node, and the pods that are on that node already. It returns the
@@ -132,6 +132,8 @@ class VolumeObserver:
             pod_ended_ns=memory.pod_ended_ns,
             full_nodes=memory.full_nodes,
             is_leaving=self._is_leaving,
+            # After a planned stop (a clean shutdown of all masters), a missing node was probably shut down
+            # too.
             is_absent_after_planned_stop=liveness.after_planned_stop
             and liveness.state(volumes.node_of(volume)) is None,
             find_group=cache(partial(self._group, volume)),
@@ -169,6 +171,7 @@ class VolumeObserver:
 
     def _group(self, volume: storage.PersistentVolume) -> ColocationGroup:
         pods, others = self.group_members(volume)
+        # The volumes that users have created, which belong to no node.
         declared = [each for each in others if not volumes.node_of(each)]
         members = (self.observe(each) for each in others)
         return ColocationGroup(pods, [member for member in members if member is not None], declared)

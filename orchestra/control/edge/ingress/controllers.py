@@ -26,18 +26,21 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     fronts = FrontsReconciler(edge)
     status = IngressStatusReconciler(edge)
     routing = RoutingReconciler(edge, fronts, status)
+    # The dashboard and `orchestra why` get the problems of an Ingress through this function.
     edge.ingress_problems = status.problems_of
     with ExitStack() as subscriptions:
         for unsubscribe in (*fronts.subscribe(), *status.subscribe(), *routing.subscribe()):
             subscriptions.callback(unsubscribe)
         async with Supervisor("ingress", rng=context.objects.rng) as tasks:
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
-            tasks.start("routing", Controller("ingress", routing, 2).run)
+            tasks.start("routing", Controller("ingress", routing, workers=2).run)
             await routing.caught_up.wait()
             fronts.update_table()
             caught_up()
-            tasks.start("fronts", Controller("ingress", fronts, 2).run)
+            tasks.start("fronts", Controller("ingress", fronts, workers=2).run)
             tasks.start("status", Controller("ingress", status, context.settings.workers).run)
+            # Holds back the status of a new Ingress until the nodes serve its routes.
             tasks.start("new", status.queue_new_when_applied)
+            # Queues the Ingresses whose status is outdated because the addresses have changed.
             tasks.start("sweep", status.sweep)
             await tasks.wait_for_failure()

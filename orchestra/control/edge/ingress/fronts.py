@@ -2,7 +2,8 @@
 
 A front is a port on which the nodes' proxies listen. The two fronts are in the route table only while
 Orchestra serves at least one Ingress. The Service gives them a load-balancer address, and exists only if the
-cluster has a pool of such addresses. `controllers.py` runs the reconciler.
+cluster has a pool of such addresses. `controllers.py` runs the reconciler. `Edge` is the state that the
+controllers of HTTP routing share, including the route table, which the leader sends to the proxies.
 """
 
 from collections.abc import Callable
@@ -77,6 +78,7 @@ class FrontsReconciler:
 
     def default_certificate(self) -> CheckedCertificate:
         """Returns the certificate for the host names that have none of their own."""
+        # For a missing or unusable Secret, `load` returns the reason as a string.
         found = self._edge.secrets.load(*SECRET_KEY)
         return self._fallback_certificate if isinstance(found, str) else found
 

@@ -4,7 +4,8 @@
 
 A front is a port on which the proxies listen, and a source is the route table's name for the object that
 defines a route. A pattern is a regular expression. An Ingress is "refused" if it is too large, or has an
-annotation that Orchestra cannot honor safely, such as one that restricts access.
+annotation that Orchestra cannot honor safely, such as one that restricts access. A rule's tier is the first
+criterion of its precedence: ROUTE (ordinary rules) comes before DEFAULT (fallbacks), and that before LAST.
 """
 
 import re
@@ -162,6 +163,8 @@ class _Translator:
             raise PatternError("the patterns of this Ingress are too complex together")
 
     def translate(self) -> Translation:
+        # A canary Ingress asks for a share of another Ingress's requests, so it must not take over those
+        # paths.
         rules = {} if self._settings.is_canary else self._rules()
         certificates = {} if self._settings.is_canary else self._certificates(rules)
         secured = frozenset(host for host, found in certificates.items() if host and found.covers(host))
@@ -172,6 +175,7 @@ class _Translator:
             http_rules = https_rules
             if self._redirects_to_https(host, host in secured or host in self._dependencies.secured_hosts):
                 http_rules = [each for pair in served for each in self._https_redirects(*pair)]
+            # The wildcard of an Ingress matches exactly one DNS label.
             is_wildcard = "*" in host
             if http_rules:
                 hosts[HostKey(HTTP_FRONT, host, one_label=is_wildcard)] = HostPart(http_rules)

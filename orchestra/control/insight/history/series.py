@@ -1,8 +1,7 @@
 """Time series of resource usage, in memory, for the plots of the dashboard's history. It does no I/O.
 
 A "subject" (a pod, a workload, a namespace, a node or the cluster) has one series. Each sample is packed into
-14 bytes, and masters send samples to each other in that form. Older samples are downsampled: all samples of
-one
+14 bytes, and masters send samples to each other in that form. Older samples are downsampled: all samples of a
 "step" of five minutes are merged into one. Times are seconds since the Unix epoch.
 """
 

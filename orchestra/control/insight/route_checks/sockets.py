@@ -38,7 +38,11 @@ class PodSockets(NamedTuple):
 
 
 class SocketCache:
-    """The latest answer for each pod. Agents older than 0.6.0 do not answer."""
+    """The latest answer for each pod. Agents older than 0.6.0 do not answer.
+
+    `hub` has the leader's sessions with the connected agents. The loops here can be long, so they yield to
+    the event loop whenever the time budget of long responses is spent (`yield_if_due`).
+    """
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:
         self._hub = hub

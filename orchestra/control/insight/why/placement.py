@@ -89,17 +89,20 @@ async def advise(
     Returns None if the cluster is too large, if the caller may not list everything that the simulation needs,
     or if the pod gets a node in the simulation.
     """
-    reading = ClusterReader(_StoreReader(objects, usage, permissions), limit=LISTED_MAX)
+    reader = ClusterReader(_StoreReader(objects, usage, permissions), limit=LISTED_MAX)
     try:
+        # The pod comes from no manifest file, and the simulation may not even make dry-run writes.
         (result,) = await explain_scheduling(
-            reading, [pod], {}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
+            reader, [pod], files={}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
         )
     except TooManyObjects:
         return None
+    # `hidden` has the kinds that the caller may not list. `is_stuck` means that the pod gets no node.
     if result.hidden or not result.answer.is_stuck:
         return None
     step = pb.Step(text=f"No node takes it: {describe_obstacle(result.answer)}.")
     for advice in result.answer.advice:
-        text, commands = describe_advice(result.answer, advice, "")
+        # Without a default namespace, the commands always name the pod's.
+        text, commands = describe_advice(result.answer, advice, namespace="")
         step.advice.add(text=as_sentence(text), commands=commands)
     return step

@@ -160,7 +160,7 @@ class NumberedNodes:
         self.all: NodeSet = 0
         # For each image name, the nodes that have the image, by its size in bytes on the node.
         self.images: dict[str, NodesByValue] = {}
-        # Shared by all caches of the same ClusterView.
+        # Pauses a scheduling decision that computes for too long. All caches of a ClusterView share it.
         self.work_budget = WorkBudget()
         # Logs changes of the nodes themselves, but not of their pods.
         self._changes = ChangeLog()
@@ -238,6 +238,7 @@ class NumberedNodes:
             if (node := self.by_number[number]) is not None:
                 value = values[number] = class_of(node)
                 classes[value] = classes.get(value, 0) | node.bit
+                # The unit is about a microsecond.
                 self.work_budget.spend(5)
         return classes
 

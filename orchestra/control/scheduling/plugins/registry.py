@@ -27,8 +27,11 @@ NODE_FILTERS: tuple[NodeFilter, ...] = (
     TaintToleration(),
     NodeReady(),
     NodeAffinity(),
+    # The pod requires a feature of the container runtime.
     NodeIsolation(),
+    # The pod must not share its node's network.
     NodePodNetwork(),
+    # A NetworkPolicy selects the pod, so the node must be able to enforce policies.
     NodePolicies(),
 )
 CAPACITY_FILTERS: tuple[CapacityFilter, ...] = (NodePorts(), NodeResourcesFit())
@@ -43,9 +46,12 @@ SCORES: tuple[tuple[ScorePlugin, int], ...] = (
     (NodeAffinity(), 2),
     (InterPodAffinity(), 2),
     (PodTopologySpread(), 2),
+    # These two spread the pods of one owner over nodes and over zones.
     (OwnerSpread(), 2),
     (ZoneSpread(), 1),
     (ImageLocality(), 1),
+    # Prefers the node of which the pod would take the smallest share.
     (ShareTaken(), 1),
+    # Prefers the node with the largest free share of cpu and memory.
     (FreeShare(), 1),
 )

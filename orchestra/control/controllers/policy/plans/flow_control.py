@@ -55,6 +55,7 @@ def corrected_default(stored: ObjectWithSpec, default: ObjectWithSpec) -> Object
         wanted.metadata.annotations[AUTO_UPDATE] = str(is_auto_updated).lower()
     # Users may set the concurrency shares of the exempt level.
     is_exempt = isinstance(stored, flowcontrol.PriorityLevelConfiguration) and stored.spec.type == "Exempt"
+    # `same` compares two messages semantically, as Kubernetes would.
     if is_auto_updated and not is_exempt and not same(stored.spec, default.spec):
         wanted.spec.CopyFrom(default.spec)
     return None if wanted == stored else wanted

@@ -3,7 +3,8 @@
 `planner.py` calls these functions, which do no I/O. A front is a port on which the nodes' proxies listen. For
 each of its ports, a Gateway gets a front of its own, which clients reach through the Gateway's Service. If
 the cluster has no pool of load-balancer addresses, the Gateway is also served on a node front: the same port
-number on the nodes' own addresses, which it shares with Ingresses and other Gateways.
+number on the nodes' own addresses, which it shares with Ingresses and other Gateways. The target port of a
+Gateway's own front is the proxies' port to which the Gateway's Service forwards.
 
 A fact is a tuple that one plan provides and other plans depend on (see `inputs.py`).
 """
@@ -116,6 +117,7 @@ def plan_gateway(
     plan.requested_addresses = list(dict.fromkeys(str(ip_address(value)) for value in values if value))
     for listener in _accepted_listeners(plan):
         if (target := ports.target(resource.ref, listener.port)) is None:
+            # Plan this Gateway again when a target port becomes free.
             inputs.dependencies[FREE_PORT_FACT] = None
             listener.accepted = ConditionValue(
                 False, "PortUnavailable", "Other Gateways have all ports of the proxy"

@@ -120,6 +120,7 @@ class ClusterLookups:
     namespace_labels: Callable[[str], Mapping[str, str]]
     # Returns the certificate of a Secret, why it has none, or None if there is no such Secret.
     certificate: Callable[[str, str], "CheckedCertificate | str | None"]
+    # Whether the cluster has a pool of load-balancer addresses.
     has_pool: Callable[[], bool]
     # Whether a Service leads to the HTTP proxy itself.
     is_proxy_service: Callable[[core.Service], bool]

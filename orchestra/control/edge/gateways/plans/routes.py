@@ -2,6 +2,7 @@
 
 `planner.py` calls `plan_route`, which does no I/O. The compiled rules are copied to each pair of a host name
 and a front (a port on which the nodes' proxies listen) at which the route is served.
+The route table is the leader's collection of all routes, which it sends to the proxies.
 """
 
 from collections.abc import Mapping, Sequence
@@ -89,6 +90,7 @@ def _attach(
     inputs: PlanInputs,
 ) -> None:
     """Fills in a plan's `parents`, `attachments` and `table_entry`. Raises: RouteTooLarge."""
+    # What this route contributes to each (front, host name). All of them get the same rules.
     hosts: dict[HostKey, HostPart] = {}
     part = HostPart(rules.rules)
     pairs = 0
@@ -148,6 +150,7 @@ def _match_parent(
 def _allows(listener: Listener, gateway: ResourceRef, route: ResourceRef, inputs: PlanInputs) -> bool:
     if route.kind not in listener.kinds:
         return False
+    # `listener.namespaces` is "All", "Same" or a label selector.
     if isinstance(listener.namespaces, str):
         return listener.namespaces == "All" or route.namespace == gateway.namespace
     return listener.namespaces.matches(inputs.namespace_labels(route.namespace))

@@ -8,8 +8,11 @@ so that a planned stop loses no data. The *replica state*, which an annotation o
 - `WHOLE`: no pod has run since the last replication began.
 
 In the volume's record (`Copies`), `replica` is the last complete copy, and `replica_node` is the node that
-gets the next one. A *chore* is clean-up that a node does later. The volume's *group* consists of all volumes
-that share pods with it.
+gets the next one. A *chore* is clean-up that a node does later, and a *task* is a move, snapshot, restore or
+the like. The volume's *group* consists of all volumes that share pods with it. A node is *leaving* if its
+agent has announced that it is stopping. A node is *ruled out* if a selector, a taint or an unreachable volume
+excludes the group's pods from it. PROVIDED is the annotation that is set once the node has created the
+volume.
 """
 
 import zlib
@@ -85,7 +88,7 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     """Chooses the replica's node, and copies the volume when that is due."""
     copies = observed.copies()
     annotations = observed.volume.metadata.annotations
-    # PROVIDED is set once the node has created the volume, and HOLD while a move or a restore blocks it.
+    # The annotation HOLD is set while a move or a restore blocks the volume.
     is_ready = PROVIDED in annotations and HOLD not in annotations and observed.is_connected(observed.node)
     if not observed.is_replicated or copies.task or not is_ready:
         return Wait()
@@ -141,6 +144,7 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
             until_ns = observed.now_ns if observed.is_leaving(node) else lost_ns + RECONNECT_GRACE_NS
         if observed.now_ns < until_ns:
             return Wait(until_ns)
+    # The nodes that had no disk space for a replica.
     full = {name for each in peers for name in each.full_nodes}
     if node and observed.is_connected(node):
         is_ruled_out = any(
