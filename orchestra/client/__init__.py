@@ -16,6 +16,9 @@ The addresses are those of the cluster's masters (API servers). To reach the pro
 `client.logs`, `client.exec`, `client.attach` and `client.port_forward`. `proxy_request` sends an HTTP request
 to a pod or a Service.
 
+An `Exchange` is a two-way stream to a command, to an attached container or to a port of a pod. It delivers
+chunks of bytes as `Output`. A `CommandResult` has the exit code and the whole output of a finished command.
+
 Objects are the generated messages of `orchestra.pb`, such as `core.Pod` and `apps.Deployment`. A kind is a
 string ("pods", "deploy", "ReplicaSet") or an `orchestra.objects.kinds.Kind`. Calls that fail raise an
 `orchestra.base.errors.ApiError`.

@@ -97,9 +97,9 @@ def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
 
 def set_pod_spec_defaults(spec: core.PodSpec) -> None:
     """Sets the defaults that the specs of pods and of pod templates share."""
-    default_text(spec, "restartPolicy", "Always")
-    default_text(spec, "dnsPolicy", "ClusterFirst")
-    default_text(spec, "schedulerName", "default-scheduler")
+    set_if_empty(spec, "restartPolicy", "Always")
+    set_if_empty(spec, "dnsPolicy", "ClusterFirst")
+    set_if_empty(spec, "schedulerName", "default-scheduler")
     default_number(spec, "terminationGracePeriodSeconds", 30)
     spec.securityContext.SetInParent()
     if spec.serviceAccountName or spec.serviceAccount:
@@ -114,15 +114,15 @@ def set_pod_spec_defaults(spec: core.PodSpec) -> None:
 
 
 def _set_container_defaults(container: core.Container | core.EphemeralContainerCommon) -> None:
-    default_text(container, "terminationMessagePath", "/dev/termination-log")
-    default_text(container, "terminationMessagePolicy", "File")
+    set_if_empty(container, "terminationMessagePath", "/dev/termination-log")
+    set_if_empty(container, "terminationMessagePolicy", "File")
     if container.image:
-        default_text(container, "imagePullPolicy", _default_pull_policy(container.image))
+        set_if_empty(container, "imagePullPolicy", _default_pull_policy(container.image))
     for port in container.ports:
-        default_text(port, "protocol", "TCP")
+        set_if_empty(port, "protocol", "TCP")
     for variable in container.env:
         if variable.valueFrom.HasField("fieldRef"):
-            default_text(variable.valueFrom.fieldRef, "apiVersion", "v1")
+            set_if_empty(variable.valueFrom.fieldRef, "apiVersion", "v1")
     for probe in ("livenessProbe", "readinessProbe", "startupProbe"):
         if container.HasField(probe):
             _set_probe_defaults(getattr(container, probe))
@@ -160,8 +160,8 @@ def _set_probe_defaults(probe: core.Probe) -> None:
 
 def _set_http_get_defaults(handler: core.ProbeHandler | core.LifecycleHandler) -> None:
     if handler.HasField("httpGet"):
-        default_text(handler.httpGet, "path", "/")
-        default_text(handler.httpGet, "scheme", "HTTP")
+        set_if_empty(handler.httpGet, "path", "/")
+        set_if_empty(handler.httpGet, "scheme", "HTTP")
 
 
 def _set_volume_defaults(source: core.VolumeSource) -> None:
@@ -169,9 +169,9 @@ def _set_volume_defaults(source: core.VolumeSource) -> None:
         source.emptyDir.SetInParent()
     set_source_defaults(source)
     if source.ephemeral.HasField("volumeClaimTemplate"):
-        default_text(source.ephemeral.volumeClaimTemplate.spec, "volumeMode", "Filesystem")
+        set_if_empty(source.ephemeral.volumeClaimTemplate.spec, "volumeMode", "Filesystem")
     if source.HasField("image"):
-        default_text(source.image, "pullPolicy", _default_pull_policy(source.image.reference))
+        set_if_empty(source.image, "pullPolicy", _default_pull_policy(source.image.reference))
     for name in ("secret", "configMap", "downwardAPI", "projected"):
         if source.HasField(name):
             default_number(getattr(source, name), "defaultMode", _FILE_MODE_DEFAULT)
@@ -182,7 +182,7 @@ def _set_volume_defaults(source: core.VolumeSource) -> None:
             default_number(projection.serviceAccountToken, "expirationSeconds", TOKEN_SECONDS)
     for item in items:
         if item.HasField("fieldRef"):
-            default_text(item.fieldRef, "apiVersion", "v1")
+            set_if_empty(item.fieldRef, "apiVersion", "v1")
 
 
 def set_source_defaults(source: "core.VolumeSource | storage.PersistentVolumeSource") -> None:
@@ -191,7 +191,7 @@ def set_source_defaults(source: "core.VolumeSource | storage.PersistentVolumeSou
         for name, value in _SOURCE_DEFAULTS.get(field.name, {}).items():
             # In azureDisk these fields are pointers in Go, so an explicit "" stays.
             if field.name != "azureDisk" or not settings.HasField(name):
-                default_text(settings, name, value)
+                set_if_empty(settings, name, value)
         if field.name == "azureDisk":
             default_number(settings, "readOnly", value=False)
 
@@ -204,14 +204,14 @@ def set_device_claim_defaults(claim: "resource.DeviceClaim") -> None:
             device_requests.append(request.exactly)
         device_requests.extend(request.firstAvailable)
         for device_request in device_requests:
-            default_text(device_request, "allocationMode", "ExactCount")
+            set_if_empty(device_request, "allocationMode", "ExactCount")
             if device_request.allocationMode == "ExactCount" and not device_request.count:
                 device_request.count = 1
             for toleration in device_request.tolerations:
-                default_text(toleration, "operator", "Equal")
+                set_if_empty(toleration, "operator", "Equal")
 
 
-def default_text(message: Message, field: str, value: str) -> None:
+def set_if_empty(message: Message, field: str, value: str) -> None:
     """Sets a string field to `value` if it is absent or empty."""
     if not getattr(message, field):
         setattr(message, field, value)

@@ -137,7 +137,7 @@ class CapacityTracker:
                 # The node with the volume's data, and the nodes with copies of it.
                 for node in volumes.holders(volume):
                     by_class = self._volume_bytes.setdefault((node, folder), Counter())
-                    _add(by_class, volumes.class_of(volume), sign * volumes.storage_bytes(size))
+                    _add(by_class, volumes.storage_class_name_of(volume), sign * volumes.storage_bytes(size))
                     if not by_class:
                         del self._volume_bytes[node, folder]
         if new is not None:
@@ -176,7 +176,7 @@ class CapacityTracker:
     def assume_claim(self, claim: storage.PersistentVolumeClaim, node: str) -> None:
         """Counts a claim's full size against a node until its volume exists. Idempotent."""
         uid = _claim_id(claim)
-        class_name = volumes.class_of(claim)
+        class_name = volumes.storage_class_name_of(claim)
         assumed = _AssumedClaim(node, class_name, volumes.storage_bytes(claim.spec.resources.requests))
         if uid not in self._claims_with_volumes and self._assumed_claims.get(uid) != assumed:
             self.forget_claim(uid)

@@ -7,7 +7,7 @@ storage controllers, the scheduler and the code that sends volumes to node agent
 from typing import TYPE_CHECKING
 
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS
-from orchestra.objects.volumes import are_bound, class_of, matching
+from orchestra.objects.volumes import are_bound, matching, storage_class_name_of
 from orchestra.pb import core, storage
 
 if TYPE_CHECKING:
@@ -33,7 +33,8 @@ class VolumeCaches:
         self.pods.add_index(_BY_CLAIM, matching.claim_keys, sparse=True)
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])
         self.volumes.add_index(
-            _FREE_BY_CLASS, lambda volume: [] if volume.spec.claimRef.name else [class_of(volume)]
+            _FREE_BY_CLASS,
+            lambda volume: [] if volume.spec.claimRef.name else [storage_class_name_of(volume)],
         )
         self.claims.add_index(_BY_VOLUME, lambda claim: [claim.spec.volumeName or matching.UNBOUND])
 
@@ -48,7 +49,7 @@ class VolumeCaches:
 
     def class_of(self, claim: storage.PersistentVolumeClaim) -> storage.StorageClass | None:
         """A claim's class, if it exists."""
-        return self.classes.get("", class_of(claim))
+        return self.classes.get("", storage_class_name_of(claim))
 
     def pods_using(self, key: str) -> list[core.Pod]:
         """The pods that use a claim."""

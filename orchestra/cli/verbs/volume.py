@@ -25,7 +25,7 @@ from orchestra.cli.verbs.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.printers.ages import time_since_ns
-from orchestra.objects.printers.storage import storage_amount
+from orchestra.objects.printers.storage import storage_size_text
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, title
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
@@ -134,7 +134,7 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
         spec.claimRef.namespace,
         spec.claimRef.name,
         volumes.node_of(volume),
-        storage_amount(spec.capacity),
+        storage_size_text(spec.capacity),
         spec.storageClassName,
         f"{copies.replica.node} ({_age(copies.replica)})" if copies.replica else "<none>",
         str(len(copies.snapshots)),

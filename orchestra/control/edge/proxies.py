@@ -1,9 +1,11 @@
 """Selects the nodes that run the HTTP proxy for Ingresses and Gateways, and tracks what they report.
 
-A front is a port on which the proxies listen, with a name such as "nodes/80". Each agent sends a ProxyReport
-(`routes_v1.proto`), which lists the fronts that its proxy serves, and the rules and certificates that it has
-refused. `context.Edge` sends the routes to the selected nodes, and the controllers derive statuses and
-EndpointSlices from the reports.
+A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
+addresses, or "NAMESPACE/GATEWAY/PORT" for a port on a Gateway's own address. Each agent (the node daemon,
+like the kubelet) sends a ProxyReport (`routes_v1.proto`), which lists the fronts that its proxy serves, and
+the routing rules and certificates that it has refused. The report's `problem` says why the node runs no proxy
+at all. The class `Edge` in `context.py` sends the routing rules to the selected nodes, and the controllers
+derive statuses and EndpointSlices from the reports.
 """
 
 import asyncio
@@ -43,12 +45,13 @@ class ProxyNode(NamedTuple):
 class FrontStatus(NamedTuple):
     """Which nodes serve a front."""
 
-    # The ready nodes that serve it, sorted by name. If any has a pod network, those without one are omitted.
+    # The ready nodes that serve it, sorted by name. If any has a pod network (its pods have IP addresses of
+    # their own), those without one are omitted.
     nodes: tuple[ProxyNode, ...]
     # Why no node serves it, as a sentence without a full stop. It is "" if `nodes` is not empty.
     why_unserved: str
-    # False while a ready node has yet to report, as after a change of leader. Callers must then neither
-    # remove an address from a status, nor report that the front is not served.
+    # False while a ready node has yet to report, as after the controllers have moved to another control-plane
+    # process. Callers must then neither remove an address from a status, nor report the front as not served.
     is_known: bool
 
 
@@ -69,6 +72,7 @@ class _NodeSummary(NamedTuple):
 
 
 def _summarize(node: core.Node) -> _NodeSummary:
+    # Invalid addresses are skipped. `ip_problem` returns None for a valid one.
     internal, external = (
         tuple(
             each.address
@@ -77,7 +81,7 @@ def _summarize(node: core.Node) -> _NodeSummary:
         )
         for wanted in ("InternalIP", "ExternalIP")
     )
-    # A Node without a version has no agent.
+    # The kubeletVersion includes the Orchestra release of the node's agent. A Node without one has no agent.
     release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
     supports_proxy = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")

@@ -16,7 +16,7 @@ from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.resources import amounts_of
-from orchestra.objects.printers.storage import storage_amount
+from orchestra.objects.printers.storage import storage_size_text
 from orchestra.objects.workloads.controller_revisions import hash_of, oldest_first
 from orchestra.objects.workloads.revisions import current_replica_set
 from orchestra.objects.workloads.templates import HASH_LABEL
@@ -126,7 +126,7 @@ def fill_claim(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: p
     """Adds a claim's size, and the node and the newest copies of its volume."""
     if (claim := index.find(kinds.PERSISTENT_VOLUME_CLAIM, name.namespace, name.name)) is None:
         return
-    card.size = storage_amount(claim.status.capacity or claim.spec.resources.requests)
+    card.size = storage_size_text(claim.status.capacity or claim.spec.resources.requests)
     if (volume := index.volume_of(claim)) is not None:
         card.node = volumes.node_of(volume)
         copies = health.copies_of(volume)

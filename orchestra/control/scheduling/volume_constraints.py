@@ -145,7 +145,7 @@ class PodClaims:
         name = claim.metadata.name
         storage_class = self._caches.class_of(claim)
         matching_volumes = matching.suitable_volumes(
-            claim, self._caches.free_volumes(volumes.class_of(claim))
+            claim, self._caches.free_volumes(volumes.storage_class_name_of(claim))
         )
         if storage_class is None:
             return _ClaimOptions(matching_volumes)
@@ -164,7 +164,7 @@ class PodClaims:
             volumes.checked_folder(storage_class),
             volumes.space_rule(storage_class) == volumes.SPACE_RESERVED,
             self.space.assumed_node(claim),
-            volumes.class_of(claim) if volumes.is_external(storage_class) else "",
+            volumes.storage_class_name_of(claim) if volumes.is_external(storage_class) else "",
         )
 
     def _has_room(self, needs: VolumeNeeds, claim_options: Sequence["_ClaimOptions"], node: NodeView) -> bool:

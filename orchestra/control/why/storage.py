@@ -70,7 +70,7 @@ class ListedStorage(VolumeCaches):
         found = super().class_of(claim)
         if not is_draft(claim) or matching.waits_for_pod(found):
             return found
-        waiting = storage.StorageClass(metadata=meta.ObjectMeta(name=volumes.class_of(claim)))
+        waiting = storage.StorageClass(metadata=meta.ObjectMeta(name=volumes.storage_class_name_of(claim)))
         waiting.MergeFrom(found or storage.StorageClass())
         waiting.volumeBindingMode = "WaitForFirstConsumer"
         return waiting

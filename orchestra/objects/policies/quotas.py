@@ -27,7 +27,7 @@ from orchestra.objects.policies.amounts import Amounts, from_integers, in_shorte
 from orchestra.objects.policies.scopes import in_scope
 from orchestra.objects.quantity import ZERO, quantity_of
 from orchestra.objects.times import ns_of
-from orchestra.objects.volumes import class_of
+from orchestra.objects.volumes import storage_class_name_of
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -122,7 +122,9 @@ def _service_usage(service: core.Service, now_ns: int) -> Amounts:
 def _volume_claim_usage(claim: "storage.PersistentVolumeClaim", now_ns: int) -> Amounts:
     size = parse_amounts(claim.spec.resources.requests).get("storage", ZERO)
     used = {"persistentvolumeclaims": _ONE, "requests.storage": size}
-    return used | {class_of(claim) + _STORAGE_CLASS_INFIX + name: each for name, each in used.items()}
+    return used | {
+        storage_class_name_of(claim) + _STORAGE_CLASS_INFIX + name: each for name, each in used.items()
+    }
 
 
 def _device_usage(claim: "resource.ResourceClaim", now_ns: int) -> Amounts:

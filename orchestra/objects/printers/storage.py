@@ -23,12 +23,12 @@ def access_modes_text(modes: Sequence[str]) -> str:
     return ",".join(short for mode, short in _ABBREVIATIONS.items() if mode in modes)
 
 
-def storage_amount(amounts: Mapping[str, meta.Quantity]) -> str:
+def storage_size_text(amounts: Mapping[str, meta.Quantity]) -> str:
     """Returns the `storage` entry of a capacity or of resource requests, such as `1Gi`."""
     return amounts["storage"].string if "storage" in amounts else "0"
 
 
-def phase_text(obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> str:
+def phase_or_terminating(obj: "storage.PersistentVolume | storage.PersistentVolumeClaim") -> str:
     """Returns the phase of a volume or claim, or `Terminating` if it is being deleted."""
     return "Terminating" if obj.metadata.HasField("deletionTimestamp") else str(obj.status.phase)
 
@@ -37,4 +37,4 @@ def describe_phase(out: Description, obj: "storage.PersistentVolume | storage.Pe
     """Writes the phase and, for an object that is being deleted, how long it has been terminating."""
     is_deleted = obj.metadata.HasField("deletionTimestamp")
     lasts = f" (lasts {time_since(obj.metadata.deletionTimestamp, out.now_ns)})" if is_deleted else ""
-    out.field("Status", phase_text(obj) + lasts)
+    out.field("Status", phase_or_terminating(obj) + lasts)

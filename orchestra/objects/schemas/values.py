@@ -13,6 +13,8 @@ INTEGER_MAX: Final = 2**63 - 1
 EXACT_FLOAT_MAX: Final = 2**53 - 1
 _FLOAT_MAX: Final = 1.7976931348623157e308
 
+# Encodes a value as JSON. `large_json` gives the same results as `json`, but lets other threads run
+# meanwhile.
 _dumps: Final = large_json.encoder(sort_keys=True, check_circular=False)
 
 
@@ -42,7 +44,10 @@ def hashable_key(value: Any) -> Any:
 
 
 def weight(value: Any) -> int:
-    """Measures a value's size: the number of JSON values in it, plus one for every 32 characters of text."""
+    """Measures a value's size: the number of JSON values in it, plus one for every 32 characters of text.
+
+    Defaulting and validation use it to estimate their work, which is limited.
+    """
     kind = type(value)
     if kind is dict:
         return 1 + sum(len(key) // 32 + weight(item) for key, item in value.items())

@@ -33,7 +33,8 @@ class ApiServiceStrategy(Strategy[APIService]):
         set_client_defaults(obj.spec)
 
     def prepare_create(self, obj: APIService, now_ns: int) -> None:
-        # An APIService without a Service is served by the masters themselves, so it is always available.
+        # An APIService without a Service is called local. The masters (Orchestra's API servers) serve its API
+        # themselves, so it is always available.
         if not obj.spec.HasField("service"):
             reason, message = LOCAL_REASON_AND_MESSAGE
             now = time_from_ns(now_ns)
@@ -50,6 +51,7 @@ class ApiServiceStrategy(Strategy[APIService]):
                 "metadata.name", obj.metadata.name, f'must be `spec.version+"."+spec.group`: "{name[:320]}"'
             )
         if spec.group or spec.version != "v1":
+            # An empty group is reported with the message given here. Any other must be a DNS subdomain.
             errors.check_required(
                 "spec.group", spec.group, names.dns_subdomain, "only v1 may have an empty group"
             )
@@ -74,6 +76,7 @@ class ApiServiceStrategy(Strategy[APIService]):
             )
 
     def validate_status_update(self, errors: FieldErrors, new: APIService, old: APIService) -> None:
+        # `path` is the field path of each condition, such as "status.conditions[0]".
         for path, condition in with_paths("status.conditions", new.status.conditions):
             check_supported(errors, f"{path}.status", condition.status, ("True", "False", "Unknown"))
 

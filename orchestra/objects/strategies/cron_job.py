@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
+from orchestra.objects.defaults import default_number, set_if_empty, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, time_since
@@ -63,7 +63,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
 
     def set_defaults(self, obj: batch.CronJob) -> None:
-        default_text(obj.spec, "concurrencyPolicy", "Allow")
+        set_if_empty(obj.spec, "concurrencyPolicy", "Allow")
         default_number(obj.spec, "suspend", False)
         default_number(obj.spec, "successfulJobsHistoryLimit", 3)
         default_number(obj.spec, "failedJobsHistoryLimit", 1)

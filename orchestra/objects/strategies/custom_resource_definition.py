@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.definition_status import CLEANUP_FINALIZER, DELETION_PENDING, set_condition
 from orchestra.objects.docs.extensions import DEFINITION_DOCS
 from orchestra.objects.strategies.strategy import Strategy
@@ -59,8 +59,8 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     def set_defaults(self, obj: Definition) -> None:
         spec = obj.spec
         if spec.names.kind:
-            default_text(spec.names, "singular", spec.names.kind.lower())
-            default_text(spec.names, "listKind", f"{spec.names.kind}List")
+            set_if_empty(spec.names, "singular", spec.names.kind.lower())
+            set_if_empty(spec.names, "listKind", f"{spec.names.kind}List")
         if not spec.HasField("conversion"):
             spec.conversion.strategy = "None"
         set_client_defaults(spec.conversion.webhook.clientConfig)

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
@@ -66,7 +66,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
 
     def set_defaults(self, obj: discovery.EndpointSlice) -> None:
         for port in obj.ports:
-            default_text(port, "protocol", "TCP")
+            set_if_empty(port, "protocol", "TCP")
             if not port.HasField("name"):
                 port.name = ""
 

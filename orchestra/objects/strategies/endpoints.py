@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
@@ -66,7 +66,7 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
     def set_defaults(self, obj: core.Endpoints) -> None:
         for subset in obj.subsets:
             for port in subset.ports:
-                default_text(port, "protocol", "TCP")
+                set_if_empty(port, "protocol", "TCP")
 
     def validate(self, errors: FieldErrors, obj: core.Endpoints) -> None:
         for index, subset in enumerate(obj.subsets):

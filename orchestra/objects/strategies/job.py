@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from orchestra.base.errors import Violation
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import names
-from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
+from orchestra.objects.defaults import default_number, set_if_empty, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, human_duration
@@ -74,12 +74,12 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         )
         default_number(spec, "suspend", False)
         default_number(spec, "manualSelector", False)
-        default_text(spec, "completionMode", "NonIndexed")
+        set_if_empty(spec, "completionMode", "NonIndexed")
         replacement = "Failed" if spec.HasField("podFailurePolicy") else "TerminatingOrFailed"
-        default_text(spec, "podReplacementPolicy", replacement)
+        set_if_empty(spec, "podReplacementPolicy", replacement)
         for rule in spec.podFailurePolicy.rules:
             for pattern in rule.onPodConditions:
-                default_text(pattern, "status", "True")
+                set_if_empty(pattern, "status", "True")
         if spec.HasField("template"):
             set_pod_spec_defaults(spec.template.spec)
 

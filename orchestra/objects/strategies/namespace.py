@@ -12,7 +12,7 @@ import re
 from collections.abc import Sequence
 
 from orchestra.objects.copying import copy_field
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, LEVELS, MODES
 from orchestra.objects.printers.ages import age
@@ -72,7 +72,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
     def set_defaults(self, obj: core.Namespace) -> None:
         if obj.metadata.name:
             obj.metadata.labels[NAME_LABEL] = obj.metadata.name
-        default_text(obj.status, "phase", "Active")
+        set_if_empty(obj.status, "phase", "Active")
 
     def prepare_create(self, obj: core.Namespace, now_ns: int) -> None:
         obj.status.phase = "Active"

@@ -13,15 +13,20 @@ from collections.abc import Iterator, Sequence
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.copying import copy_field
-from orchestra.objects.defaults import default_text, set_source_defaults
+from orchestra.objects.defaults import set_if_empty, set_source_defaults
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
-from orchestra.objects.printers.storage import access_modes_text, describe_phase, phase_text, storage_amount
+from orchestra.objects.printers.storage import (
+    access_modes_text,
+    describe_phase,
+    phase_or_terminating,
+    storage_size_text,
+)
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.volumes import class_of, node_of
+from orchestra.objects.volumes import node_of, storage_class_name_of
 from orchestra.pb import storage
 
 # The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
@@ -79,8 +84,8 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
     docs = DOCS
 
     def set_defaults(self, obj: storage.PersistentVolume) -> None:
-        default_text(obj.spec, "persistentVolumeReclaimPolicy", "Retain")
-        default_text(obj.spec, "volumeMode", "Filesystem")
+        set_if_empty(obj.spec, "persistentVolumeReclaimPolicy", "Retain")
+        set_if_empty(obj.spec, "volumeMode", "Filesystem")
         set_source_defaults(obj.spec.persistentVolumeSource)
 
     def prepare_create(self, obj: storage.PersistentVolume, now_ns: int) -> None:
@@ -194,12 +199,12 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         spec = obj.spec
         return [
             obj.metadata.name,
-            storage_amount(spec.capacity),
+            storage_size_text(spec.capacity),
             access_modes_text(spec.accessModes),
             spec.persistentVolumeReclaimPolicy,
-            phase_text(obj),
+            phase_or_terminating(obj),
             _claim_text(spec),
-            class_of(obj),
+            storage_class_name_of(obj),
             spec.volumeAttributesClassName if spec.HasField("volumeAttributesClassName") else _UNSET,
             obj.status.reason,
             age(obj.metadata, now_ns),
@@ -212,13 +217,13 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         spec = obj.spec
         out.metadata(obj.metadata)
         out.field("Finalizers", f"[{' '.join(obj.metadata.finalizers)}]")
-        out.field("StorageClass", class_of(obj))
+        out.field("StorageClass", storage_class_name_of(obj))
         describe_phase(out, obj)
         out.field("Claim", _claim_text(spec))
         out.field("Reclaim Policy", spec.persistentVolumeReclaimPolicy)
         out.field("Access Modes", access_modes_text(spec.accessModes))
         out.field("VolumeMode", spec.volumeMode)
-        out.field("Capacity", storage_amount(spec.capacity))
+        out.field("Capacity", storage_size_text(spec.capacity))
         _describe_node_affinity(out, spec)
         out.field("Message", obj.status.message)
         out.line("Source:")

@@ -3,23 +3,29 @@
 A PersistentVolumeClaim is a request for storage, which pods refer to in their volumes. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
-reason that Kubernetes reports, where ours differs.
+A violation that is added to `errors.lenient` rejects only writes through the Kubernetes REST API. Other
+writes, such as those through Orchestra's gRPC API, just get a warning, because Orchestra 0.4.0 accepted such
+objects. `errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours
+differs.
 """
 
 from collections.abc import Iterator, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects.copying import copy_field
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
-from orchestra.objects.printers.storage import access_modes_text, describe_phase, phase_text, storage_amount
+from orchestra.objects.printers.storage import (
+    access_modes_text,
+    describe_phase,
+    phase_or_terminating,
+    storage_size_text,
+)
 from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, class_of, storage_bytes
+from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, storage_bytes, storage_class_name_of
 from orchestra.pb import core, storage
 
 # The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
@@ -59,7 +65,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     docs = DOCS
 
     def set_defaults(self, obj: storage.PersistentVolumeClaim) -> None:
-        default_text(obj.spec, "volumeMode", "Filesystem")
+        set_if_empty(obj.spec, "volumeMode", "Filesystem")
         _copy_data_source(obj.spec)
 
     def prepare_create(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> None:
@@ -114,6 +120,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
                 reverted.resources.requests["storage"].CopyFrom(old.spec.resources.requests["storage"])
         if reverted != old.spec:
             errors.forbidden("spec", _IMMUTABLE)
+        # The annotation is volume.beta.kubernetes.io/storage-class, the predecessor of storageClassName.
         new_class = new.metadata.annotations.get(CLASS_ANNOTATION, "")
         old_class = old.metadata.annotations.get(CLASS_ANNOTATION, "")
         # The deprecated annotation may only be removed, and only if storageClassName takes over its value.
@@ -129,6 +136,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     ) -> None:
         for field in ("capacity", "allocatedResources"):
             for name, quantity in sorted(getattr(new.status, field).items()):
+                # Reports a value that is not a valid quantity, or is negative.
                 errors.lenient.quantity(f"status.{field}[{name}]", quantity.string)
 
     def warnings(self, obj: storage.PersistentVolumeClaim) -> Iterator[Violation]:
@@ -136,23 +144,25 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         from orchestra.objects.validation.storage import class_annotation_warnings
 
         yield from class_annotation_warnings(obj.metadata)
+        # Warns of sizes such as `100m` (a tenth of a byte), where `100M` is meant.
         yield from fractional_byte_warnings(obj.spec.resources, "spec.resources")
 
     def table_row(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> list[str]:
         spec = obj.spec
         return [
             obj.metadata.name,
-            phase_text(obj),
+            phase_or_terminating(obj),
             spec.volumeName,
-            storage_amount(obj.status.capacity) if spec.volumeName else "",
+            storage_size_text(obj.status.capacity) if spec.volumeName else "",
             access_modes_text(obj.status.accessModes) if spec.volumeName else "",
-            class_of(obj),
+            storage_class_name_of(obj),
             spec.volumeAttributesClassName if spec.HasField("volumeAttributesClassName") else _UNSET,
             age(obj.metadata, now_ns),
             spec.volumeMode or _UNSET,
         ]
 
     def related_queries(self, obj: storage.PersistentVolumeClaim) -> RelatedQuery:
+        """Asks for the pods of the claim's namespace, which `describe` then receives as `related`."""
         return RelatedQuery(POD, obj.metadata.namespace)
 
     def describe(
@@ -162,13 +172,13 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
 
         spec = obj.spec
         out.name_and_namespace(obj.metadata)
-        out.field("StorageClass", class_of(obj))
+        out.field("StorageClass", storage_class_name_of(obj))
         describe_phase(out, obj)
         out.field("Volume", spec.volumeName)
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         out.field("Finalizers", f"[{' '.join(obj.metadata.finalizers)}]")
-        out.field("Capacity", storage_amount(obj.status.capacity) if spec.volumeName else "")
+        out.field("Capacity", storage_size_text(obj.status.capacity) if spec.volumeName else "")
         out.field("Access Modes", access_modes_text(obj.status.accessModes) if spec.volumeName else "")
         out.field("VolumeMode", spec.volumeMode)
         if spec.dataSource.name:

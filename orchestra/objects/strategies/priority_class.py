@@ -4,7 +4,7 @@ A PriorityClass gives pods a priority. Pods with a higher priority are scheduled
 base class in `strategy.py` documents each attribute and hook of a strategy.
 """
 
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.pods.admission import priorities
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
@@ -32,7 +32,7 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
     docs = DOCS
 
     def set_defaults(self, obj: scheduling.PriorityClass) -> None:
-        default_text(obj, "preemptionPolicy", "PreemptLowerPriority")
+        set_if_empty(obj, "preemptionPolicy", "PreemptLowerPriority")
 
     def validate_before_defaults(
         self, errors: FieldErrors, obj: scheduling.PriorityClass, old: scheduling.PriorityClass | None

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from orchestra.objects import names
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import ROLE, ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
@@ -53,10 +53,10 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
     docs = DOCS
 
     def set_defaults(self, obj: "RoleBindingLike") -> None:
-        default_text(obj.roleRef, "apiGroup", ROLE.group)
+        set_if_empty(obj.roleRef, "apiGroup", ROLE.group)
         for subject in obj.subjects:
             if subject.kind in ("User", "Group"):
-                default_text(subject, "apiGroup", ROLE.group)
+                set_if_empty(subject, "apiGroup", ROLE.group)
 
     def validate(self, errors: FieldErrors, obj: "RoleBindingLike") -> None:
         is_namespaced = isinstance(obj, rbac.RoleBinding)

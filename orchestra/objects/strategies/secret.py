@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from orchestra.base import large_json
 from orchestra.base.errors import Violation
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
@@ -57,7 +57,7 @@ class SecretStrategy(Strategy[core.Secret]):
     docs = DOCS
 
     def set_defaults(self, obj: core.Secret) -> None:
-        default_text(obj, "type", "Opaque")
+        set_if_empty(obj, "type", "Opaque")
         fold_string_data(obj)
 
     def validate(self, errors: FieldErrors, obj: core.Secret) -> None:

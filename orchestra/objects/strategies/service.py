@@ -10,7 +10,7 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
 from orchestra.objects.copying import copy_field
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import ENDPOINT_SLICE
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
@@ -98,21 +98,21 @@ class ServiceStrategy(Strategy[core.Service]):
 
     def set_defaults(self, obj: core.Service) -> None:
         spec = obj.spec
-        default_text(spec, "type", "ClusterIP")
-        default_text(spec, "sessionAffinity", "None")
+        set_if_empty(spec, "type", "ClusterIP")
+        set_if_empty(spec, "sessionAffinity", "None")
         affinity = spec.sessionAffinityConfig.clientIP
         if spec.sessionAffinity == "ClientIP" and not affinity.HasField("timeoutSeconds"):
             spec.sessionAffinityConfig.clientIP.timeoutSeconds = _AFFINITY_SECONDS_DEFAULT
         if spec.sessionAffinity == "None":
             spec.ClearField("sessionAffinityConfig")
         for port in spec.ports:
-            default_text(port, "protocol", "TCP")
+            set_if_empty(port, "protocol", "TCP")
             if not port.targetPort.strVal and not port.targetPort.intVal:
                 port.targetPort.CopyFrom(intstr.of(port.port))
         if is_external(spec):
-            default_text(spec, "externalTrafficPolicy", "Cluster")
+            set_if_empty(spec, "externalTrafficPolicy", "Cluster")
         if spec.type in ("ClusterIP", *NODE_PORT_TYPES):
-            default_text(spec, "internalTrafficPolicy", "Cluster")
+            set_if_empty(spec, "internalTrafficPolicy", "Cluster")
         if spec.type == "LoadBalancer" and not spec.HasField("allocateLoadBalancerNodePorts"):
             spec.allocateLoadBalancerNodePorts = True
 
@@ -131,7 +131,7 @@ class ServiceStrategy(Strategy[core.Service]):
     def prepare_status_update(self, new: core.Service, old: core.Service) -> None:
         for ingress in new.status.loadBalancer.ingress:
             if ingress.ip and new.spec.type == "LoadBalancer":
-                default_text(ingress, "ipMode", "VIP")
+                set_if_empty(ingress, "ipMode", "VIP")
 
     def validate_before_defaults(
         self, errors: FieldErrors, obj: core.Service, old: core.Service | None

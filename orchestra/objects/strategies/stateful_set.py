@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
-from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
+from orchestra.objects.defaults import default_number, set_if_empty, set_pod_spec_defaults
 from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import container_cells, selector_text
-from orchestra.objects.printers.storage import storage_amount
+from orchestra.objects.printers.storage import storage_size_text
 from orchestra.objects.strategies.replica_set import describe_pods
 from orchestra.objects.strategies.strategy import RelatedQuery, WorkloadStrategy
 from orchestra.objects.validation.violations import FieldErrors
@@ -103,17 +103,17 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         update = obj.spec.updateStrategy
         default_number(spec, "replicas", 1)
         default_number(spec, "revisionHistoryLimit", 10)
-        default_text(spec, "podManagementPolicy", "OrderedReady")
-        default_text(spec.persistentVolumeClaimRetentionPolicy, "whenDeleted", "Retain")
-        default_text(spec.persistentVolumeClaimRetentionPolicy, "whenScaled", "Retain")
+        set_if_empty(spec, "podManagementPolicy", "OrderedReady")
+        set_if_empty(spec.persistentVolumeClaimRetentionPolicy, "whenDeleted", "Retain")
+        set_if_empty(spec.persistentVolumeClaimRetentionPolicy, "whenScaled", "Retain")
         if not update.type:
             update.type = "RollingUpdate"
             update.rollingUpdate.SetInParent()
         if update.type == "RollingUpdate" and update.HasField("rollingUpdate"):
             default_number(update.rollingUpdate, "partition", 0)
         for claim in spec.volumeClaimTemplates:
-            default_text(claim.spec, "volumeMode", "Filesystem")
-            default_text(claim.status, "phase", "Pending")
+            set_if_empty(claim.spec, "volumeMode", "Filesystem")
+            set_if_empty(claim.status, "phase", "Pending")
         set_pod_spec_defaults(spec.template.spec)
 
     def prepare_update(self, new: apps.StatefulSet, old: apps.StatefulSet, now_ns: int) -> None:
@@ -226,7 +226,7 @@ def _describe_claims(out: Description, claims: Sequence[storage.PersistentVolume
         out.field("StorageClass", claim.spec.storageClassName, 1)
         out.labels("Labels", claim.metadata.labels, 1)
         out.annotations(claim.metadata.annotations, 1)
-        out.field("Capacity", storage_amount(claim.spec.resources.requests), 1)
+        out.field("Capacity", storage_size_text(claim.spec.resources.requests), 1)
         out.field("Access Modes", f"[{' '.join(claim.spec.accessModes)}]", 1)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.defaults import default_text
+from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
@@ -53,8 +53,8 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
     docs = DOCS
 
     def set_defaults(self, obj: storage.StorageClass) -> None:
-        default_text(obj, "reclaimPolicy", "Delete")
-        default_text(obj, "volumeBindingMode", "Immediate")
+        set_if_empty(obj, "reclaimPolicy", "Delete")
+        set_if_empty(obj, "volumeBindingMode", "Immediate")
 
     def validate_before_defaults(
         self, errors: FieldErrors, obj: storage.StorageClass, old: storage.StorageClass | None

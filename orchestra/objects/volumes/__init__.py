@@ -105,7 +105,7 @@ def is_external(storage_class: storage.StorageClass) -> bool:
     return storage_class.provisioner not in (PROVISIONER, NO_PROVISIONER)
 
 
-def class_of(obj: storage.PersistentVolumeClaim | storage.PersistentVolume) -> str:
+def storage_class_name_of(obj: storage.PersistentVolumeClaim | storage.PersistentVolume) -> str:
     """Returns the name of the StorageClass of a claim or a volume, or "" if it has none.
 
     The field takes precedence over the annotation, because version 0.4.0 stored the default class in the

@@ -86,8 +86,10 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return "is being deleted"
     # The classes may differ if the volume names the claim, or if the claim names a volume but no class.
     takes_volume_class = wanted.volumeName and not volumes.names_class(claim)
-    if volumes.class_of(volume) != volumes.class_of(claim) and not (takes_volume_class or reference.name):
-        return f'has the class "{volumes.class_of(volume)}"'
+    if volumes.storage_class_name_of(volume) != volumes.storage_class_name_of(claim) and not (
+        takes_volume_class or reference.name
+    ):
+        return f'has the class "{volumes.storage_class_name_of(volume)}"'
     if offered.volumeMode != wanted.volumeMode:
         return f"has the volumeMode {offered.volumeMode}"
     if lacking := set(wanted.accessModes) - set(offered.accessModes):

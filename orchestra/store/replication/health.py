@@ -1,8 +1,9 @@
 """The health of a member of the store's Raft group: its status, its contact with the group, and its problems.
 
-Each master has one member. The APIs read `GroupContact` to send clients to another master when this one is
-cut off. `MemberStatus` is for etcd's API. `MemberCondition` is for `orchestra member list` and for the
-leader's health checks of the masters.
+Each master (control-plane process) has one member, and the leader is the Raft leader. Orchestra's API servers
+read `GroupContact` to send clients to another master when this one is cut off. `MemberStatus` is for the
+etcd-compatible API of the store. `MemberCondition` is for `orchestra member list` and for the leader's health
+checks of the masters.
 """
 
 from collections.abc import Callable, Sequence
@@ -108,13 +109,18 @@ def diagnose_silent_member(member: int, address: str, answer: pb.HelloResponse |
     """Diagnoses a member that the leader does not hear from.
 
     `answer` is the result of calling Hello, the RPC that asks a peer who it is, at the member's `address`.
+    A peer of another cluster refuses with PreconditionFailed. The `reason` and `problem` of a response are
+    the peer's own MemberCondition, or empty if it has none.
     """
     if isinstance(answer, PreconditionFailed):
         return MemberCondition(OTHER_CLUSTER, f"a master of another cluster answers at {address}")
     if isinstance(answer, ApiError):
         cause = answer.__cause__
+        # If the RPC's error was not sent by an Orchestra server, the call has not reached one. The attribute
+        # `CallError.cause` is a short text for users.
         if isinstance(cause, CallError) and not is_from_orchestra(cause):
             return MemberCondition(UNREACHABLE, f"{address}: {cause.cause}")
+        # A master runs there but cannot answer Hello, which is taken to mean that it is still starting.
         return MemberCondition(STARTING, answer.message)
     if answer.member != member:
         responder = f"master {answer.member:016x}" if answer.member else "a master without data"

@@ -1,11 +1,14 @@
 """Lengthens the leases of a large cluster's nodes, whose agents need tens of seconds to reach a new leader.
 
-An agent runs pods that must never run twice, such as those of StatefulSets, only while it holds a *lease*,
-which the leader renews with each heartbeat. A leader replaces such pods of a lost node only when the lease
-has certainly expired, even if an earlier leader granted it.
+An agent is the daemon on each node, like the kubelet. The leader is the elected control-plane process that
+runs the controllers. An agent runs pods that must never run twice, such as those of StatefulSets, only while
+it holds a *lease*, which the leader renews with each heartbeat. If an agent is no longer connected, a leader
+replaces such pods only when the lease has certainly expired, even if an earlier leader granted it.
 
-So the store records the longest *extension* that any node's lease may have. The value is raised before a
-longer extension is granted, and lowered only when all longer leases have expired. `leases.py` calls `grant`.
+An *extension* is the time that is added to a lease's normal duration. So that a new leader knows how long to
+wait, the key-value store records the longest extension that any node's lease may have. The value is raised
+before a longer extension is granted, and lowered only when all longer leases have expired. `leases.py` calls
+`grant`.
 """
 
 from typing import Final
@@ -33,6 +36,7 @@ class LeaseExtension:
     """
 
     def __init__(self, objects: ObjectStore, liveness: Liveness, lease_ms: int) -> None:
+        # The key-value store, wrapped so that writes fail once this process is no longer the leader.
         self._store = objects.guarded_store
         self._now_ns = objects.clock.monotonic_ns
         self._liveness = liveness
@@ -93,4 +97,5 @@ class LeaseExtension:
             self._stored_ms = extension_ms
             self._revision = commit.revision
         else:
+            # The comparison has failed. `current_kvs` has the present values of the `read_on_failure` keys.
             self._adopt(commit.current_kvs[0])

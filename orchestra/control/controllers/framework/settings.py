@@ -1,4 +1,8 @@
-"""The tunable settings of the leader's controllers. Each controller finds them in its `ControllerContext`."""
+"""The tunable settings of the controllers. Each controller finds them in its `ControllerContext`.
+
+The controllers run on the leader, which is the elected one of the masters (the control-plane processes). An
+agent is the daemon on each node, like the kubelet. It keeps a connection to a master.
+"""
 
 from orchestra.base.records import dataclass
 from orchestra.objects.network.https import AcmeSettings
@@ -17,7 +21,7 @@ class ControllerSettings:
     # reconnect to another master.
     node_eviction_grace_ms: int = 400
     # The duration of a node's lease. An agent that reaches no master for this long kills the pods that must
-    # never run twice at once, so that the leader can safely replace them on other nodes.
+    # never run twice at once, such as those of StatefulSets, so that they can safely be replaced elsewhere.
     node_lease_ms: int = LEASE_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
     startup_grace_ms: int = 10_000
@@ -30,7 +34,8 @@ class ControllerSettings:
     many_lost_nodes: int = 16
     # Above this rate of EndpointSlice writes, further changes of a Service's endpoints are batched.
     slice_writes_per_second: int = 100
-    # How many objects each controller reconciles at a time. Concurrent writes share a commit in the store.
+    # How many objects each controller reconciles at a time. The cluster's key-value store commits concurrent
+    # writes together, which is faster than one by one.
     workers: int = 8
     # Whether to maintain the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
     # Only a master that serves API clients needs them.

@@ -1,12 +1,15 @@
-"""Periodically checks all Ingresses, Gateways, routes and Services (the "sites") for the dashboard.
+"""Periodically checks all Ingresses, Gateways, Gateway API routes and Services (the "sites") for faults.
 
-`insight/publisher.py` runs the monitor on the leader while a user watches the overview. A sweep is one pass
-over all these objects. It reads only the leader's caches, and asks the agents on which ports their pods
-listen. To limit its load, it yields to the event loop between objects, and is followed by a pause of twenty
-times its CPU time.
+`insight/publisher.py` runs the monitor on the leader (the control-plane process that runs the controllers)
+while a user watches the overview, the dashboard's summary of the cluster. A sweep is one pass over all these
+objects. It reads only the leader's informer caches, and asks the agents (the node daemons, like the kubelet)
+on which ports their pods listen. To limit its load, it yields to the event loop between objects, and is
+followed by a pause of twenty times its CPU time.
 
-An `Observation` is the result of one check. BAD is its worst state, and a lower `rank` is worse. An entry
-point is an Ingress, a Gateway or a route. `sources.hub` has the agents' sessions and the informers.
+An `Observation` is the result of one check. Its state BAD means that requests fail, and a lower `rank` is
+worse. Its `is_problem` is true if it is BAD or a warning that is not minor. An entry point is an Ingress, a
+Gateway or a route. `InsightSources` bundles the parts of the control plane that the checks read. Its `hub`
+has the connections to the agents, and the informers.
 """
 
 import asyncio
@@ -100,6 +103,7 @@ class SiteMonitor:
         await wait_for_caches(informers)
         now_ns = self._clock.wall_ns()
         services = ServiceChecks(self._sources, self._sockets, now_ns)
+        # The pods whose listening sockets the checks of the Services need. The cache forgets all others.
         probed: set[PodId] = set()
         async for service in informers.of(kinds.SERVICE).iterate():
             probed.update(await services.pods_to_probe(service))
@@ -115,7 +119,8 @@ class SiteMonitor:
         async for service in informers.of(kinds.SERVICE).iterate():
             name = ObjectName.of(service)
             if (name.namespace, name.name) not in reported_services:
-                # Only the Service's own faults count. Unready pods are reported for their workload.
+                # Only the Service's own faults count: a selector that matches no pod, and a targetPort that
+                # the ready pods do not serve. Unready pods are reported for their workload.
                 own_causes = (Cause.SELECTOR, Cause.TARGET_PORT)
                 faults = [
                     it
@@ -133,6 +138,7 @@ class SiteMonitor:
         bad: list[SiteProblem] = []
         warnings: list[SiteProblem] = []
         for namespace in sorted(found):
+            # `for_response` counts this work against the event loop's time budget for long API responses.
             await yield_if_due(for_response=True)
             ordered = sorted(found[namespace], key=lambda it: (it.observation.state != pb.BAD, it.subject))
             kept = problems[namespace] = ordered[:_PROBLEMS_MAX]
@@ -155,12 +161,13 @@ async def _worst_problem(
     """
     worst = next((each for each in entry.observations if each.is_problem), None)
     culprit = None
-    # The backends of other controllers are not checked, because they may have a special meaning, as the port
-    # "use-annotation" has for AWS's controller.
+    # `is_ours` says that Orchestra's own HTTP proxy serves it. The backends of other controllers are not
+    # checked, because they may have a special meaning, as the port "use-annotation" has for AWS's controller.
     if not entry.is_ours:
         return worst
     for rule in entry.rules:
         for backend in rule.backends:
+            # `is_proxied` also checks that no NetworkPolicy blocks the proxy's requests.
             found = await services.check_backend(backend, is_proxied=True)
             if found.is_problem and (worst is None or found.rank < worst.rank):
                 worst = replace(found, text=f"{rule} leads to the Service {backend.service}. {found.text}")

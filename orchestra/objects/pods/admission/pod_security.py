@@ -128,6 +128,7 @@ def _check_host_access(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_CheckR
             yield _CheckResult("hostPort", f'container "{container.name}"', f"uses hostPort {ports}")
     with_host = (each.name for each in _all_containers(spec) if _has_handler_with_host(each))
     yield _CheckResult("probe or lifecycle host", _format_names("container", with_host), "must not set host")
+    # The annotation's key is DEVICES for all containers, or DEVICES + ".NAME" for one container.
     device_keys = (key for key, _ in annotations if key.startswith(DEVICES))
     yield _CheckResult("host devices", _format_names("annotation", device_keys))
     if pod.metadata.annotations.get(NODE_FILES) == "live":
@@ -158,6 +159,7 @@ def _check_added_capabilities(
 ) -> Iterator[_CheckResult]:
     for container in _all_containers(spec):
         added = container.securityContext.capabilities.add
+        # Normalizing turns a name such as `cap_net_admin` into `NET_ADMIN`.
         forbidden = [f'"{name}"' for name in added if is_forbidden(normalize_capability(name))]
         if forbidden:
             detail = f"must not include {', '.join(forbidden)} in securityContext.capabilities.add"

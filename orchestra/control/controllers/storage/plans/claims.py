@@ -118,7 +118,7 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
     """Returns the step for a claim that no existing volume fits: provision one, or report why not."""
     storage_class = observed.storage_class
     node = observed.node
-    name = volumes.class_of(claim)
+    name = volumes.storage_class_name_of(claim)
     if storage_class is None:
         why = f'storageclass "{name}" does not exist' if name else "the claim has no class"
     elif node is None and matching.waits_for_pod(storage_class):

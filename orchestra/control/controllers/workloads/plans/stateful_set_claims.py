@@ -107,7 +107,7 @@ def ties_to_node(
     # A volume that the built-in provisioner has not created is on one node only if its type is `local`.
     if volume is not None and not volumes.is_provisioned(volume):
         return volume.spec.persistentVolumeSource.HasField("local")
-    name = volumes.class_of(claim) if volumes.names_class(claim) else default_class(classes)
+    name = volumes.storage_class_name_of(claim) if volumes.names_class(claim) else default_class(classes)
     # The built-in provisioner keeps a volume on one node, unless the StorageClass has a parameter other than
     # the folder: all other parameters configure copies on other nodes.
     return any(

@@ -19,8 +19,8 @@ from orchestra.objects.volumes import (
     ATTRIBUTES_PROTECTION,
     CLAIM_PROTECTION,
     VOLUME_PROTECTION,
-    class_of,
     storage_bytes,
+    storage_class_name_of,
 )
 from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
@@ -78,7 +78,7 @@ class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
         if old.status.phase != "Bound":
             # This refuses a strict write, such as a REST request. Other writes only get a warning.
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
-        name = class_of(claim)
+        name = storage_class_name_of(claim)
         storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None
         if storage_class is None or not storage_class.allowVolumeExpansion:
             raise request.forbidden(
