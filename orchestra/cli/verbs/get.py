@@ -1,9 +1,12 @@
 """Implements `orchestra get`, which prints and watches objects, like `kubectl get`.
 
 The server stores each kind in one API version. A "view" is another version of a stored kind, such as
-`hpa.v1.autoscaling`, and this module converts to it. A workload is "asleep" if it was scaled to zero for
-being idle, until the next connection wakes it. A "short read" is a command that runs on a blocking socket,
-which starts faster than asyncio.
+`hpa.v1.autoscaling`, and this module converts to it. A workload is "asleep", and has the annotation ASLEEP,
+if it was scaled to zero for being idle, until the next connection wakes it. A "short read" is a command that
+runs on a blocking socket, which starts faster than asyncio.
+
+A Session has the parsed command line, the API client and the output streams of one run of a command. A
+Selection is what the arguments name: its `kinds`, and as `targets` the (kind, name) of each named object.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -58,6 +61,7 @@ def _sorted_by(expression: str, objects: Sequence[ApiObject]) -> list[ApiObject]
     from orchestra.cli.printing.columns import sort_by
     from orchestra.cli.printing.structured import manifest
 
+    # `manifest` converts an object to its JSON form, as a dictionary.
     return [objects[index] for index in sort_by(expression, [manifest(obj) for obj in objects])]
 
 
@@ -107,7 +111,8 @@ def _print_sleeping_hint(session: Session, objects: Sequence[ApiObject]) -> None
     """
     from orchestra.objects.validation.workload.scale_to_zero import SLEEPING_KINDS
 
-    # `waking_replicas` is the number of replicas that a sleeping workload gets when it wakes.
+    # SLEEPING_KINDS are the kinds that can be scaled to zero when idle. `waking_replicas` is the number of
+    # replicas that a sleeping workload gets when it wakes.
     names = [
         f"{kind_of(obj).kind.lower()}/{obj.metadata.name}"
         for obj in objects
@@ -138,9 +143,13 @@ async def _get(session: Session) -> int:
     if len(selection.kinds) == 1:
         view = views_named(session.arguments).get(selection.kinds[0])
         if view:
+            # The server needs the field names of the stored version, and the user gave those of the view.
             options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
         return await _watch(session, output, selection)
+    # A kind without names is enough, and custom resources are included. `found.failures` has the errors for
+    # missing objects and for manifests that cannot be parsed. `found.as_list` means that the command line has
+    # asked for a list, so that even a single object is printed as one.
     found = await find(session, need_names=False, custom=True)
     if options.ignore_not_found:
         found.ignore_missing()
@@ -227,6 +236,7 @@ async def _watch(session: Session, output: OutputFormat, selection: Selection) -
     printer = _WatchPrinter(session, output, kind)
     # The resourceVersion that the named object had when it was last fetched.
     fetched_version: str | None = None
+    # The resourceVersion, as a number, after which the watch starts.
     revision: int | None
     while True:
         if name:
@@ -262,7 +272,7 @@ async def _watch(session: Session, output: OutputFormat, selection: Selection) -
             # The missed changes are compacted: list everything again and watch from there.
             continue
         except NotFound:
-            # The server does not serve the kind any more, as after the deletion of its definition.
+            # The server does not serve the kind any more, as after its CustomResourceDefinition is deleted.
             return 0
         return 0
 

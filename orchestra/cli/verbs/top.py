@@ -1,6 +1,7 @@
 """Implements `orchestra top`, which prints the CPU and memory usage of nodes and pods, like `kubectl top`.
 
 The masters (control plane servers) get the figures from the nodes themselves, so no metrics-server is needed.
+A Session has the parsed command line, the API client and the output streams of one run of a command.
 """
 
 from collections.abc import Sequence
@@ -91,9 +92,11 @@ async def _top_nodes(session: Session, name: str) -> int:
 
 async def _top_pods(session: Session, name: str) -> int:
     options = session.options
+    # `session.namespace` is "" with --all-namespaces, and otherwise equals `session.settings.namespace`.
     answer = await session.client.pod_usage(
         session.namespace, name, labels=options.selector, fields=options.field_selector
     )
+    # These nodes have not answered the master in time.
     for node in answer.silent_nodes:
         session.warn(f"warning: node {node} does not report the usage of its pods")
     if not answer.pods:

@@ -34,8 +34,8 @@ async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: 
     from orchestra.cli.printing.tables import TableOptions, TablePrinter
     from orchestra.objects.network.dns_service import is_served_by_nodes
 
-    # The cluster's own DNS Service and ingress proxy are left out, since they are not the user's
-    # applications.
+    # The kube-dns Service, for which the nodes' own DNS servers answer, and the built-in proxy that serves
+    # Ingresses are left out, since they are not the user's applications.
     services = [each for each in (await client.list(SERVICE)).items if not is_served_by_nodes(each)]
     for kind in (NODE, POD, SERVICE):
         found = services if kind is SERVICE else (await client.list(kind)).items
@@ -44,19 +44,22 @@ async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: 
             options = TableOptions(wide=kind is not NODE, with_namespace=False)
             print("\n" + TablePrinter(kind, options).text(found, time.time_ns()), end="")
     print()
-    # Cluster IPs are reachable from this machine only if the nodes have a pod network and run as root. The
-    # pod network of a rootless cluster is isolated from the machine's network.
+    # Cluster IPs are reachable from this machine only if the nodes run as root and have a pod network, that
+    # is, `pod_network_obstacle` finds no node that cannot give pods their own addresses. The pod network of a
+    # rootless cluster is isolated from the machine's network.
     has_cluster_ips = not os.geteuid() and not await pod_network_obstacle(client)
     for service in services:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
         for line in _service_url_lines(service, nodes, has_cluster_ips=has_cluster_ips):
             print(line)
+    # `cluster.server` has the API addresses of all masters, separated by commas.
     first_server = cluster.server.partition(",")[0]
     # A new dashboard session has a code, with which the link signs the browser in.
     link = sign_in_link(f"http://{first_server}/dashboard/", (await client.create_session()).code)
     instructions = how_to_reach(cluster.server, cluster.data_dir, os.environ)
     print("\n".join([*host_name_lines, f"to see it in a browser: {link}", *instructions]))
-    # The command needs --server if a context or a variable names a server, or if the port is not the default.
+    # The command needs --server if the current context or $ORCHESTRA_SERVER names a server, or if the port is
+    # not the default.
     needs_server_flag = resolve_settings().is_server_configured or first_server != DEFAULT_SERVER
     flag = f" --server={first_server}" if needs_server_flag else ""
     print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
@@ -85,7 +88,10 @@ def _service_url_lines(
 
 
 def _belongs_to_ingress_proxy(obj: ApiObject) -> bool:
-    """Whether an object is of the proxy, or of the relay that passes connections to it on a rootless node."""
+    """Whether an object belongs to the proxy that serves Ingresses, or to its relay.
+
+    The relay passes connections to the proxy on a rootless node. PROXY and RELAY are their name prefixes.
+    """
     return bool(obj.metadata.namespace == "kube-system" and obj.metadata.name.startswith((PROXY, RELAY)))
 
 

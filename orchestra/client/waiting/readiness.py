@@ -1,4 +1,8 @@
-"""Waits until an applied object is ready, for `orchestra up`, `orchestra apply --wait` and the benchmarks."""
+"""Waits until an applied object is ready.
+
+Its callers are `orchestra apply --wait`, the benchmarks, and `orchestra up`, which runs manifests in a
+cluster on this machine.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -63,13 +67,15 @@ async def wait_for_object(
     def is_pod_ready(objects: "Mapping[str, core.Pod]") -> bool:
         pod = objects.get(f"{namespace}/{name}")
         show(f"{label}: {pod.status.phase if pod is not None else 'waiting'}")
+        # The FINISHED phases are Succeeded and Failed.
         return pod is not None and (is_ready(pod) or pod.status.phase in FINISHED)
 
     def is_service_ready(slices: "Mapping[str, discovery.EndpointSlice]") -> bool:
         show(f"{label}: waiting for a ready endpoint")
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
-            # A Service whose workload is scaled to zero counts as ready, since a connection scales it up.
+            # `service_may_sleep` means that the Service's workload is scaled to zero when it is idle. It then
+            # counts as ready without endpoints, since a connection scales it up.
             and (
                 any(it.conditions.ready for it in each.endpoints)
                 or (service_may_sleep([each]) and not each.endpoints)
@@ -85,8 +91,10 @@ async def wait_for_object(
                 limit.reschedule(asyncio.get_running_loop().time() + seconds)
 
         async with asyncio.timeout(seconds) as limit:
-            # Watch the pulls of all pods in the namespace, because this object's pods may depend on others.
+            # Watch the image pulls of all pods in the namespace, because this object's pods may depend on
+            # others. The three callbacks are for progress, for failures, and for the arrival of more bytes.
             pulls = PullReporter(show, say or show, extend_timeout).watch(client, namespace)
+            # Both run until one of them ends. None means that the watch has no timeout of its own.
             await first_of(watch_objects_until(client, watched, namespace, is_done, None), pulls)
 
     try:
@@ -114,6 +122,7 @@ def _is_job_done(job: "batch.Job | None") -> bool:
     from orchestra.client.waiting.unready import outcome_of
 
     if job is not None and jobs.true_condition(job.status, jobs.FAILED):
+        # `outcome_of` returns a message about how the Job has ended.
         raise OrchestraError(outcome_of(job))
     return job is not None and (job.spec.suspend or jobs.finished_condition(job) is not None)
 
@@ -121,7 +130,7 @@ def _is_job_done(job: "batch.Job | None") -> bool:
 async def pod_network_obstacle(client: "Client") -> str:
     """Returns why some node cannot give pods their own IP addresses, or "" if all nodes can.
 
-    A node reports this in a condition, before its first pod starts.
+    A node reports this in its condition PodNetwork, before its first pod starts.
     """
     conditions = (each for node in (await client.list(NODE)).items for each in node.status.conditions)
     return next(

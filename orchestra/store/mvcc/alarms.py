@@ -1,7 +1,9 @@
 """etcd's alarms, NOSPACE and CORRUPT, as part of the replicated key-value state machine.
 
 An alarm names a member of the Raft group and its problem. While any alarm is raised, the whole cluster
-refuses some or all writes. Source: etcd's alarm store and its "capped" and "corrupt" appliers.
+refuses some or all writes. A Command is a write request that the state machine applies from the Raft log.
+
+Source: etcd's alarm store and its "capped" and "corrupt" appliers.
 """
 
 from collections.abc import Sequence
@@ -12,6 +14,7 @@ from orchestra.store.mvcc.errors import Corrupt, SpaceExceeded
 from orchestra.store.mvcc.model import AlarmMember, AlarmType, Put, Txn
 
 
+# `record` makes a hashable dataclass with slots, which the type checker treats as frozen.
 @record
 class AlarmResult:
     """The alarms that a command has raised or cleared."""
@@ -52,7 +55,8 @@ class Alarms:
     def check(self, command: Command) -> None:
         """Raises SpaceExceeded or Corrupt if a raised alarm forbids the command.
 
-        Lease expiry is never forbidden: the store starts it by itself, and it frees space.
+        The expiry of leases, a separate command from LeaseRevoke, is never forbidden: the store starts it by
+        itself, and it frees space.
         """
         types = {raised.alarm for raised in self._raised}
         if AlarmType.CORRUPT in types and isinstance(command, Txn | Compact | LeaseGrant | LeaseRevoke):

@@ -37,6 +37,7 @@ class ResolverReply(NamedTuple):
     """A resolver's reply, both in wire format and decoded."""
 
     data: bytes
+    # The response code and the records.
     answer: DnsAnswer
     truncated: bool = False
 
@@ -72,6 +73,7 @@ async def _over_tcp(resolver: Resolver, question: DnsQuestion, query: bytes) -> 
     host, port = socket.getnameinfo(resolver.address, socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)
     reader, writer = await asyncio.open_connection(host, int(port))
     try:
+        # DNS over TCP frames each message with a two-byte length prefix.
         writer.write(framed(query))
         reply = decode_reply_to(question, query, await read_framed(reader))
     finally:
@@ -95,6 +97,7 @@ def decode_reply_to(question: DnsQuestion, query: bytes, data: bytes) -> Resolve
     if not header.q and header.rcode in _ERROR_CODES:
         return ResolverReply(data, DnsAnswer(header.rcode))
     message = messages.decode(data)
+    # `raw_question` is dnslib's form of the question, which unlike DnsQuestion includes the class.
     if (message.question.name, message.question.type, message.raw_question.qclass) != (
         question.name,
         question.type,

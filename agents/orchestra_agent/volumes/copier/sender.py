@@ -1,8 +1,17 @@
 """The sending side of a PersistentVolume copy: sends only the entries and blocks that the receiver lacks.
 
-`verbs.py` calls it, and `receiver.py` is the other side. Pods keep writing during the copy, so it works like
-the live migration of a virtual machine: several *rounds* each send what has changed since the round before,
-and only the last, short round runs while the pods are paused.
+`verbs.py`, which runs the copy commands that a node is given, calls it. `receiver.py` is the other side. Pods
+keep writing during the copy, so it works like the live migration of a virtual machine: several *rounds* each
+send what has changed since the round before, and only the last, short round runs while the pods are paused.
+
+An *entry* has the path and the attributes of a file of any type, and a *block* is 64 KiB of a file's data.
+A TreeItem is a local file, with its `entry` and its stat result as `status`. The two sides exchange *frames*,
+which are protobuf messages of these types:
+
+- `create` replaces whatever is at a path with a new file.
+- `entry` sets a file's attributes and size, and keeps its data. The receiver first lists its files this way.
+- `block` belongs to the file of the last `create` or `entry`, and `remove` deletes a path.
+- `end` finishes the copy, and carries the checksum of the tree.
 """
 
 import os
@@ -175,6 +184,7 @@ class _Sender:
             entry.hashes = self._send_blocks(item, b"")
         elif not entry.size or (old.size == entry.size and self.hash_cache.get(item.version) == old.hashes):
             entry.hashes = old.hashes if entry.size else b""
+            # The comparison key covers everything but the access time.
             if tree.comparison_key(entry) != tree.comparison_key(old):
                 self._frames.send(entry=entry)
         else:
@@ -201,6 +211,7 @@ class _Sender:
 
 def _immutable_properties(entry: Entry) -> tuple[int, bytes, int]:
     """Returns the properties of an entry that cannot be changed in place, only by creating it again."""
+    # `target` is that of a symbolic link, and `device` is the number of a device file.
     return stat.S_IFMT(entry.mode), entry.target, entry.device
 
 

@@ -1,11 +1,14 @@
-"""The interfaces of scheduler plugins, which SchedulingCycle calls. `registry.py` lists the plugins.
+"""The interfaces of scheduler plugins. `registry.py` lists the plugins.
+
+SchedulingCycle, which chooses a node for a pod, calls them. A ClusterView is the scheduler's model of all
+nodes and their pods, and a NodeView is one node with its resources and what its pods request of them.
 
 kube-scheduler has one Filter extension point. Here there are three, by what a filter depends on, because each
 is cached in a different way: the Node object, the node's pods, or the pods of its topology domain.
 
-A "shape" (PodShape) has the fields of a pod that affect scheduling. A NodeSet is a bitmask of nodes, and
-NodesByValue maps numbers, such as scores, to disjoint NodeSets. A node has "room" for a pod if it passes the
-capacity filters.
+A "shape" (PodShape) has the fields of a pod that affect scheduling. Each node has a number, and a NodeSet is
+a bitmask of those numbers. NodesByValue maps values, such as scores, to disjoint NodeSets. A node has "room"
+for a pod if it passes the capacity filters.
 """
 
 from collections.abc import Callable, Iterable
@@ -49,8 +52,9 @@ class Exclusion(NamedTuple):
     reason: str
     # Whether evicting pods may help. False corresponds to kube-scheduler's UnschedulableAndUnresolvable.
     is_resolvable: bool = False
-    # The rule, and the counts of the pods that it concerns. For the reason "existing pods anti-affinity", the
-    # rule is another pod's. Both are None if the pod is excluded because it has an invalid selector.
+    # The rule, and the number of pods that it matches in each topology domain. For the reason "existing pods
+    # anti-affinity", the rule is another pod's. Both are None if the pod is excluded because it has an
+    # invalid selector.
     rule: AffinityTerm | SpreadConstraint | None = None
     counter: DomainCounter | None = None
     # For a spread constraint: the number of matching pods in the emptiest domain (the "global minimum").
@@ -95,7 +99,7 @@ class ScorePlugin(Protocol):
 
     @property
     def name(self) -> str:
-        """The name under which `orchestra why` shows the score."""
+        """The name of the score in `orchestra why`, the command that explains where a pod is placed."""
         ...
 
     def score(self, candidates: Candidates) -> NodesByValue:

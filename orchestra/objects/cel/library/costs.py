@@ -2,6 +2,9 @@
 
 It also has two wrappers that turn a parser into a CEL function and charge its time as "work", which is our
 own measure for what Kubernetes' costs leave out (see `cel/budget.py`).
+
+A Function implements a CEL function. It takes the CEL arguments after an EvalRun, which is the state of one
+evaluation, including the cost and the work that it may still spend.
 """
 
 from collections.abc import Callable, Sized

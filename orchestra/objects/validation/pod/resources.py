@@ -1,10 +1,11 @@
 """Validates the resource requests, limits and claims of containers and of whole pods.
 
-`containers.py` and `spec.py` call it, and so do the strategies of LimitRanges and RuntimeClasses.
+`containers.py` and `spec.py` call it, and so does the validation of LimitRanges and RuntimeClasses.
 Source: Kubernetes' validateResourceRequirements and validatePodResources.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+FieldErrors collects the errors. Those added through `errors.lenient` are for rules that Orchestra 0.4.0 did
+not enforce. They reject a write that asks for strict validation, as REST requests do, and are otherwise only
+warnings. `with_kubernetes_path` gives the path that Kubernetes reports for an error, where ours differs.
 """
 
 from collections.abc import Mapping
@@ -55,10 +56,12 @@ def validate_resource_list(
     for name, quantity in sorted(amounts.items()):
         item_path = f"{path}[{name}]"
         validate_resource_name(errors, name, item_path)
+        # This parses the quantity. If it is malformed or negative, it adds an error and returns None.
         amount = errors.quantity(item_path, quantity.string)
         if amount is None:
             continue
         valid[name] = amount
+        # `nanos` is the amount in billionths, and NANO is one whole unit.
         if is_extended(name) and amount.nanos % NANO:
             errors.invalid(item_path, quantity.string, "must be an integer")
         elif name.startswith(_HUGE_PAGES_PREFIX) and not _is_whole_pages(name, amount):
@@ -68,6 +71,7 @@ def validate_resource_list(
 
 def validate_resource_name(errors: FieldErrors, name: str, path: str) -> None:
     """Checks the name of a resource that a container can ask for."""
+    # `errors.check` adds an error if the syntax is wrong, and returns whether it is right.
     if name in _STANDARD_RESOURCES or not errors.check(path, name, names.qualified_name):
         return
     if "/" not in name and not name.startswith(_HUGE_PAGES_PREFIX):
@@ -119,8 +123,11 @@ def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -
         errors.forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level")
     for field, amounts in (("requests", pod_resources.requests), ("limits", pod_resources.limits)):
         for name in sorted(amounts):
+            # Only some resources may be set for a pod as a whole.
             if not is_pod_level(name):
                 errors.not_supported(f"{path}.{field}[{name}]", name, ("cpu", _HUGE_PAGES_PREFIX, "memory"))
+    # `total` is the highest sum of the requests of containers that run at the same time. Like the result of
+    # `amount_of`, it is in millicores for cpu, and in whole units for other resources.
     for name, total in sorted(containers_amounts(spec).items()):
         if name not in pod_resources.requests:
             continue

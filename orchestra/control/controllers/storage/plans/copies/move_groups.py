@@ -1,9 +1,15 @@
 """Coordinates the moves of volumes that share a pod, since the pod can run only where all of them are.
 
-`tasks` calls these pure functions. A user requests the move of one volume, as a *task* in the volume's record
-of copies (`observed.copies()`), whose field `ended` has the outcome of the last task. The other volumes of
-its colocation group, which is all volumes that share pods with it, then join with a task of the same id, and
-all pass through the stages together:
+A PersistentVolume's data is a folder on one node, and a *move* copies it to another node. A user requests the
+move of one volume as a Task, whose `verb` is the type of the operation and whose `node` is the destination.
+`tasks.py`, which plans each task's next step, calls these pure functions.
+
+A VolumeObserved is the current state of one volume: `node` has its data, and `claim` names its
+PersistentVolumeClaim. `copies()` returns the record, kept in an annotation, of its snapshots and operations.
+In that, `task` is the running task, and `ended` is the outcome of the last one.
+
+A volume's `group` is all volumes that share pods with it. When it is moved, the others join with a task of
+the same id, and all pass through the stages together:
 
 - No volume stops the pods before all have been copied once while the pods still ran.
 - No volume switches to the new node before all have copied their final changes.
@@ -16,7 +22,8 @@ from orchestra.control.controllers.storage.plans.copies.model import VolumeObser
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import Task, title
 
-# The stages of a move, in order. In the last one, the copy on the new node becomes the volume's data.
+# The stages of a move, in order: it is requested, the data is copied while the pods run, the pods are stopped
+# for the final copy, and the copy on the new node becomes the volume's data.
 _STAGES = (record.ASKED, record.COPYING, record.STOPPING, record.INSTALLING)
 
 
@@ -40,6 +47,7 @@ def task_to_join(observed: VolumeObserved) -> Task | None:
         if task is None or task.verb != record.MOVE or task.cancelled or (ended and ended.id == task.id):
             continue
         if task.node != observed.node and task.stage in (record.COPYING, record.STOPPING):
+            # `force` allows the move to delete pods that have no controller.
             return Task(task.id, record.MOVE, task.node, force=task.force)
     return None
 
@@ -49,6 +57,7 @@ def why_others_cannot_join(observed: VolumeObserved, task: Task) -> str:
     for other in followers(observed, task):
         other_task = other.copies().task
         if other_task and not _move_of(other, task.node):
+            # A task's title is a phrase such as "move to n2".
             return f"its pods also need {other.claim}, which is busy with the {title(other_task)}"
     return ""
 
