@@ -1,6 +1,7 @@
 """The Logs gRPC service, which streams a container's log for `orchestra logs`.
 
-`PodStreams` fetches the log from the agent on the pod's node. The REST API uses the same class.
+`PodStreams` fetches the log from the agent (the node's daemon, like the kubelet) on the pod's node. The REST
+API uses the same class.
 """
 
 from collections.abc import AsyncGenerator
@@ -12,7 +13,7 @@ from orchestra.pb import api_v1_pb2 as api
 
 
 class LogsService:
-    """Implements the Logs service, on the leading master and on all others."""
+    """Implements the Logs service. Every control plane server runs it, not only the Raft leader."""
 
     def __init__(self, pod_streams: PodStreams) -> None:
         self._pod_streams = pod_streams

@@ -51,7 +51,7 @@ SCOPES: Final[Mapping[str, QuotaScope]] = {
 }
 
 
-def requirements_of(quota: core.ResourceQuota) -> list[core.ScopedResourceSelectorRequirement]:
+def scope_requirements(quota: core.ResourceQuota) -> list[core.ScopedResourceSelectorRequirement]:
     """Returns spec.scopes and spec.scopeSelector as one list of requirements."""
     plain = (
         core.ScopedResourceSelectorRequirement(scopeName=s, operator="Exists") for s in quota.spec.scopes
@@ -61,7 +61,7 @@ def requirements_of(quota: core.ResourceQuota) -> list[core.ScopedResourceSelect
 
 def in_scope(quota: core.ResourceQuota, obj: ApiObject) -> bool:
     """Whether the object is in every scope of the quota."""
-    return all(_meets(requirement, obj) for requirement in requirements_of(quota))
+    return all(_meets(requirement, obj) for requirement in scope_requirements(quota))
 
 
 def _meets(requirement: core.ScopedResourceSelectorRequirement, obj: ApiObject) -> bool:

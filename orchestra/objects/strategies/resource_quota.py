@@ -3,7 +3,9 @@
 A ResourceQuota limits the total resource usage and the number of objects in a namespace. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+`errors` collects the violations. Its checks `one_of` and `check` also return whether the value is valid, and
+`quantity` returns the parsed value, or None if it is invalid. `errors.with_kubernetes_*` records the field
+path or reason that Kubernetes reports, where ours differs.
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,7 +14,7 @@ from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.policies.quotas import kind_using
-from orchestra.objects.policies.scopes import SCOPES, requirements_of
+from orchestra.objects.policies.scopes import SCOPES, scope_requirements
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.quantity import NANO
@@ -69,10 +71,12 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
 
     def validate(self, errors: FieldErrors, obj: core.ResourceQuota) -> None:
         for name, quantity in sorted(obj.spec.hard.items()):
+            # `string` is the text of a Quantity message, such as "500m".
             _validate_hard_limit(errors, name, quantity.string)
-        requirements = requirements_of(obj)
+        # This list has the entries of spec.scopes first, each as a requirement with the operator Exists, and
+        # then those of spec.scopeSelector.
+        requirements = scope_requirements(obj)
         scopes = {each.scopeName for each in requirements}
-        # `requirements` has the entries of spec.scopes first, and then those of spec.scopeSelector.
         # Kubernetes reports errors in both without the index in the path.
         for index, each in enumerate(requirements):
             if index < len(obj.spec.scopes):
@@ -105,7 +109,7 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
     def warnings(self, obj: core.ResourceQuota) -> Iterable[Violation]:
         for name in sorted(obj.spec.hard):
             # `count/widgets.example.com` may refer to a custom kind that is not defined yet. `kind_using`
-            # returns the kind whose objects consume a quota resource, or None for an unknown resource.
+            # returns the built-in kind whose objects consume a quota resource, or None if there is none.
             may_be_custom = name.startswith("count/") and name.count(".") > 1
             if "/" in name and kind_using(name) is None and not may_be_custom:
                 yield Violation(
@@ -120,7 +124,7 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
 
     def describe(self, out: Description, obj: core.ResourceQuota, related: Sequence[ApiObject]) -> None:
         out.name_and_namespace(obj.metadata)
-        scopes = [" ".join((each.scopeName, each.operator, *each.values)) for each in requirements_of(obj)]
+        scopes = [" ".join((each.scopeName, each.operator, *each.values)) for each in scope_requirements(obj)]
         if scopes:
             out.field("Scopes", ", ".join(each.removesuffix(" Exists") for each in scopes))
         out.line("Resources:")
@@ -152,7 +156,8 @@ def _validate_scope(
     name = requirement.scopeName
     operator = requirement.operator
     scope = SCOPES[name]
-    # Only the scopes that select by the name of a class take values.
+    # `has_names` marks the scopes that select by the name of a class, such as a PriorityClass. Only these
+    # take values.
     operators = ("DoesNotExist", "Exists", "In", "NotIn") if scope.has_names else ("Exists",)
     errors.with_kubernetes_reason(INVALID).one_of(f"{path}.operator", operator, operators, optional=False)
     if bool(requirement.values) != (operator in ("In", "NotIn")):
@@ -163,7 +168,7 @@ def _validate_scope(
     for resource in resources:
         is_never_used = name == "BestEffort" and resource.endswith(("cpu", "memory"))
         # Reject a standard resource that objects in this scope never consume, because its usage would always
-        # be 0.
+        # be 0. `scope.kind` is the kind that the scope applies to: Pod or PersistentVolumeClaim.
         if "/" not in resource and (is_never_used or kind_using(resource) not in (scope.kind, None)):
             errors.invalid(path, name, f"the scope does not apply to {resource}")
 

@@ -89,8 +89,8 @@ class Strategy(Generic[ObjectT]):
     # Whether a delete without a propagation policy orphans the object's dependents.
     orphans_by_default = False
 
-    # If set, creating an object whose name is not a DNS label causes a warning:
-    # "this is used in <this text>".
+    # What the object's name becomes a part of, such as "Pod names and hostnames". If set, creating an object
+    # whose name is not a DNS label causes a warning that quotes this text.
     name_is_used_in = ""
     # For a kind that Orchestra stores but does not act on: the warning that each create and update returns.
     no_effect_warning = ""
@@ -154,7 +154,10 @@ class Strategy(Generic[ObjectT]):
         """Checks a write of the `status` subresource."""
 
     def warnings(self, obj: ObjectT) -> "Iterable[Violation]":
-        """Returns warnings about settings that are valid, but may not work as the user expects."""
+        """Returns warnings about settings that are valid, but may not work as the user expects.
+
+        A `Violation` is a field's path with a message. The same class serves for errors and for warnings.
+        """
         return ()
 
     def update_warnings(self, new: ObjectT, old: ObjectT) -> "Iterable[Violation]":
@@ -191,7 +194,10 @@ class Strategy(Generic[ObjectT]):
         return None
 
     def describe(self, out: "Description", obj: ObjectT, related: Sequence[Any]) -> None:
-        """Writes the output of `describe`, without the Events. The default lists every field."""
+        """Writes the output of `describe`, without the Events. The default lists every field.
+
+        `out` collects the lines of text, and `related` has the objects that `related_queries` asked for.
+        """
         from orchestra.objects.printers.fields import describe_object
 
         out.metadata(obj.metadata)

@@ -5,8 +5,9 @@
     ca.crt       the cluster's certificate authorities, as PEM
     state.json   a `JoinState`. It is written last, so without it the node has not joined a cluster.
 
-The agent (`node_identity.py`) and its join subprocess (`join_request.py`) both use these files. All methods
-do blocking I/O.
+The agent is the node's daemon, like the kubelet, and the masters are the control plane servers. The agent
+(`node_identity.py`) and the subprocess that requests its first certificate (`join_request.py`) both use these
+files. All methods do blocking I/O.
 """
 
 import json
@@ -29,7 +30,8 @@ class JoinState(NamedTuple):
     # The id of the join token that was used. Without a token, the comma-separated addresses of the masters
     # that the agent was configured with. A different value shows that the user wants the node to join again.
     joined_by: str = ""
-    # The `version` of the Certificate message that the masters last issued.
+    # The `version` of the Certificate message that the masters last issued. It changes whenever the cluster's
+    # certificate authorities do.
     version: str = ""
     # The masters' last known addresses, separated by commas.
     masters: str = ""
@@ -64,6 +66,7 @@ class IdentityFiles:
             self.authorities.read_bytes(),
             self.certificate.read_bytes(),
             self.key.read_bytes(),
+            # Every master's certificate has this DNS name, which is verified instead of its address.
             server_name=CLUSTER_TLS_NAME,
         )
 
@@ -81,4 +84,5 @@ class IdentityFiles:
     def write(self, path: Path, data: bytes) -> None:
         """Replaces one file of the folder atomically. Raises: OSError."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
+        # `SystemDisk` makes `replace_file` work on the operating system's real file systems.
         replace_file(SystemDisk(), path, data)

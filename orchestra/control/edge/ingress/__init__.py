@@ -1,6 +1,11 @@
-"""Orchestra's ingress controller, which has the nodes' proxies serve Ingresses on ports 80 and 443.
+"""Orchestra's ingress controller. It configures the HTTP proxies that run on the nodes to serve Ingresses.
 
-`controllers` runs three reconcilers on the leader. `routing` converts each Ingress into routes with
-`translation`, `status` writes its addresses and Events, and `fronts` maintains the ports, the default
-certificate and the Service that all Ingresses share. See docs/ingress.md.
+`controllers` runs three reconcilers on the leader (the control plane server that runs all controllers):
+
+    routing   converts each Ingress, with `translation`, into the rules by which the proxies forward requests
+    status    writes each Ingress's addresses and Events
+    fronts    maintains what all Ingresses share: the proxies' listeners on ports 80 and 443, the default TLS
+              certificate, and a Service that gives the proxies a load-balancer address
+
+See docs/ingress.md.
 """

@@ -1,8 +1,16 @@
 """Runs shell scripts on hosts with the system's ssh, over one shared connection for each host.
 
-All `orchestra fleet` commands reach their hosts through this module. `SshPool` owns the connections, and
-gives out a `RemoteShell` for each host. A "session" is SSH's term for one command on a connection.
-`script.py` describes the markers READY and PROMPT, by which the host's shell signals its state.
+The `orchestra fleet` commands, which install and manage a cluster on a list of machines (the inventory),
+reach these hosts through this module. `SshPool` owns the connections, and gives out a `RemoteShell` for each
+host. A "session" is SSH's term for one command on a connection.
+
+A script is run by the protocol of `script.py`, whose markers are unique texts in the host's output:
+
+1. `login_command` starts sh, through sudo if necessary. If sudo needs a password, it prints the marker
+   PROMPT.
+2. That sh prints the marker READY, and reads one line, the `script_line`, with the script and its arguments.
+3. After the script, sh prints a final marker. `exit_code` reads the script's exit code from it, or returns
+   None if it is missing. `script_output` returns the text before it.
 """
 
 import asyncio
@@ -136,6 +144,7 @@ class _Connection:
 
     async def _ssh(self, mode: str, command: str) -> SshProcess:
         options = [mode, *self._options, *(self._default_overrides or ())]
+        # `target` is the host name, alias or address that ssh connects to.
         return await SshProcess.start([*options, "--", self._host.target, command])
 
     async def _open(self, mode: str, command: str) -> SshProcess:
@@ -235,6 +244,7 @@ class RemoteShell:
 
     async def _try_passwords(self, passwords: SudoPasswords) -> SshProcess:
         while len(self._refused) < _PASSWORD_TRIES:
+            # This returns a password that is already known, or else asks the user for one.
             password = await passwords.next_for(str(self.host), self._refused)
             if password not in self._refused:
                 try:
@@ -272,6 +282,7 @@ class RemoteShell:
         def has_answered() -> bool:
             return PROMPT in err.data or (READY in out.data and READY in err.data)
 
+        # `wait_until` returns False if ssh exits before the condition holds.
         answered = await process.wait_until(has_answered)
         if PROMPT in err.data and password is not None:
             err.clear()
@@ -296,6 +307,7 @@ class RemoteShell:
         try:
             async with asyncio.timeout(seconds):
                 chunk = line
+                # `write` returns False once ssh's standard input is closed.
                 while chunk and await process.write(chunk):
                     chunk = source.read(_CHUNK_BYTES)
                 process.end_input()

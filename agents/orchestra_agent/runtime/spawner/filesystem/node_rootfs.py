@@ -1,8 +1,10 @@
 """The node's part of every container's root file system, prepared once when the spawner starts.
 
-The spawner is the process that starts all containers, and is their parent. A container may run a program of
-the node instead of an image. Its root is then an overlay of the host's `/` and three layers, the upper one
-first:
+The spawner is the process that starts all containers, and is their parent. It works for the agent, the node's
+daemon (like the kubelet). "The host" is the node's operating system, outside of all containers.
+
+A container may run a program of the host instead of an image. Its root is then an overlay of the host's `/`
+and three layers, the upper one first:
 
     container   writable; on the disk if that can hold a layer, or else in memory
     pod         files such as /etc/hosts (see `pod_rootfs`)
@@ -60,7 +62,8 @@ _LAYERS_BYTES_MAX = 64 << 20
 class NodeRootfs(Serializable):
     """What the root file systems of all containers share."""
 
-    # The names in the state that is handed over at an upgrade of the spawner (see `state`).
+    # At an upgrade, the spawner passes this object to its new version as JSON (see `state`). For
+    # compatibility with released versions, the class and these attributes have other names in that JSON.
     STATE_NAME = "Ground"
     STATE_FIELDS: ClassVar = {
         "directory": "place", "mount_point": "root", "sysfs": "sys", "pause_program": "pause",
@@ -73,7 +76,8 @@ class NodeRootfs(Serializable):
     def __init__(self, data: str) -> None:
         # The agent's data directory.
         self.data_directory = data
-        # Directories that containers must not see: the data of this agent, and of masters on this machine.
+        # Directories that containers must not see: the data of this agent, and of any masters (control plane
+        # servers) on this machine.
         self.hidden = [data]
         # A tmpfs in the spawner's mount namespace, for the node's layer and the pods' directories.
         self.directory = f"{data}/spawner"
@@ -81,7 +85,8 @@ class NodeRootfs(Serializable):
         self.mount_point = f"{self.directory}/root"
         # A read-only copy of /sys with masked files, to be bind-mounted.
         self.sysfs = f"{self.directory}/sys"
-        # The path of the pause program, or "" if there is none for this machine (see `pause`).
+        # The path of the pause program, which is PID 1 of a container's PID namespace and only waits. It is
+        # "" if there is none for this machine (see `pause`).
         self.pause_program = ""
         # The paths of _MASKED and of _READ_ONLY that this kernel has.
         self.masked: list[str] = []
@@ -219,7 +224,7 @@ class NodeRootfs(Serializable):
         self.host_mounts = visible
 
     def share(self) -> None:
-        """Lets a process that was forked in advance see the mounts of pods that are opened later.
+        """Lets a process that was forked in advance see the mounts that are made for pods later.
 
         Source: mount_namespaces(7), "Shared subtrees". Raises: OSError.
         """
@@ -242,6 +247,7 @@ class NodeRootfs(Serializable):
                 ("/dev", 0o755),
                 *((path, 0o711) for path in self.hidden),
             ):
+                # Create the directory in the layer, with the mode and owner that it has on the host.
                 make_like_host(layer, path)
                 os.chmod(layer + path, mode)
                 os.setxattr(layer + path, _OPAQUE, b"y")
@@ -255,6 +261,7 @@ class NodeRootfs(Serializable):
     def _try_overlay(self, upper: str, lower: list[str]) -> tuple[str, str]:
         """Returns the mount options that work with this writable layer, or else "" and the last error.
 
+        `upper` is a temporary directory for that layer, which `make_upper` creates for each trial mount.
         With `volatile`, a container's sync of its own layer writes nothing, which spares SD cards.
         """
         why = ""

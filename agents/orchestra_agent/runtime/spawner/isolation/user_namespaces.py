@@ -3,7 +3,8 @@
 It owns the pod's other namespaces, so the pod's capabilities apply there and nowhere else. A container's
 process builds its root file system with the node's privileges (see `idmapped_rootfs`), and enters the user
 namespace last. The kernel then locks those mounts: the container can add its own, but uncover nothing.
-"The spawner" is the parent process of all containers. Source: user_namespaces(7).
+"The spawner" is the parent process of all containers, and "the agent" is the node's daemon, like the kubelet.
+Source: user_namespaces(7).
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class UserNamespace(Serializable):
-    """One pod's user namespace."""
+    """One pod's user namespace. Being `Serializable`, its attributes survive an upgrade of the spawner."""
 
     # When an upgrade of the spawner hands over its state, `first_id` has the key "first" (see `state`).
     STATE_FIELDS: ClassVar = {"first_id": "first"}
@@ -49,7 +50,10 @@ class UserNamespace(Serializable):
 
     @classmethod
     def make(cls, pod: str, record: str) -> Self:
-        """Creates the user namespace of a pod. The file `record` stores its range of ids. Raises: OSError."""
+        """Creates the user namespace of the pod whose uid is `pod`. Raises: OSError.
+
+        The file `record` stores its range of ids.
+        """
         first_id, lock = id_ranges.reserve(pod, record)
         try:
             return cls(first_id, _create_namespace(first_id), lock)
@@ -63,6 +67,7 @@ class UserNamespace(Serializable):
 
     def descriptors(self, config: ProcessConfig) -> tuple[int, ...]:
         """Returns the file descriptors that must stay open for `enter`."""
+        # `hand_over_fd` is the socket through which `enter` sends its mount namespace, or -1 for none.
         return (self.fd, config["hand_over_fd"]) if config["hand_over_fd"] >= 0 else (self.fd,)
 
     @staticmethod
@@ -87,6 +92,7 @@ class UserNamespace(Serializable):
     def become_root(self) -> None:
         """Makes this process the pod's root user, with all capabilities there and none on the node."""
         # Until exec, this process has file descriptors of the node, which no process of the pod may reach.
+        # `forbid_tracing` clears the "dumpable" flag of prctl(2), which denies them access to this process.
         syscalls.forbid_tracing()
         syscalls.setns(self.fd, syscalls.CLONE_NEWUSER)
         os.setgroups([])
@@ -110,6 +116,7 @@ class UserNamespace(Serializable):
             elif not stat.S_ISCHR(os.fstat(fd).st_mode):
                 os.fchown(fd, self.first_id, self.first_id)
         self.become_root()
+        # `cgroup_view` is (the mounts at /sys/fs/cgroup, whether the container gets a cgroup namespace).
         _, has_cgroup_namespace = config["cgroup_view"]
         if has_cgroup_namespace:
             syscalls.unshare(syscalls.CLONE_NEWCGROUP)
@@ -167,6 +174,7 @@ def why_unavailable(tmpfs_directory: str, data_directory: str) -> str:
     if not syscalls.is_host_root():
         return "this node's agent is not the machine's root"
     try:
+        # FIRST is the lowest of the node's ids that are set aside for pods.
         namespace = _create_namespace(id_ranges.FIRST)
     except OSError as error:
         return (
@@ -181,6 +189,7 @@ def why_unavailable(tmpfs_directory: str, data_directory: str) -> str:
             ),
         ):
             try:
+                # These calls are open_tree(2), and mount_setattr(2) with MOUNT_ATTR_IDMAP.
                 fd = syscalls.clone_mount(path)
                 try:
                     syscalls.map_ids(fd, namespace)
