@@ -1,7 +1,8 @@
 """Runs named background tasks, and logs, counts and restarts those that crash.
 
-Masters and node agents run their long-lived tasks, such as controllers and pod workers, under a `Supervisor`.
-Logs and status reports call every supervised task an "actor".
+Masters (control plane servers) and agents (the nodes' daemons, like the kubelet) run their long-lived tasks,
+such as controllers and pod workers, under a `Supervisor`. In log lines and in the name `ActorStatus`, "actor"
+just means a supervised task.
 """
 
 import asyncio
@@ -36,7 +37,7 @@ class ActorStatus:
     restarts: int
     # The type and message of the last crash, or "".
     last_error: str
-    # The length of the task's work queue or mailbox, or 0 if it has none.
+    # How many work items or messages wait for the task, or 0 if it has no queue.
     queue_length: int
 
 

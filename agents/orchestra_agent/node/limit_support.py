@@ -1,6 +1,7 @@
 """Reports which resource limits this node cannot enforce for lack of cgroup controllers, and how to fix that.
 
-The results appear in the Node condition LimitsEnforced, and in Events of the affected pods.
+The results appear in the Node condition LimitsEnforced, and in Events of the affected pods. `ControlGroups`
+is the container runtime's report on what the node's cgroups can enforce.
 """
 
 from collections.abc import Sequence
@@ -19,7 +20,7 @@ _PARAMETERS: Final = "cgroup_enable=memory cgroup_memory=1"
 def remedy(missing_controllers: Sequence[str], controllers: str, command_line: str, file: str) -> str:
     """Returns advice on enabling the memory controller if the kernel has it disabled, and otherwise "".
 
-    `missing_controllers` are the controllers that the agent cannot use. `controllers` and `command_line` are
+    `missing_controllers` are the controllers that this node cannot use. `controllers` and `command_line` are
     the texts of /proc/cgroups and /proc/cmdline. `file` is the Raspberry Pi's file with the command line. It
     is "" on other machines.
     """
@@ -77,6 +78,7 @@ def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeConditio
 def not_enforced(limits: ResourceLimits, missing_controllers: Sequence[str]) -> list[str]:
     """Returns the names of a container's limits that this node does not enforce.
 
-    Memory is never among them: without its controller, the container runtime enforces the limit by measuring.
+    Memory is never among them: without its controller, the container runtime enforces the limit itself, by
+    measuring the container's usage periodically.
     """
     return ["cpu"] if limits.cpu_limit and "cpu" in missing_controllers else []

@@ -4,6 +4,10 @@ The masters (control plane servers) serve the dashboard. The command asks a mast
 prints a link with the session's single-use sign-in code. A browser does not trust the cluster's certificate
 authority, so the link leads to a relay on 127.0.0.1, which this command runs and which connects to a ready
 master over TLS. With --url, the link leads to the user's own reverse proxy instead, and no relay is needed.
+
+The argument `session` is unrelated to the browser session. It represents this run of the command: it has the
+parsed flags (`options`), the connection settings in effect (`settings`) and the API client. Its `print_line`
+writes to standard output, and its `warn` to standard error.
 """
 
 import asyncio
@@ -74,6 +78,7 @@ async def _dashboard(session: Session) -> int:
     # UNSECURED is the identity of a caller in a cluster without TLS, which has no CA certificates.
     authorities = b"" if user == UNSECURED.name else await client.authorities()
     try:
+        # HOST is 127.0.0.1.
         listener = socket.create_server((HOST, options.port))
     except OSError as error:
         raise OrchestraError(f"cannot listen on port {options.port}: {socket_error_message(error)}") from None
@@ -84,14 +89,15 @@ async def _dashboard(session: Session) -> int:
         origin = f"http://{HOST}:{listener.getsockname()[1]}"
         link = sign_in_link(f"{origin}/dashboard/", browser_session.code, namespace)
         try:
-            # A master trusts processes of its own system user. `marked_as_relay` exempts this one, since any
-            # local user can connect through the relay.
+            # A master lets local processes of its own system user in without credentials. `marked_as_relay`
+            # gives up that privilege for this process, since any local user can connect through the relay.
             with marked_as_relay(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
-                # On Linux, every user can read the browser's arguments. So the browser gets OPEN_PATH instead
-                # of the secret link, and the relay redirects it to the link once.
+                # On Linux, every user can read the browser's arguments. So the browser gets the fixed URL
+                # path OPEN_PATH instead of the secret link, and the relay redirects it to the link once.
                 relay = BrowserRelay(masters, authorities, link if IS_LINUX else "")
                 session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
+                # Both run concurrently until one of them fails or a signal cancels this task.
                 await first_of(
                     relay.serve(listener), _open_browser(session, origin + OPEN_PATH if IS_LINUX else link)
                 )

@@ -40,6 +40,8 @@ class PodCalls:
         request = policy.Eviction(
             metadata=meta.ObjectMeta(namespace=namespace, name=pod), deleteOptions=options
         )
+        # The lambda picks the gRPC method from the stubs of a connected API server. With `write`, the call is
+        # not retried if it may already have been executed.
         answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.Evict, request, write=True, timeout=timeout
         )
@@ -85,10 +87,13 @@ class PodCalls:
     ) -> Exchange:
         """Attaches to a container's main process: reads its output and writes its input.
 
-        stdin: needs `stdin: true` in the container's spec. from_start: also yields earlier output, since the
-        process started. When the process ends, `exit_code` is its exit code.
-        detach_at_end: `end()` ends the exchange and leaves the process running, as with `kubectl attach`. A
-        container with `stdinOnce` and without a terminal reads the end of its input instead.
+        stdin: needs `stdin: true` in the container's spec.
+        from_start: also yields earlier output, since the process started.
+        detach_at_end: `Exchange.end()`, which ends the input, also ends the exchange and leaves the process
+            running, as with `kubectl attach`. A container with `stdinOnce` and without a terminal reads the
+            end of its input instead.
+
+        When the process ends, `Exchange.exit_code` is its exit code.
         """
         request = streams.StreamRequest(namespace=namespace, pod=pod, container=container)
         request.attach.detach_at_end = detach_at_end
@@ -106,8 +111,9 @@ class PodCalls:
     def use_service(self, namespace: str, name: str) -> Exchange:
         """Scales up a Service's workload that was scaled to zero, and keeps it up while the context is open.
 
-        Entering the context returns once the Service has a ready endpoint, or at once if the workload does
-        not use scale to zero.
+        "Scale to zero" is an optional feature of Orchestra that stops a workload's pods while its Service is
+        idle. Entering the context returns once the Service has a ready endpoint, or at once if the workload
+        does not use that feature.
         """
         request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=name))
         return Exchange(self._connection, request)

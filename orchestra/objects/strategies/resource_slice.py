@@ -3,8 +3,10 @@
 A ResourceSlice lists devices that a driver offers on one node or on several (dynamic resource allocation).
 The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
-a warning, because Orchestra 0.4.0 accepted such objects.
+A violation that is added to `errors.lenient` rejects only writes through the REST API. Writes through
+Orchestra's gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects. `errors.check` applies
+a syntax check from `names` to a value, and returns whether it passes. `check_if_set` does so for an optional
+field of a message.
 """
 
 from orchestra.objects import names

@@ -1,6 +1,8 @@
 """The state of the agent's registration with the masters: whether they accept its name, and its lease.
 
-The session (`master_session.py`) writes this state. Other parts of the agent read it, and wait for changes.
+The agent is the node's daemon, like the kubelet. The masters are the control plane servers. One of them, the
+leader, runs the controllers, and the others are followers. A session is the agent's long-lived stream to a
+master. `master_session.py` runs it and writes this state, and other parts of the agent wait for changes.
 
 The lease protects pods that must never run twice, such as those of StatefulSets. Each heartbeat that the
 leader acknowledges renews it. The node stops those pods before its lease ends, and the leader does not
@@ -92,7 +94,8 @@ class Registration:
     def renew_lease(self, sent_ns: int, extension_ms: int = 0) -> None:
         """Renews the lease, because a master has acknowledged the heartbeat that was sent at `sent_ns`.
 
-        `extension_ms` is extra time that the leader of a large cluster grants.
+        `extension_ms` is extra time that the leader of a large cluster grants, because its many agents need
+        longer to reach a new leader.
         """
         self.lease_until_ns = max(self.lease_until_ns, sent_ns + self.lease_ns + extension_ms * NS_PER_MS)
         self.notify()

@@ -15,7 +15,8 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.pods.logs.records import TAG_OFFSET
 
-# How much of a log is read at a time. A chunk fits into one HTTP/2 frame, and larger chunks are slower.
+# How much of a log is read at a time. A chunk is sent to the reader of the log over gRPC, and fits into one
+# HTTP/2 frame. Larger chunks are slower.
 CHUNK_BYTES = 240 << 10
 # The most files of one run that are opened.
 _ROTATED_MAX = 100
@@ -97,7 +98,8 @@ def start_of_tail(files: list[int], lines: int, size: int) -> tuple[int, int]:
         # The offset of the record that follows the current one in this file, or -1 for none.
         next_start = -1
         for start in _record_starts(files[index], size if index == len(files) - 1 else None):
-            # A record begins a line unless the record before it is partial.
+            # A record begins a line unless the record before it is partial. Each record has its tag at the
+            # same position, TAG_OFFSET, after the timestamp and the name of the stream.
             if next_start >= 0 and os.pread(files[index], 1, start + TAG_OFFSET) != b"P":
                 lines_left -= 1
                 if not lines_left:

@@ -1,7 +1,8 @@
 """Serves HTTP/1.1 and WebSocket on a gRPC server's port, with aiohttp.
 
 It adapts aiohttp's requests to `rpc.web.HttpRequest`, so that the same handler, such as Kubernetes' REST API,
-serves both HTTP/1.1 and HTTP/2. `Http1Handover` imports this module when the first HTTP/1 connection arrives.
+serves both HTTP/1.1 and HTTP/2. The server imports this module only when the first HTTP/1 connection arrives
+(see `http1_handover.py`). `HttpRequest` documents the methods that `_Request` implements.
 """
 
 import asyncio
@@ -44,6 +45,7 @@ _CONTROL_CHARACTERS_TO_SPACES: Final = dict.fromkeys((*range(9), *range(10, 32),
 class _Connection(web.RequestHandler):
     """aiohttp's protocol object for one connection, extended to support upgrades other than WebSocket."""
 
+    # Describes the connection to the handler: its socket, and whether it has TLS. All its requests share it.
     origin: RequestOrigin
     # Receives the connection's raw bytes once a request has switched to another protocol, such as SPDY.
     switched: asyncio.StreamReader | None = None
@@ -83,6 +85,7 @@ class Http1Server:
 
     async def _handle(self, inner: web.BaseRequest) -> web.StreamResponse:
         request = _Request(inner)
+        # The server tracks HTTP requests in progress like gRPC calls. `ended` removes one from `calls` again.
         self._server.calls.add(request)
         try:
             reply = await self._handler(request)
@@ -95,6 +98,7 @@ class Http1Server:
             # The task's result refers to the request, which would make a cycle.
             request.task = None
         if reply is None:
+            # The handler has streamed its response itself, or the request was aborted.
             return request.finished()
         response = web.Response(status=reply.status, headers=_headers(reply.headers), body=reply.body or None)
         # CLOSE is the header `connection: close`.
@@ -133,6 +137,7 @@ class _Request(HttpRequest):
         self.abort()
 
     def peer(self) -> str:
+        """Returns the client's address as HOST:PORT, or "unix:" for a Unix socket."""
         return peer_of(self._inner.transport)
 
     def peer_certificate(self) -> bytes | None:
@@ -150,6 +155,7 @@ class _Request(HttpRequest):
             raise ConnectionResetError("the request's body is malformed") from error
 
     async def begin(self, status: int, headers: Headers) -> None:
+        """Starts a streamed response. `has_begun` records that the response's status has been sent."""
         self.has_begun = True
         self._response = web.StreamResponse(status=status, headers=_headers(headers))
         await self._response.prepare(self._inner)
@@ -171,8 +177,8 @@ class _Request(HttpRequest):
             self._inner.transport.abort()
 
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
-        # A bulk socket may carry whole files. It allows larger messages, and gives a slow client minutes to
-        # read the rest before it is closed.
+        # A bulk socket may carry whole files. It allows larger messages, and gives a slow client minutes
+        # (LINGER_SECONDS) to read the rest before it is closed.
         socket = web.WebSocketResponse(
             protocols=[protocol] if protocol else [],
             compress=False,
@@ -181,7 +187,7 @@ class _Request(HttpRequest):
             max_msg_size=_BULK_BYTES_MAX if is_bulk else _MESSAGE_BYTES_MAX,
         )
         if not protocol and "Sec-WebSocket-Protocol" in self._inner.headers:
-            # aiohttp would log the offers, and one of them may be a token.
+            # aiohttp would log the subprotocols that the client offers, and one may contain a bearer token.
             headers = self._inner.headers.copy()
             del headers["Sec-WebSocket-Protocol"]
             self._inner = self._inner.clone(headers=headers)
