@@ -2,11 +2,13 @@
 
 Rules of Ingresses and HTTPRoutes can match paths by such a pattern. If a pattern is invalid, the requests
 that were meant for its rule must not fall through to the next rule, and so to another backend. The rule is
-therefore *widened*: it returns an error for every path that begins with the pattern's literal prefix. The
-leading master widens the rules whose patterns RE2 rejects, and the nodes' agents those that HAProxy rejects.
+therefore *widened*: it returns an error for every path that begins with the pattern's literal prefix.
 `serving_order` keeps a widened rule from hiding the rules of other namespaces.
 
-The route checks (`control.insight.route_checks`) use the same prefix to find the rules for a URL.
+Rules are widened in two places. The control plane does it for patterns that the RE2 library rejects. The
+daemon on each node does it for those that HAProxy, the proxy that serves the rules, rejects.
+
+The diagnosis of why a URL fails (`control.insight.route_checks`) uses the same prefix to find its rules.
 """
 
 import re
@@ -27,7 +29,10 @@ _TOKEN: Final = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*+\]?|[()|]", re.DOTALL)
 
 
 def literal_start(pattern: str) -> str:
-    """Returns the text before a pattern's first metacharacter, which determines its rule's precedence."""
+    """Returns the text before a pattern's first metacharacter.
+
+    When rules are sorted by precedence, this text counts as the path of the pattern's rule.
+    """
     start = _LITERAL_START.match(pattern)
     assert start is not None
     return start[1]

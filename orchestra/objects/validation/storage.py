@@ -2,7 +2,10 @@
 
 Source: Kubernetes' pkg/apis/{core,storage}/validation.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+The rules add what they find to `errors`. `errors.check` adds the message that a syntax check, such as
+`names.dns_subdomain`, returns for a value. `errors.lenient` is for rules that Orchestra 0.4.0 did not
+enforce. A write through the REST API is rejected for breaking them. Other writes, such as those through
+Orchestra's gRPC API, only get a warning, so that existing manifests keep working.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,11 +1,14 @@
 """Sends agents the NodeResources update, and records the free disk space that they report.
 
-NodeResources has two parts: the node's extended resources, by which the agent admits pods, and the folders in
-which StorageClasses keep their volumes. The agent measures the file systems of these folders. The results go
-to the `CapacityTracker`, with which the scheduler places volumes. `hub.AgentHub` owns this feed.
+An agent is the daemon on each node, like the kubelet. NodeResources has two parts: the node's extended
+resources, by which the agent admits pods, and the folders in which StorageClasses keep their volumes. The
+agent measures the file systems of these folders, and of its *data directory*, where it keeps its own files.
+The results go to the `CapacityTracker`, with which the scheduler places volumes.
 
-A *session* is the gRPC stream of one agent, and its *outbox* is the queue of updates (`Order` messages) to
-send. `session.follows_resources` says whether the agent supports NodeResources.
+A *feed* is a class that keeps agents up to date on one subject. `hub.AgentHub`, which serves the connections
+of all agents, owns this one. A *session* is the gRPC stream of one agent, which begins with a `Register`
+message. Its *outbox* is the queue of updates (`Order` messages) to send. `session.node` is the node's name,
+and `session.follows_resources` says whether the agent supports NodeResources.
 """
 
 from collections.abc import Callable
@@ -21,7 +24,7 @@ from orchestra.pb import core, storage
 from orchestra.store.informer import Informers, latest
 from orchestra.store.storage_capacity import CapacityTracker
 
-# The key of the update in an agent's outbox.
+# The key of the update in an agent's outbox. A newer update replaces a queued one that has the same key.
 _KEY: Final = "node-resources"
 
 
@@ -33,7 +36,8 @@ class ResourceFeed:
         self.capacity = capacity
         self._nodes = informers.of(NODE)
         self._classes = informers.of(STORAGE_CLASS)
-        # The folders that StorageClasses name, without the default folder in the agent's data directory.
+        # The folders that StorageClasses name, without the default one (VOLUMES_FOLDER) in the data
+        # directory.
         self._folders: list[str] = []
         self._unsubscribe: list[Callable[[], None]] = []
 
@@ -78,11 +82,13 @@ class ResourceFeed:
 
     def _send(self, session: AgentSession | None) -> None:
         if session is not None and session.follows_resources:
-            # The agent has to know of a resource before it gets a pod that asks for it.
+            # The update goes ahead of the queued pods, because the agent has to know of a resource before it
+            # gets a pod that asks for it.
             session.outbox.push_ahead(_KEY, self._encode_update(session.node))
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
+            # The node was deleted, so `latest` returns `old`.
             self.capacity.forget_node(latest(old, new).metadata.name)
         elif _extended_resources(old) != _extended_resources(new):
             self._send(self._sessions.get(new.metadata.name))
@@ -98,6 +104,6 @@ class ResourceFeed:
 
 
 def _extended_resources(node: core.Node | None) -> dict[str, int]:
-    """Returns a node's allocatable extended resources, capped so that they fit an int64."""
+    """Returns a node's allocatable extended resources as whole numbers, capped so that they fit an int64."""
     amounts = node.status.allocatable.items() if node is not None else ()
     return {name: min(amount_of(name, each.string), 1 << 62) for name, each in amounts if is_extended(name)}

@@ -1,21 +1,23 @@
 """The set of lost nodes whose pods are removed from all Services at once.
 
-Normally, the pods of a node whose agent has disconnected are marked as not ready one by one, and the
-EndpointSlices follow. When many nodes are lost together, writing thousands of pods would take many seconds
-and delay their replacements. The node lifecycle controller then *cuts off* these nodes by adding them to this
-set, and the EndpointSlice controller treats their pods as not ready, whatever the pods' statuses are.
+A node is *lost* when its agent (the node's daemon, like the kubelet) has disconnected. Normally, its pods are
+then marked as not ready one by one, and the EndpointSlices follow. When many nodes are lost together, writing
+thousands of pods would take many seconds and delay their replacements. The node lifecycle controller then
+*cuts off* these nodes by adding them to this set, and the EndpointSlice controller treats their pods as not
+ready, whatever the pods' statuses are.
 """
 
 from collections.abc import Callable
 
 
 class CutOffNodes:
-    """The names of the nodes that are cut off. The set is in the leading master's memory only."""
+    """The names of the nodes that are cut off, held only in the memory of the controllers' process."""
 
     def __init__(self) -> None:
         # The EndpointSlice controller sets this. It is called with each node that is added or discarded.
         self.on_change: Callable[[str], None] = lambda node: None
-        # The monotonic time of the latest loss among the nodes that were added.
+        # The monotonic time of the latest loss among the nodes that were added. The node lifecycle controller
+        # delays evictions while nodes are still being lost.
         self.last_loss_ns = 0
         self._names: set[str] = set()
 

@@ -1,8 +1,12 @@
-"""Gets the scheduling advice for a pod without a node, as one step of an explanation of the Insight service.
+"""Gets the scheduling advice for a pod without a node, on the server side.
 
-`orchestra why` normally simulates the scheduler in the command line, and reads the cluster through a client.
-This module runs the same code (`orchestra.control.why`) inside the leading master, on its object store and
-with the permissions of the current caller.
+The gRPC service Insight explains why an object is in its state, as a list of steps (`pb.Step`). This module
+builds the step that says why no node takes a pod, and which changes would help.
+
+The command `orchestra why` finds that out by simulating the scheduler in its own process, and reads the
+cluster through a client. This module runs the same code (`orchestra.control.why`) inside the leading master
+(the control plane server that runs the controllers). It reads that master's object store, with the
+permissions of the current caller.
 """
 
 import asyncio
@@ -39,7 +43,10 @@ class UsageSource(Protocol):
 
 
 class _StoreReader:
-    """Stands in for the command line's session and its client, and denies what the caller may not read."""
+    """Gives a `ClusterReader` access to the object store, and denies what the caller may not read.
+
+    It has the methods of both the command line's connection to a cluster and that connection's API `client`.
+    """
 
     # Suggested commands need no flags to select the cluster.
     cluster_flags: ClassVar[list[str]] = []
@@ -51,6 +58,7 @@ class _StoreReader:
         self._permissions = permissions
 
     async def _require(self, attributes: Attributes) -> None:
+        """Raises Forbidden unless the caller may make a request with these authorization attributes."""
         if not await self._permissions.has(attributes):
             raise Forbidden(f"you may not {attributes.verb} {attributes.resource}")
 
@@ -58,6 +66,7 @@ class _StoreReader:
         return await asyncio.gather(*requests)
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
+        # The simulation requires the permission to list the kind, even for a single object.
         await self._require(listing(kind, namespace))
         return await self._objects.get(kind, namespace, name)
 
@@ -97,7 +106,8 @@ async def advise(
         )
     except TooManyObjects:
         return None
-    # `hidden` has the kinds that the caller may not list. `is_stuck` means that the pod gets no node.
+    # `hidden` has the kinds that the caller may not list. `answer` is the outcome of the simulation, and
+    # `is_stuck` means that the pod gets no node in it.
     if result.hidden or not result.answer.is_stuck:
         return None
     step = pb.Step(text=f"No node takes it: {describe_obstacle(result.answer)}.")

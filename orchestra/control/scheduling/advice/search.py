@@ -1,13 +1,21 @@
 """Searches for the least disruptive changes that let more pods of a workload be scheduled.
 
-`explanation.advise` runs it for `orchestra why`. Every combination of changes is checked by simulating the
-scheduler, so only advice that works is reported.
+The function `explanation.advise` runs it for the command `orchestra why`, which explains why a pod gets no
+node. Every combination of changes is checked by simulating the scheduler, so only advice that works is
+reported.
 
-The "subject" is the pod or workload that the user asks about, with its `placed`, `waiting` and `outdated`
-(old revision) pods, and its `source` is the API object. The "model" is a simulated copy of the cluster, and a
-"trial" is a block whose changes to it are undone. The "stuck" pod is the first that gets no node. A "cap" is
-an upper limit to which the requests of the pod's containers are lowered. It is a multiple of the resource's
-entry in REQUEST_STEPS.
+- The "subject" is the pod or workload that the user asks about. Its `source` is the API object, and its
+  `file` is the manifest that the object comes from, or "" if it comes from the cluster. Its pods are `placed`
+  (on a node), `waiting` (for a node) or `outdated` (of an old revision).
+- The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to it are undone.
+- The "stuck" pod is the first that gets no node.
+- A `ProposedChange` has a text for the user, an impact, the arguments of a command that makes it (if any),
+  and a function that simulates it. That function is `edit` for the pods' spec, `edit_cluster` for the model,
+  or `edit_subject` for the workload's replicas or rollout strategy.
+- An "amount" is a resource quantity as an integer: millicores for CPU, otherwise bytes or a count.
+- `Usages` has the measured resource usage of running pods, by uid.
+- A "cap" is an upper limit to which the requests of the pod's containers are lowered. It is a multiple of the
+  resource's entry in REQUEST_STEPS, which lists the resources whose requests may be lowered.
 """
 
 from bisect import bisect_left
@@ -123,6 +131,7 @@ class AdviceSearch:
     def _rank(self, advice: Advice) -> tuple[bool, int, int, int]:
         """Returns a sort key: advice that places all pods first, then the least disruptive."""
         outcome = advice.outcome
+        # `placements` has the pods that the simulation has placed, and `victims` the pods that each preempts.
         victims = sum(len(each.victims) for each in outcome.placements)
         # Preempting other pods counts like one more change that affects other pods (WIDE).
         impact = advice.impact + ChangeImpact.WIDE if victims else advice.impact
@@ -135,6 +144,7 @@ class AdviceSearch:
         found: dict[tuple[str, ...], tuple[list[ProposedChange], list[str]]] = {}
         with self._model.trial():
             simulate(self._model, self._subject, until=self._pod)
+            # The shape holds the properties of the pod that matter for scheduling.
             shape, _ = self._model.shape(self._pod)
             proposer = ChangeProposer(self._model, self._subject, self._pod, shape, self._usages)
             for node, reasons in nearest.items():
@@ -142,10 +152,12 @@ class AdviceSearch:
                 options: list[list[ProposedChange | str]] = []
                 for reason in reasons:
                     alternatives: list[ProposedChange | str] = []
+                    # If the node lacks a resource, `reason.key` is the name of that resource.
                     if reason.kind == "resource" and reason.key in REQUEST_STEPS:
                         alternatives.append(reason.key)
                     alternatives += self._applicable(proposer.changes(reason, node))
                     options.append(alternatives)
+                # Another option is to change nothing, and wait until the node's terminating pods are gone.
                 only_waiting = [(change,) for change in proposer.wait_for_terminating(node)]
                 for picked in (*only_waiting, *islice(product(*options), _COMBINATIONS_PER_NODE)):
                     changes = {each.text: each for each in picked if isinstance(each, ProposedChange)}
@@ -156,6 +168,7 @@ class AdviceSearch:
     def _applicable(self, changes: Iterator[ProposedChange]) -> list[ProposedChange]:
         """Drops the edits of fields that admission has added, such as the nodeSelector of a RuntimeClass."""
         source = self._subject.source
+        # Such a field is not in the API object, so applying the edit to a copy of it changes nothing.
         return [each for each in changes if each.edit is None or edited(source, [each.edit]) != source]
 
     def _try_changes(self, changes: Sequence[ProposedChange]) -> Advice | None:
@@ -202,6 +215,7 @@ class AdviceSearch:
 
     def _editable_requests(self, resource: str) -> dict[str, int]:
         """Returns the requests by container name, without containers that admission has injected."""
+        # `spec_of` returns the pod spec as the user wrote it, and `resources_in` has its containers' names.
         return requests_in(self._pod.spec, resource, resources_in(spec_of(self._subject.source)))
 
     def _possible_caps(self, resource: str) -> range:
@@ -212,6 +226,7 @@ class AdviceSearch:
         use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
         floor = use.amount if use else 0
         if use is None or not use.is_peak:
+            # The fraction applies to the effective request of the whole pod.
             floor = max(floor, int(pod_amounts(spec)[resource] * _SHARE_MIN))
         caps = range(step, max(requested.values()), step)
         first = bisect_left(
@@ -224,10 +239,12 @@ class AdviceSearch:
     def _lower_request(self, resource: str, cap: int) -> ProposedChange:
         requested = self._editable_requests(resource)
         names = [name or "the pod" for name, amount in requested.items() if amount > cap]
-        # `requested` has an entry for each container, and one for the pod-level resources.
+        # `requested` has an entry for each container, and the entry WHOLE_POD for the pod-level resources.
         whose = f" of {abbreviated_list(names)}" if len(requested) > 2 or requested[WHOLE_POD] else ""
         largest = max(requested.values())
         use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
+        # A lower request is safe if the peak usage is known (SMALL). Otherwise it counts as an ordinary
+        # change of a setting if at least half of the request remains (SETTING), and else as a guess (LARGE).
         if use and use.is_peak:
             impact = ChangeImpact.SMALL
         elif 2 * cap >= largest:
@@ -244,6 +261,7 @@ class AdviceSearch:
         source = self._subject.source
         running = sum(bool(pod.spec.nodeName) for pod in (*subject.placed, *subject.outdated))
         count = max(0, subject.replicas - running) + 1
+        # `subject.unavailable` is the current maxUnavailable.
         if kind_of(source) is DEPLOYMENT and running and count > subject.unavailable:
             patch = {"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": count}}}}
             yield ProposedChange(
@@ -263,6 +281,7 @@ class AdviceSearch:
             and not subject.outdated
             and not subject.is_autoscaled
         ):
+            # The target has the form `deployment/web`.
             words = ("scale", target_of(source), f"--replicas={count}", "-n", source.metadata.namespace)
             yield ProposedChange(
                 f"scale to {count_text(count, 'replica')}",
@@ -274,10 +293,11 @@ class AdviceSearch:
     def _try_new_nodes(self, others: Sequence[ProposedChange], like: str) -> Advice | None:
         """Finds the fewest new nodes that help. They are like the node `like`, but fit the pod."""
         if self._subject.order is ReplacementOrder.BY_NODE:
-            # New nodes do not help the pod of a DaemonSet.
+            # Only a DaemonSet replaces its pods node by node, and new nodes do not help its pod.
             return None
         template_node = self._model.nodes[like]
         allocatable = amounts_of(template_node.status.allocatable)
+        # These are the pod's effective requests that exceed what the existing node has.
         enlarged = {
             name: amount
             for name, amount in pod_amounts(self._pod.spec).items()
@@ -294,6 +314,7 @@ class AdviceSearch:
             for number in range(1, count + 1):
                 name = f"new-node-{number}"
                 node = core.Node(metadata=meta.ObjectMeta(name=name, labels=template_node.metadata.labels))
+                # HOSTNAME is the label kubernetes.io/hostname.
                 node.metadata.labels[HOSTNAME] = name
                 node.metadata.annotations.update(template_node.metadata.annotations)
                 node.spec.podCIDRs.extend(template_node.spec.podCIDRs)

@@ -1,13 +1,16 @@
 """Transfers Raft's leadership when the leader's disk has stalled, or another member has a much lower latency.
 
-A member's "quorum latency" is the round-trip time to the nearest peers that form a majority with it. While
-that member leads, every write and every linearizable read takes at least that long. The leader measures its
-quorum latency with probes, which the peers answer with echoes. If it is high, the other members measure
-theirs too, and the leader transfers its leadership to a member whose quorum latency is much lower. In a
-message, `frm` is the sender's member id. NO_NODE is 0, which is no member's id.
+A member is one server of the Raft cluster. Its "quorum latency" is the round-trip time to the nearest peers
+that form a majority with it. While that member leads, every write and every linearizable read takes at least
+that long. The leader measures its quorum latency with probes, which the peers answer with echoes. If it is
+high, the other members measure theirs too, and the leader transfers its leadership to a member whose quorum
+latency is much lower.
 
-`LeaderPlacement` decides without I/O. `LeaderTransferrer` carries out its decisions, and is called by the
-Raft loop (`driver.py`).
+In both messages, `frm` is the sender's member id, `latency_us` is the sender's quorum latency, and `sent_us`
+is when the probe was sent. NO_NODE is 0, which is no member's id.
+
+`LeaderPlacement` decides without I/O. `LeaderTransferrer` carries out its decisions. The Raft loop
+(`driver.py`) calls it for each of these messages, and at each "tick" of Raft's periodic timer.
 """
 
 import asyncio
@@ -148,7 +151,11 @@ def _microseconds(seconds: float) -> int:
 
 
 class LeaderTransferrer:
-    """Exchanges latency probes with the other members, and starts leadership transfers."""
+    """Exchanges latency probes with the other members, and starts leadership transfers.
+
+    `core` is this member's Raft state machine, and `core.node` is its member id. `links` sends messages to
+    the other members. `writer` writes the Raft log to this member's disk, and times these writes.
+    """
 
     def __init__(self, core: RaftCore, links: MemberLinks, writer: LogWriter) -> None:
         self._core = core
@@ -209,4 +216,5 @@ class LeaderTransferrer:
         try:
             self._core.transfer_leadership(to)
         except NotCaughtUp as error:
+            # The successor is too far behind this member's log.
             log.info("could not transfer leadership", why=error)
