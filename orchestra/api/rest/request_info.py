@@ -15,7 +15,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import parse_duration_ns
 
 _PARAMETERS_MAX: Final = 10_000
-# A longer query is not cached, and a longer duration is invalid.
+# A longer query is not cached. A duration parameter has the same limit, beyond which it is invalid.
 _CACHED_CHARS_MAX: Final = 512
 # In /namespaces/NAME/X, these values of X are subresources of the Namespace, not resources within it.
 _NAMESPACE_SUBRESOURCES: Final = ("status", "finalize")
@@ -100,7 +100,8 @@ class RequestTarget(NamedTuple):
     plural: str = ""
     name: str = ""
     subresource: str = ""
-    # What follows the subresource, still percent-encoded and with its leading slash: the path behind a proxy.
+    # What follows the subresource, still percent-encoded and with its leading slash. For the subresource
+    # `proxy`, this is the path to request from the pod, Service or node.
     path_suffix: str = ""
 
 

@@ -3,10 +3,14 @@
 `orchestra.master.web` passes each HTTP request to `RestApi.answer`. That finds the handler, has the request
 authenticated and authorized, runs the handler under a deadline, and turns an error into a Status response.
 
-The `Gate` is the master's access control: authentication, API Priority and Fairness, authorization and audit.
-A right is an action for which the caller must be authorized, described by `Attributes`. A stream is a
-long-running request, such as a watch or an exec. An open cluster accepts requests without credentials; the
-opposite is a secure cluster.
+The `Gate` is the master's access control: authentication, API Priority and Fairness (`gate.flows`),
+authorization and audit. A right is an action for which the caller must be authorized, described by
+`Attributes`. A stream is a long-running request, such as a watch or an exec. An open cluster accepts requests
+without credentials; the opposite is a secure cluster. The dashboard is Orchestra's web UI.
+
+A `RestCall` is a request as its handler sees it. It has the attribute `route` only once a route, which holds
+a resource's handlers by verb, has been found for it. Its `resource` is the requested group, version and
+plural, and `resource.stored` is the kind under which the store keeps these objects.
 """
 
 import asyncio
@@ -73,7 +77,9 @@ class RestApi:
         self._routes = routes
         self._gate = gate
         self._contact_problem = contact_problem
+        # Limits the memory that large request bodies take, for each user and in total.
         self._body_budget = BodyBudget()
+        # The time limit of every request that is not a stream.
         self._deadlines = SharedTimeout(UNARY_SECONDS_MAX)
         # The running streams, by the task that serves each.
         self._streams: dict[asyncio.Task[Any], RestCall] = {}
@@ -86,6 +92,7 @@ class RestApi:
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Returns the response to a request, or None if it has been streamed. Errors become a Status."""
+        # The gate also guards gRPC calls, so it gets the request in the form of a gRPC call's context.
         context = WebContext(request)
         call = None
         try:
@@ -103,7 +110,8 @@ class RestApi:
                 call.close()
         if call is not None:
             self._count_request(call, 200 if reply is None else reply.status)
-            # If the request has warnings, the context has them as its trailing metadata.
+            # If the request has warnings, the context has them as its trailing metadata. `flow_headers` name
+            # the request's FlowSchema and priority level. `extra_headers` returns both.
             if reply is not None and (call.flow_headers or context.trailing_metadata()):
                 return reply._replace(headers=(*reply.headers, *call.extra_headers()))
         return reply
@@ -111,7 +119,7 @@ class RestApi:
     def end_watches(self) -> None:
         """Ends the watches when the master loses contact with the others, because they would miss changes.
 
-        That includes streams of non-resource paths, such as the dashboard's overview.
+        That includes streams of non-resource paths, such as the one with the dashboard's cluster summary.
         """
         for task, call in self._streams.items():
             if call.target.verb == "watch" or not call.target.plural:
@@ -120,6 +128,7 @@ class RestApi:
     def stop(self) -> None:
         """Ends all streams and refuses new ones, because they would delay the master's shutdown."""
         self.is_stopping = True
+        # The aggregator proxies requests to extension API servers.
         self._routes.aggregator.stop()
         for task in self._streams:
             task.cancel(_ENDED)
@@ -160,7 +169,8 @@ class RestApi:
             else:
                 handler = _not_allowed
             if non_resource is not None and non_resource.is_public:
-                # Public paths need no deadline, but a malformed `timeout` is an error on every path.
+                # A public path is served without authentication. It needs no deadline, but a malformed
+                # `timeout` is an error on every path.
                 call.query.seconds("timeout")
                 if gate is not None:
                     _classify(gate, call, await context.public_user(gate), _right_from_url(target))
@@ -188,11 +198,12 @@ class RestApi:
             is_stream = call.route.is_stream
         elif not is_served_locally and target.plural and "." in target.group:
             # The group may be a custom one, whose CustomResourceDefinition another master has just
-            # established. So wait until this master knows all definitions, and look again.
+            # established. So wait until this master knows all definitions (`defined`), and look again.
             await self._routes.defined.catch_up()
             handler, is_stream = self._find_handler(call)
 
-        # `run_guarded` passes the context as a second argument, which is not needed here.
+        # `run_guarded` calls this once the gate has let the request pass. It passes the context as a second
+        # argument, which is not needed here.
         async def run(call: RestCall, _: object = None) -> HttpResponse | None:
             if warning := _DEPRECATED.get((target.group, target.plural)) or _deprecation_warning(call):
                 call.warn(warning)
@@ -248,6 +259,7 @@ class RestApi:
         self, request: HttpRequest, call: RestCall | None, error: Exception
     ) -> HttpResponse | None:
         """Returns the Status response for an error, or None if the response has already begun."""
+        # `has_begun` is about the response: it is true once a part of that has been sent.
         is_disconnected = isinstance(error, ConnectionError) and request.has_begun
         converted = None if is_disconnected else _api_error(request, error)
         if converted is not None and not request.has_begun:
@@ -298,6 +310,7 @@ async def _check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -
         error = Unauthorized(_NO_CREDENTIALS)
         gate.log_refusal(f"{request.method} {request.target:.500}", request.peer(), error)
         raise error
+    # `is_open` is about the session here: whether the token is that of a current login to the dashboard.
     if is_from_browser(request) and not await BrowserSessions(gate.credential_cache).is_open(token):
         # `token_id` is empty unless the text has the format of Orchestra's tokens.
         if token_id(token):
@@ -361,8 +374,10 @@ async def _not_allowed(call: RestCall) -> HttpResponse:
 
 def _retry_elsewhere(call: RestCall, reason: str) -> HttpResponse:
     """Returns a 503 that closes the connection, so that the client's retry may reach another master."""
+    # `not_done` tells the client that the request has had no effect, and so is safe to repeat.
     error = Unavailable(f"nothing was done: {reason}", retry_after_ms=1000, not_done=True)
     reply = error_reply(call.request, error)
+    # CLOSE is the header `connection: close`.
     return reply._replace(headers=(*reply.headers, CLOSE))
 
 

@@ -1,4 +1,7 @@
-"""The errors of the masters' image registry. Source: OCI distribution specification, "Error Codes"."""
+"""The errors of the container image registry that is built into Orchestra's control plane.
+
+Source: OCI distribution specification, "Error Codes".
+"""
 
 from orchestra.base.errors import BadRequest
 

@@ -24,6 +24,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
     """The strategy for CSIDrivers. attachRequired and volumeLifecycleModes are immutable."""
 
     update_requires_resource_version = True
+    # Each create and update returns this warning to the client.
     no_effect_warning = (
         "Orchestra stores CSIDrivers, but its nodes call no driver: a pod with a CSI volume cannot start"
     )
@@ -37,12 +38,14 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
         "MODES",
         "AGE",
     )
+    # The descriptions of the fields, for `kubectl explain`.
     docs = CSI_DOCS
 
     def set_defaults(self, obj: storage.CSIDriver) -> None:
         spec: Any = obj.spec
         for flag in _FLAGS:
-            # Only attachRequired defaults to true. `default_number` also sets booleans.
+            # Each absent flag gets its default, which is true only for attachRequired. Despite its name,
+            # `default_number` also sets booleans.
             default_number(spec, flag, flag == "attachRequired")
         if not spec.HasField("fsGroupPolicy"):
             spec.fsGroupPolicy = "ReadWriteOnceWithFSType"
@@ -58,6 +61,8 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
         errors.one_of_if_set("spec", spec, "fsGroupPolicy", _FS_GROUP_POLICIES)
         audiences = set[str]()
         for path, request in with_paths("spec.tokenRequests", spec.tokenRequests):
+            # `path` is like spec.tokenRequests[0]. `unique` reports an audience that is already in the set,
+            # and adds it.
             errors.unique(f"{path}.audience", request.audience, audiences)
             seconds = request.expirationSeconds
             seconds_path = f"{path}.expirationSeconds"

@@ -1,4 +1,6 @@
-"""Reads the tar stream of an image layer as Go's archive/tar does: the V7, ustar, star, pax and GNU formats.
+"""Reads the tar stream of a container image's layer as Go's archive/tar does.
+
+It supports the V7, ustar, star, pax and GNU formats. A *fragment* is a region of a sparse file that has data.
 
 `unpacking.py` uses it. There is no I/O here. Python's tarfile is not safe for untrusted archives: it reads
 extended headers of any size into memory, and keeps every entry.
@@ -24,7 +26,8 @@ _GNU_MAGIC: Final = b"ustar  \0"
 # Prefixes of the keys of pax records.
 _XATTR: Final = b"SCHILY.xattr."
 _SPARSE: Final = b"GNU.sparse."
-# For the limit on work, this many pax records or fragments of a sparse file count as one entry.
+# The caller limits how many entries an archive may have, to bound the work of reading it. This many pax
+# records or fragments count as one entry towards that limit.
 _RECORDS_PER_ENTRY: Final = 16
 _DISK_BLOCK_BYTES: Final = 4096
 
@@ -292,7 +295,10 @@ def _parse_header(block: bytes) -> TarEntry:
 
 
 def _prefix_and_atime(magic: bytes, tail: bytes, trailer: bytes) -> tuple[bytes, int]:
-    """Returns the path prefix and the access time in seconds. Each format stores them differently."""
+    """Returns the path prefix and the access time in seconds. Each format stores them differently.
+
+    `tail` is the 155 bytes of the header that ustar uses for the prefix, and `trailer` is its last 4 bytes.
+    """
     # The star format has the trailer "tar", and a shorter prefix that is followed by the access time.
     if magic.startswith(b"ustar\0"):
         return (

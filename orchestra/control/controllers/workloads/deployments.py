@@ -43,11 +43,13 @@ class DeploymentReconciler:
     """Reconciles Deployments."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `context.objects` is the API's object store. Its random generator adds jitter to the retry delays.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._recorder = context.recorder("deployment-controller")
         self._clock = context.clock
-        # Makes the writes, and remembers them until the informers' caches show them.
+        # Makes the writes, and remembers them until the informers' caches show them. Its `mutate` applies a
+        # function to the latest version of an object, and writes the result unless that returns False.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         # Finds, adopts and releases the Deployments' ReplicaSets. It has the informers of both kinds.
         self._dependents = Dependents(context, DEPLOYMENT, REPLICA_SET, self.queue, self._writes)
@@ -93,13 +95,15 @@ class DeploymentReconciler:
         for change in plan.changes:
             await self._apply_change(key, change)
         for replica_set in plan.delete:
-            # Delete it only if it is unchanged since the plan found it without pods.
+            # Delete it only if it is unchanged since the plan found it without pods. `unless_gone` ignores
+            # the error if it has changed or no longer exists.
             await unless_gone(self._writes.delete(key, replica_set, unchanged=True))
         for event in plan.events:
             self._recorder.record(deployment, event.type, event.reason, event.message)
         if plan.revision is not None:
-            # Kubernetes writes this annotation through the status subresource. Admission is told the same
-            # here, because webhooks for the main resource do not expect this write.
+            # Kubernetes writes the revision annotation through the status subresource. Admission is told the
+            # same here, because webhooks for the main resource do not expect this write. AUTHOR is a context
+            # variable that tells admission who makes this task's writes, and through which subresource.
             with writing_as(replace(AUTHOR.get(), subresource="status")):
                 await self._writes.mutate(key, deployment, _set_revision(plan.revision))
         if plan.status is not None:
@@ -111,6 +115,7 @@ class DeploymentReconciler:
         pods: list[core.Pod] = []
         if not deployment_scaling.is_rolling(deployment):
             for replica_set in sets:
+                # This index has the pods by the uid of their controlling owner.
                 pods += self._pods.by_index(BY_CONTROLLER, replica_set.metadata.uid)
         return DeploymentObserved(deployment, sets, pods)
 
@@ -152,6 +157,7 @@ class DeploymentReconciler:
         if isinstance(error, Conflict) or is_namespace_terminating(error):
             return
         self._recorder.record(deployment, "Warning", "ReplicaSetCreateError", str(error))
+        # The condition Progressing is kept only for a Deployment with progressDeadlineSeconds.
         if not deployment_status.has_deadline(deployment):
             return
         status = apps.DeploymentStatus()

@@ -1,10 +1,11 @@
 """One master's copy of the cluster's keys, and the TLS settings and certificates that it derives from them.
 
-The copy has two parts, both defined in `trust_v1.proto`. The keyring holds the secret keys. The Trust record
-lists the cluster's certificate authorities ("authorities"), of which the last one signs and old ones are
-retired. It also has the keyring, encrypted ("wrapped") for each master, and the cluster's stage. An open
-cluster has no access control, and `orchestra cluster secure` takes it from OPEN through PREPARING (the
-masters get their keys) and MOVING (credentials work, but are not required yet) to SECURE.
+A master is a control plane server. Its copy has two parts, both defined in `trust_v1.proto`. The keyring
+holds the secret keys. The Trust record lists the cluster's certificate authorities ("authorities"), of which
+the last one signs. Old ones are retired, which means that nodes and clients no longer trust them. The record
+also has the keyring, encrypted ("wrapped") for each master, and the cluster's stage. An open cluster has no
+access control, and `orchestra cluster secure` takes it from OPEN through PREPARING (the masters get their
+keys) and MOVING (credentials work, but are not required yet) to SECURE.
 
 A founding authority is a temporary one. The masters of a new cluster derive it from a shared token, to trust
 each other until the first real authority exists.
@@ -40,7 +41,8 @@ class MasterKeys:
     """The newest Trust record and keyring that this master has seen. Treat both as immutable.
 
     `path` is the master's key file, or None if it has no disk. `hosts` are the master's addresses and names,
-    which its certificate lists for clients that verify them, such as etcdctl.
+    which its certificate lists for clients that verify them, such as etcdctl. Orchestra's own clients verify
+    CLUSTER_TLS_NAME instead, a DNS name that all masters share. `stored` is the content of the key file.
     """
 
     def __init__(self, name: str, path: Path | None, hosts: Sequence[str], stored: pb.MasterKeys) -> None:
@@ -48,7 +50,8 @@ class MasterKeys:
         self.path = path
         self.hosts = tuple(hosts)
         self._hosts = (CLUSTER_TLS_NAME, *hosts)
-        # Waits until the master's other processes use a version of the Trust record. None if there are none.
+        # A master may serve requests in several processes. This function then waits until the other processes
+        # use the given version of the Trust record. It is None if there are none.
         self.wait_for_processes: Callable[[int], Awaitable[None]] | None = None
         # The address and the names of the Service `kubernetes`.
         self._service_hosts: Sequence[str] = ()
@@ -63,7 +66,8 @@ class MasterKeys:
         self._saved = stored if stored.trust.version else None
         # The state for which `server_tls` was issued: by authority ID, whether the keyring had its key.
         self._issued_for: dict[str, bool] | None = None
-        # The highest stage that this master confirms. It is lowered if a server cannot switch to TLS.
+        # Each master confirms in the Trust record which stage it has reached. This is the highest stage that
+        # this master confirms. It is lowered if one of its listening servers cannot switch to TLS.
         self.stage_max = pb.SECURE
         self._set_current(stored.trust, stored.keyring)
 
@@ -81,10 +85,11 @@ class MasterKeys:
                 # This includes retired authorities. A node that was switched off during a rotation still has
                 # an old certificate, and is recognized by its public key.
                 b"".join(each.certificate for each in trust.authorities),
+                # This master's certificate has the common name `system:master:NAME`.
                 self._chain(MASTER_PREFIX + self.name, self.public_key, (*self._hosts, *self._service_hosts)),
                 self._private_key,
                 requires_client=False,
-                # For local callers, which need no credentials, and to send other clients a helpful error.
+                # For callers on this machine, which need no credentials, and to send others a helpful error.
                 allows_plain_text=True,
                 server_name=CLUSTER_TLS_NAME,
             )
@@ -187,6 +192,7 @@ class MasterKeys:
         return identity.Certificate(
             certificate=self._chain(name, public_key) if public_key else b"",
             authorities=b"".join(each.certificate for each in trust_record.trusted_authorities(self.trust)),
+            # This version changes whenever the list of trusted authorities does.
             version=trust_record.authorities_version(self.trust),
         )
 
@@ -215,6 +221,7 @@ class MasterKeys:
         It belongs to the oldest trusted authority, because those servers learn of a new authority late.
         """
         keys = self._trusted_keys()
+        # `Tls` takes the trusted CA certificates (none here), then the client's certificate and its key.
         return Tls(b"", *front_proxy_client(FRONT_PROXY_NAME, keys[0])) if keys else None
 
     def _trusted_keys(self) -> list[bytes]:
@@ -227,6 +234,7 @@ class MasterKeys:
         Under a current authority the signature is enough, because this master's Trust record may not list a
         new master yet. Under a retired authority, the key must be a listed master's.
         """
+        # Only masters get certificates that are valid for a TLS server.
         return subject.is_server and (
             authority in self.unretired_authority_ids or subject.public_key in self._masters
         )
@@ -238,8 +246,8 @@ class MasterKeys:
             return None
         if trust.awaited and not trust.authorities[0].founding and is_loopback(address):
             # The masters of a new cluster on one machine have no shared token. `awaited` lists those that
-            # still lack the keyring. Until all have it, they trust each other as local callers (see
-            # `authn/local_callers.py`).
+            # still lack the keyring. Until all have it, they trust each other because they call from the same
+            # machine (see `authn/local_callers.py`).
             return None
         return replace(self.server_tls, check=self._check_server)
 
