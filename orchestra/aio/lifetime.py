@@ -1,4 +1,4 @@
-"""Runs the event loop of a daemon, such as a master or a node agent, until it is told to stop."""
+"""Runs the event loop of a daemon, such as Orchestra's control plane server, until it is told to stop."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
     async def run() -> int:
         stop = asyncio.Event()
         loop = asyncio.get_running_loop()
-        # Feeds systemd's watchdog, if there is one.
+        # Sends the periodic keep-alive messages of sd_notify(3) from this loop, if systemd has a watchdog.
         notify.attach(loop)
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, stop.set)

@@ -1,7 +1,7 @@
 """Routes each plain HTTP request on a master's port to the image registry, the dashboard or the REST API.
 
-`run.assemble` gives `HttpDispatcher.answer` to the API server, which calls it for every request that is not a
-gRPC call.
+A master is a control plane server. At its start, `run.assemble` gives `HttpDispatcher.answer` to its API
+server, which calls that method for every request that is not a gRPC call.
 """
 
 from collections.abc import Callable
@@ -22,8 +22,9 @@ if TYPE_CHECKING:
 class HttpDispatcher:
     """Dispatches HTTP requests by path. The REST API and the dashboard are imported at their first request.
 
+    `backend` is the master's open key-value store, and its `gate` authenticates and authorizes requests.
     `registry` is the image registry. `server` is a function because the API server is created after this
-    object. The backend's `gate` is the master's access control.
+    object.
     """
 
     def __init__(
@@ -42,6 +43,7 @@ class HttpDispatcher:
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
         """Returns the response to a request, or None if the handler has already streamed its response."""
+        # `target` is the path with the query. Paths under /v2 belong to the OCI distribution API.
         if request.target.startswith("/v2"):
             return await self._registry.answer(request)
         if request.target.startswith("/dashboard"):
@@ -78,6 +80,8 @@ class HttpDispatcher:
 
     async def _open_rest(self) -> "RestApi":
         assembly = await import_in_thread("orchestra.api.rest.assembly")
+        # `contact` tracks whether this master can reach the other masters of its Raft group. Its `problem` is
+        # a message for clients while this master is cut off or far behind, and otherwise "".
         contact = self._backend.contact
         # A concurrent request may have created it during the import.
         if self._rest is None:

@@ -1,6 +1,8 @@
-"""Prints what a verb has changed, such as `deployment.apps/web scaled`, and interprets --dry-run and -o.
+"""Prints what a command has changed, such as `deployment.apps/web scaled`, and interprets --dry-run and -o.
 
-Every verb that writes objects creates one ChangePrinter, reports each change to it, and calls `finish`.
+Every verb (a subcommand, such as `orchestra scale`) that writes objects creates one ChangePrinter, reports
+each change to it, and calls `finish`. The `Session` has the command's parsed flags (`options`), its client,
+and its output.
 """
 
 from orchestra.base.errors import UsageError
@@ -55,6 +57,7 @@ class ChangePrinter:
         With --dry-run=client it only prints.
         """
         settings = self._session.settings
+        # The namespace is explicit if it comes from the flag -n.
         if kind_of(obj).namespaced and (settings.is_namespace_explicit or not self.is_client_dry_run):
             obj.metadata.namespace = settings.namespace
         if not self.is_client_dry_run:

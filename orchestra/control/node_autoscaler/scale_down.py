@@ -1,9 +1,11 @@
 """The node autoscaler's planning for scaling down: finds unneeded nodes, and advances their removal. No I/O.
 
 A node is *unneeded* if its *movable* pods (all but DaemonSets' pods and static pods) fit on other nodes of
-the *model*, a simulated cluster. Once it has been so for long enough, it is *overdue*, and passes through the
-*stages* of `state.py`: it is drained, and then the *provider*, the administrator's program, removes its
-machine. A *shape* is a kind of node that the provider offers. `plan.fill_plan` runs this after `scale_up.py`.
+the *model*, a simulated cluster. Once it has been so for long enough, it is *overdue*, and passes through
+three *stages*, which are stored in an annotation. It is DRAINING while its pods are evicted, REMOVING once
+the *provider* (the administrator's program) is asked to remove its machine, and REMOVED once that has
+succeeded. A *shape* is a kind of node that the provider offers. `plan.fill_plan` runs this module after
+`scale_up.py`, which has put the number of nodes to order for each shape into the plan's `add`.
 
 Source of the annotations, and of the pods that prevent a node's removal: the cluster-autoscaler's FAQ.
 """
@@ -42,7 +44,13 @@ SETTLE_SECONDS: Final = 2
 
 
 class ScaleDownPlanner:
-    """Moves the pods of removable nodes to other nodes of the model, as far as they fit there together."""
+    """Moves the pods of removable nodes to other nodes of the model, as far as they fit there together.
+
+    `cluster` is the observed state. Its `owners` are the workloads that control pods, by uid, and its
+    `timeout_seconds` limits each stage. The decisions go into `plan`: `stages` has each node's new stage with
+    the reason, `evict` the pods to evict, `drained` the nodes that the provider may now remove, and `delete`
+    the Node objects to delete.
+    """
 
     def __init__(self, cluster: ScalingInput, model: ClusterModel, plan: ScalingPlan) -> None:
         self._cluster = cluster
@@ -70,7 +78,10 @@ class ScaleDownPlanner:
             yield
 
     def _candidates(self) -> Steps[list[core.Node]]:
-        """Returns the nodes to examine: all that are empty or were unneeded, and one batch of the rest."""
+        """Returns the nodes to examine: all that are empty or were unneeded, and one batch of the rest.
+
+        Like `run`, it is a generator that yields between short pieces of work.
+        """
         names = []
         count = self._model.movable_count
         unneeded = self._cluster.unneeded
@@ -89,6 +100,7 @@ class ScaleDownPlanner:
                 first.append(name)
             else:
                 others.append(name)
+        # `rounds` is the number of successive plans that it takes to examine every node.
         self._plan.rounds = max(1, math.ceil(len(others) / CANDIDATES_MAX))
         start = self._cluster.plan_number % self._plan.rounds * CANDIDATES_MAX
         # Empty nodes come first. Then previously unneeded nodes are preferred, so that successive plans
@@ -114,8 +126,9 @@ class ScaleDownPlanner:
             self._remaining_nodes[shape.name] -= 1
             self._plan.unneeded.add(name)
             has_pods = bool(self._movable(node))
-            # Only one node with pods is drained at a time: the scheduler may not place them as the model did.
+            # A shape backs off for a while after the provider has failed for it.
             may_begin = not self._cluster.record(shape).is_backing_off(self._cluster.now)
+            # Only one node with pods is drained at a time: the scheduler may not place them as the model did.
             if name in self._cluster.overdue and may_begin and not (has_pods and self._is_evicting):
                 self._is_evicting |= has_pods
                 reason = "its pods fit elsewhere" if has_pods else "it is idle"
@@ -175,6 +188,8 @@ class ScaleDownPlanner:
         name = name_of(node)
         pods = [pod for pod in self._movable(node) if not is_deleting(pod)]
         model.set_cordon(name, is_cordoned=True)
+        # `view` is the scheduler's record of the model's nodes and pods. `release` takes a pod off its node,
+        # and `choose` returns the node that the scheduler would pick for it.
         for pod in pods:
             model.view.release(pod.metadata.uid)
         targets = set()
@@ -194,6 +209,7 @@ class ScaleDownPlanner:
 
     def _why_kept(self, node: core.Node) -> str:
         """Returns the reason why a node must be kept even if it is idle, or ""."""
+        # A master is a control plane server.
         if self._cluster.is_master(node):
             return "a master runs on it"
         if node.metadata.annotations.get(SCALE_DOWN_DISABLED) == "true":
@@ -214,6 +230,7 @@ class ScaleDownPlanner:
 
         For a volume that is not local, such as a CSI volume, that is assumed if no other node can mount it.
         """
+        # A volume is reachable from the nodes that match its node affinity.
         if not is_reachable(volume, node.metadata):
             return False
         others = (each.metadata for each in self._cluster.nodes if name_of(each) != name_of(node))
@@ -235,6 +252,7 @@ class ScaleDownPlanner:
             return ""
         if owner is None:
             return "has no controller"
+        # This also rejects a pod that has scheduling gates.
         if not is_for_this_scheduler(pod.spec):
             return "has another scheduler"
         if pod.metadata.namespace == "kube-system" and not self._budgets_of(pod):
@@ -280,8 +298,8 @@ class ScaleDownPlanner:
         volume_by_node = {}
         by_affinity = {}
         for volume in self._cluster.volumes:
-            if holders := volumes.holders(volume):
-                volume_by_node.update(dict.fromkeys(holders, name_of(volume)))
+            if nodes_with_data := volumes.holders(volume):
+                volume_by_node.update(dict.fromkeys(nodes_with_data, name_of(volume)))
             elif volume.spec.HasField("nodeAffinity"):
                 by_affinity[volume.spec.nodeAffinity.SerializeToString(), _is_local(volume)] = volume
         return volume_by_node, list(by_affinity.values())

@@ -1,4 +1,4 @@
-"""Decides whether a request to a registry is sent again, and after which pause.
+"""Decides whether a request to an image registry is sent again, and after which pause.
 
 The statuses and the number of attempts are those of containerd's resolver. It repeats a request at once,
 whereas this client waits, and honors Retry-After. Source: RFC 9110 §10.2.3.
@@ -49,8 +49,8 @@ class Retries:
         self._statuses = _BUSY + _SERVER_ERRORS if is_last else _BUSY
         self._attempts_left = _ATTEMPTS_MAX
         self._seconds_left = _PAUSES_MAX_S
-        self._busy_backoff = Backoff(500, 4000)
-        self._error_backoff = Backoff(100, 800)
+        self._busy_backoff = Backoff(initial_ms=500, limit_ms=4000)
+        self._error_backoff = Backoff(initial_ms=100, limit_ms=800)
 
     def pause_s(self, status: int, retry_after_s: float | None = None) -> float | None:
         """Returns the pause before the next attempt, or None if this response is final."""

@@ -101,6 +101,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def set_defaults(self, obj: apps.StatefulSet) -> None:
         spec = obj.spec
         update = obj.spec.updateStrategy
+        # `default_number` sets a field that is absent, and `default_text` one that is absent or empty.
         default_number(spec, "replicas", 1)
         default_number(spec, "revisionHistoryLimit", 10)
         set_if_empty(spec, "podManagementPolicy", "OrderedReady")
@@ -191,6 +192,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         ]
 
     def related_queries(self, obj: apps.StatefulSet) -> RelatedQuery:
+        # The pods that this query lists are passed to `describe` as `related`.
         return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.StatefulSet, related: "Sequence[core.Pod]") -> None:
@@ -204,7 +206,8 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         out.field("Replicas", f"{spec.replicas} desired | {obj.status.replicas} total")
-        # A workload that uses Orchestra's scale-to-zero feature shows whether it is scaled down.
+        # Orchestra can scale an idle workload to zero, which it calls sleeping. The text is empty for a
+        # workload that is not sleeping.
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("Update Strategy", update.type)
@@ -230,4 +233,5 @@ def _describe_claims(out: Description, claims: Sequence[storage.PersistentVolume
         out.field("Access Modes", f"[{' '.join(claim.spec.accessModes)}]", 1)
 
 
+# `strategy.py` finds a kind's strategy under this name in the kind's module.
 STRATEGY = StatefulSetStrategy()

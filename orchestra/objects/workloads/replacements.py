@@ -1,7 +1,8 @@
 """Reports how far a workload has come in replacing its evicted pods.
 
-Node drains, node reboots, the node autoscaler and the rebalancer evict pods step by step. They use this
-module to wait until the replacements are ready, and to tell the user what they are waiting for.
+Node drains, node reboots, the node autoscaler and the rebalancer (like Kubernetes' descheduler) evict pods
+step by step. They use this module to wait until the replacements are ready, and to tell the user what they
+are waiting for.
 """
 
 from collections.abc import Iterable
@@ -62,11 +63,12 @@ class Workload:
     def __init__(self, owner: "ScalableObject", pods: Iterable[core.Pod]) -> None:
         self.owner = owner
         self.replicas: int = 0 if owner.metadata.HasField("deletionTimestamp") else owner.spec.replicas
-        # The workload's pods that have not finished, including those that are being deleted.
+        # The workload's pods that are not Succeeded or Failed, including those that are being deleted.
         self.pods = [
             pod for pod in pods if pod.status.phase not in FINISHED and _is_controlled_by(pod, owner)
         ]
         active = [pod for pod in self.pods if not pod.metadata.HasField("deletionTimestamp")]
+        # A pod is healthy as for a PodDisruptionBudget: it has left the phase Pending, and is ready.
         self.ready = [pod for pod in active if is_healthy(pod)]
         # A message about a pod that cannot be scheduled, or "" if there is none.
         self.unschedulable_message: str = next(filter(None, map(_unschedulable_message, active)), "")
@@ -75,7 +77,8 @@ class Workload:
         if starting := [pod for pod in active if not is_healthy(pod) and not _unschedulable_message(pod)]:
             self.pending_message = f"pod {name_of(starting[0])} is not ready yet"
         elif len(active) < self.replicas and not self.unschedulable_message:
-            # Waiting helps here too: a back-off ends, and a quota has room again once the old pod is gone.
+            # Waiting helps here too: a controller retries a creation that has failed, and a ResourceQuota has
+            # room again once the old pod is gone.
             self.pending_message = f"{name_of(owner)} has {len(active)} of {self.replicas} pods"
 
     @property

@@ -182,7 +182,8 @@ class HeartbeatResponse:
     received: int = 0
     # Whether the follower's disk is full, or hangs.
     stalled: bool = False
-    # Whether the follower's master is still filling its caches, so that it is a poor choice as next leader.
+    # Whether the follower's control plane server is still filling its caches of API objects, so that it is a
+    # poor choice as next leader.
     cold: bool = False
 
 

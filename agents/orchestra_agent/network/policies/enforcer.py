@@ -1,12 +1,14 @@
 """Enforces NetworkPolicies on a node: keeps an nftables table in line with the node's policies and pods.
 
-`loader.py` creates the enforcer, and passes it the pods and the master's updates. The enforcer also repairs
-the table after another program has changed it, ends the connections that a change forbids, and reports
-dropped packets in Events. `table.py` explains the table.
+The enforcer is part of the agent, the daemon on each node. `loader.py` creates it, and passes it the pods and
+the updates from the master (a control plane server). The enforcer also repairs the table after another
+program has changed it, ends the connections that a change forbids, and reports dropped packets in Events.
+`table.py` explains the table.
 
 A *group* is the addresses of the pods that a rule's selector matches, as resolved by the master. A pod's
-*number* is the offset of its address in the node's pod CIDR. The *layout* describes the node's pod network,
-and is None if there is none. A change *narrows* the table if it may forbid something that was allowed.
+*number* is the offset of its address in the node's pod CIDR. The *layout* has the address ranges (`families`)
+and the device names (`names`) of the node's pod network, and is None if there is no such network. A change
+*narrows* the table if it may forbid something that was allowed.
 """
 
 import asyncio
@@ -74,13 +76,13 @@ class Enforcer:
         self._save = save
         self._record = record
         self._changed = changed
+        # The node's policies and groups. Its `version` counts the changes of policies, but not of groups.
         self._catalog = PolicyCatalog()
         self.pods = SelectedPods(self._catalog)
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
         self._layout: NetworkLayout | None = None
-        # The netlink connection for changing the table and its nftables sets, opened at first
-        # use.
+        # The netlink connection for changing the table and its nftables sets, opened at first use.
         self._sets: SetsConnection | None = None
         # The current table. It is None if none is needed, or if the kernel's content may differ from the
         # agent's model of it, in which case the next `sync` builds a new table.
@@ -118,7 +120,7 @@ class Enforcer:
         self._is_current = False
 
     def apply(self, orders: Sequence[wire.Order], *, is_snapshot: bool) -> None:
-        """Applies the master's updates of policies and groups. A snapshot lists all of them."""
+        """Applies the master's updates (`orders`) of policies and groups. A snapshot lists all of them."""
         version = self._catalog.version
         self._catalog.apply(orders, is_snapshot=is_snapshot)
         if is_snapshot and not self._is_current:
@@ -135,7 +137,7 @@ class Enforcer:
         self._schedule_update()
 
     def set_pod(self, pod: core.Pod, number: int | None) -> None:
-        """Adds or replaces a pod. Its number is 0 in the node's network, and None while it has no address."""
+        """Adds or replaces a pod. Its number is None until it has an address, or 0 if it uses the node's."""
         had_number = self.pods.has_number(pod.metadata.uid)
         affects_table = self.pods.set_pod(pod, number)
         if affects_table and (had_number or number is not None):
@@ -268,6 +270,7 @@ class Enforcer:
                 )
             elif why := self._refusal(entry):
                 warning = f"the pod's network policies allow nothing, because they cannot be installed: {why}"
+            # `entry.warning` is the message of the pod's previous such Event.
             if warning and warning != entry.warning:
                 self._record(entry.pod, RecordEvent("Warning", POLICY_NOT_ENFORCED, warning, container=""))
             entry.warning = warning
@@ -293,6 +296,7 @@ class Enforcer:
                             netlink.NETFILTER,
                             nftables.NOTIFICATION_GROUP,
                             self._notified,
+                            # Unless the agent runs as root, the table is in a separate network namespace.
                             make_socket=netns.pod_network_socket,
                         )
                     )
@@ -362,6 +366,7 @@ class Enforcer:
                 continue
             try:
                 # The long search runs without the lock, so its results are checked again under the lock.
+                # Unlike `asyncio.to_thread`, `in_thread` waits for its thread even if it is cancelled.
                 if suspects := await asyncio.to_thread(flows.find_forbidden, current.layout, current.model):
                     async with self._working:
                         if current is self._installer:
@@ -394,6 +399,7 @@ class Enforcer:
                 for device, drop, packets in drops:
                     if device in uid_by_device:
                         aggregator.add(uid_by_device[device], drop, packets)
+            # A `drop` identifies one kind of dropped traffic. The aggregator limits how often it is reported.
             for uid, drop, packets in aggregator.due(pods, time.monotonic()):
                 entry, pod_policies = pods[uid]
                 if policies := pod_policies.isolating_names(drop.direction):

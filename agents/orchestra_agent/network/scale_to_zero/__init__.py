@@ -1,9 +1,11 @@
 """The node's part in scaling workloads to zero (docs/scale-to-zero.md).
 
-A Service *sleeps* while its workload is scaled to zero. The node holds new connections to it, asks the
-leading master to *wake* it, and lets the connections continue once a pod listens. The node also reports how
-long such Services have been idle, so that the master can put them to sleep.
+A Service *sleeps* while its workload is scaled to zero. The node holds new connections to it, asks the leader
+(the control plane server that runs the controllers) to *wake* it by scaling the workload up, and lets the
+connections continue once a pod listens. The node also reports how long each Service that may sleep has been
+idle, so that the leader can put it to sleep.
 
-Start reading at `waker.py`, which talks to the master. `packet_holder.py` holds traffic that goes through the
-nftables rules, and `held_connections.py` holds connections that a proxy has accepted.
+Start reading at `waker.py`, which talks to the leader. `packet_holder.py` holds traffic that goes through the
+nftables rules for Services. `held_connections.py` holds the connections that the node's userspace Service
+proxy or its ingress proxy has accepted.
 """

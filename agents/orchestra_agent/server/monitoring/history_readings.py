@@ -1,8 +1,9 @@
-"""Measures the node and its pods for the usage history that the leading master keeps for the dashboard.
+"""Measures the node and its pods for the usage history that the dashboard shows.
 
-The master (control plane) requests readings periodically, through `metering.py`. Each reading has the CPU
-usage, the network traffic and the restarts since the previous request, and the current memory. The uid ""
-stands for the node. A worker is the task that runs one pod. docs/history.md describes the feature.
+The leader (the control plane server that runs the controllers) keeps that history, and requests readings
+periodically, through `metering.py`. Each reading has the CPU usage, the network traffic and the restarts
+since the previous request, and the current memory. In place of a pod's uid, "" stands for the node. A worker
+is the task that runs one pod. docs/history.md describes the feature.
 """
 
 from collections.abc import Awaitable, Callable
@@ -18,14 +19,16 @@ from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read
 from orchestra_agent.server.monitoring.counters import NET_DEV_PATH, interface_counters
 from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
-# The name prefix of the pod network's devices. They are skipped, since their traffic is counted elsewhere.
+# The name prefix of the devices that Orchestra creates for the pod network. They are not counted as the
+# node's interfaces, since each pod's traffic is read in its own network namespace.
 _POD_NETWORK_DEVICE_PREFIX: Final = "orch"
 
 
 class HistoryMeter:
     """Computes readings from successive counters.
 
-    The previous counters are kept here and not on the master, so that a new leader's first readings have
+    `read_totals` returns the cumulative usage of all pods, with the monotonic time `at_ns`, which is 0 in an
+    empty snapshot. The previous counters are kept on the node, so that a new leader's first readings have
     rates.
     """
 
@@ -41,11 +44,15 @@ class HistoryMeter:
         self._restarts: dict[str, int] = {}
 
     async def take(self) -> list[metrics.Reading]:
-        """Returns readings of the node and its pods; the first have no rates. Raises: RuntimeFailure."""
+        """Returns readings of the node and its pods. Those of the first call have no rates.
+
+        Raises: RuntimeFailure if a request to the container runtime fails.
+        """
         before, self._last = self._last, await self._read_totals()
         seconds = (self._last.at_ns - before.at_ns) / NS_PER_SECOND if before.at_ns else 0
         used = {each.uid: each.usage for each in rates(before, self._last)}
         readings = {"": metrics.Reading()}
+        # `read` returns a file's text, or "" if it cannot be read. The file is /proc/net/dev.
         traffic = {"": _traffic(read(NET_DEV_PATH))}
         restarts = {}
         unread = set()

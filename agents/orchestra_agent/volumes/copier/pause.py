@@ -1,12 +1,14 @@
 """Pauses the containers that use a volume for a moment, so that a copy of the volume is consistent.
 
-It uses the cgroup freezer (`volumes/freezer.py`). A container without a usable freezer gets SIGSTOP instead,
-which its programs can notice. Its processes are then found by their *tag*, a number that the container
-runtime attaches to all processes of a container (`process_tags`).
+It uses the cgroup freezer (`volumes/freezer.py`), through each container's *freezer file*: `freezer.state` in
+cgroup v1, or `cgroup.freeze` in v2. A container without a usable freezer gets SIGSTOP instead, which its
+programs can notice. Its processes are then found by their *tag*, a number that identifies the container, and
+that they all inherit in an unused resource limit (`process_tags`).
 
-The copier process calls `paused`, which runs this module as a separate helper process. So the containers are
-resumed even if the copier dies or hangs on the network. The helper prints a line once all containers are
-paused, and resumes them when its standard input is closed (exit code 0) or its time is up (exit code 1).
+The *copier*, the process that copies the volume, calls `paused`, which runs this module as a separate helper
+process. So the containers are resumed even if the copier dies or hangs on the network. The helper prints a
+line once all containers are paused, and resumes them when its standard input is closed (exit code 0) or its
+time is up (exit code 1).
 """
 
 import contextlib
@@ -50,6 +52,7 @@ def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Ite
                 raise OrchestraError("the processes of the volume's pods do not pause")
             yield
     finally:
+        # If the helper was killed, it has left containers frozen.
         freezer.thaw_abandoned(lock)
     if process.returncode:
         raise OrchestraError(

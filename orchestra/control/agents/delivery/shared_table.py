@@ -1,10 +1,13 @@
 """The leader's table of the objects that every agent needs, such as Services, with their recent changes.
 
-`rounds.Rounds` writes to the table, and each agent's outbox reads from it the changes that its agent lacks.
-An *update* is an object or its removal, encoded for agents. A change costs the same with any number of
-agents: it is recorded once, and replaces an earlier change of the same object. `seal` closes the changes so
-far into a *chunk*, and advances the table's *position*. An agent's position is that of the last chunk it was
-sent.
+An *agent* is the daemon on each node, and a *master* is a control plane server. Each agent has a *session* (a
+stream) with the *leader*, the master that runs the controllers.
+
+The rate limiter in `rounds.py` writes to the table, and the send queue of each session reads from it the
+changes that its agent lacks. An *update* is an object or its removal, encoded for agents. A change costs the
+same with any number of agents: it is recorded once, and replaces an earlier change of the same object. `seal`
+closes the changes so far into a *chunk*, and advances the table's *position*. An agent's position is that of
+the last chunk it was sent.
 
 An agent presents its position to the leader of its next session as a *bookmark*, which any master can read. A
 bookmark has a store revision, from which a master finds the newer objects and removals. It also has a digest
@@ -121,8 +124,9 @@ class SharedTable:
     def seal(self, revision: int, drain_version: int) -> None:
         """Closes the changes so far into a chunk. The arguments become fields of the new `TablePosition`.
 
-        The changes include everything up to the store's `revision`, and every removal of a ready endpoint up
-        to `drain_version` (see `feeds.drains.Drains`).
+        The changes include everything up to the store's `revision`. They also include every removal of a
+        ready endpoint up to `drain_version`, a counter of EndpointSlice changes. With it, `feeds/drains.py`
+        delays the stop of a deleted pod until no agent routes connections to that pod.
         """
         # For each changed object: its previous entry, if any, and its new entry.
         changes: list[tuple[SharedEntry | None, SharedEntry]] = []

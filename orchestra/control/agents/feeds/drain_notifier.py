@@ -1,6 +1,10 @@
 """Notifies agents when their terminating pods are drained, so that they may stop them.
 
-A pod is *drained* once no node routes new connections to it, or a deadline has passed. `drains.Drains`
+An *agent* is the daemon on each node, like the kubelet and kube-proxy together. It has a *session* (a stream)
+with the *leader*, the control plane server that runs the controllers and this module. A session's `outbox` is
+its send queue.
+
+A pod is *drained* once no node routes new connections to it, or a deadline has passed. The class `Drains`
 decides that without I/O. This module adds the timers, and sends the Drained messages.
 """
 
@@ -23,9 +27,10 @@ _UNCONNECTED_AGENTS: Final = ""
 
 
 class DrainNotifier:
-    """Sends the decisions of `drains`, and enforces its deadlines with one timer, set only while a pod waits.
+    """Sends the decisions of `Drains`, and enforces its deadlines with one timer, set only while a pod waits.
 
-    `delay_ms` returns how much longer than in a small cluster a change may take to reach all agents.
+    In a large cluster the leader limits the rate at which it sends changes of Services and EndpointSlices to
+    the agents. `delay_ms` returns by how much that may delay a change, and 0 in a small cluster.
     """
 
     def __init__(self, sessions: SessionTable, clock: Clock, delay_ms: Callable[[], int]) -> None:
@@ -73,7 +78,11 @@ class DrainNotifier:
                 session.outbox.send(agent.MasterMessage(drained=agent.Drained(uid=uid)))
 
     def pod_stopping(self, pod: core.Pod, *, until_deadline: bool, awaits_slice: bool) -> None:
-        """Begins the drain of a pod that is being deleted. `Drains.pod_stopping` explains the flags."""
+        """Begins the drain of a pod that is being deleted.
+
+        With `until_deadline`, the drain lasts until its deadline in any case. With `awaits_slice`, it also
+        waits for an EndpointSlice that lists the pod as terminating.
+        """
         now_ns = self._clock.monotonic_ns()
         delay_ns = self._delay_ms() * NS_PER_MS
         self.notify(

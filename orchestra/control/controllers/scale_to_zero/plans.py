@@ -10,7 +10,8 @@ steps:
 3. A second survey confirms that no connection has arrived in between.
 4. The workload is scaled to zero.
 
-Any use of a Service restarts this sequence. All times are monotonic.
+Any use of a Service restarts this sequence. The controller runs on the leader, the one master (control plane
+server) that is elected to run the controllers. All times are monotonic.
 """
 
 from collections.abc import Mapping, Sequence
@@ -57,7 +58,7 @@ class SurveyResult:
 
 @dataclass(frozen=True, slots=True)
 class SleepState:
-    """The state of a workload that one plan passes to the next. It is only in the leading master's memory."""
+    """The state of a workload that one plan passes to the next. It is only in the leader's memory."""
 
     # The earliest time since which the workload can have been ready and idle. While it sleeps, the time at
     # which it was scaled to zero.
@@ -87,7 +88,8 @@ class SleepObserved:
     partial_services: Sequence[str] = ()
     # The admission webhooks that it serves itself, and that would have to admit its wake.
     webhooks: Sequence[str] = ()
-    # The ready nodes whose agents are too old to hold connections.
+    # The ready nodes whose agent (Orchestra's kubelet and kube-proxy) is of a version that cannot hold
+    # connections.
     old_nodes: Sequence[str] = ()
     # Whether all its replicas are ready, and no rollout is in progress.
     is_settled: bool = True
@@ -150,7 +152,7 @@ def plan(observed: SleepObserved, state: SleepState, now_ns: int) -> SleepPlan:
 
 
 def is_wake_intercepted(hook: WebhookLike, kind: Kind, namespace_labels: Mapping[str, str]) -> bool:
-    """Whether an admission webhook may see one of the writes by which a workload of this kind wakes."""
+    """Whether a mutating or validating webhook may see a write by which a workload of this kind wakes."""
     updated: tuple[Kind, ...] = (POD, kind, REPLICA_SET) if kind is DEPLOYMENT else (POD, kind)
     written: list[tuple[Kind, str]] = [(POD, "CREATE"), *((each, "UPDATE") for each in updated)]
     return selector_from(hook.namespaceSelector).matches(namespace_labels) and any(

@@ -1,8 +1,8 @@
 """A helper program that downloads Python and its dependencies from a conda channel, for any architecture.
 
-`pythons.py` runs it, by this module's name, when `orchestra fleet` needs a Python for a host. It is a
-separate process because the conda library py-rattler may be installed only in Orchestra's cache, and because
-that library's threads cannot be cancelled.
+`orchestra fleet` installs Orchestra on hosts over SSH. When it needs a Python for a host, `pythons.py` runs
+this module with its name. It is a separate process because the conda library py-rattler may be installed only
+in Orchestra's cache folder, and because that library's threads cannot be cancelled.
 
 Its arguments are those of `_download`, followed by folders to add to the import path.
 """

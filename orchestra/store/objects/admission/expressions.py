@@ -1,15 +1,16 @@
 """Evaluates the CEL expressions of webhooks and admission policies for a request, without blocking the loop.
 
 `webhooks/dispatching.py` uses it for match conditions, and `policy/evaluation.py` for validations. An
-evaluation first runs on the event loop with a small cost budget, and is repeated in a thread if it exceeds
-that.
+evaluation first runs on the event loop with the cost budget QUICK_COST, which lasts about ten milliseconds,
+and is repeated in a thread if it exceeds that.
 
 CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
 evaluation is aborted at each new check, and repeated once the decision is known.
 
-A "form" (a `Resource`) is the API group and version in which the expressions see the request's objects; its
-`stored` is the kind as which they are stored. `Attributes` describes the request: its `author` is the user
-who makes it, and its `snapshot` has the webhooks and policies that review it.
+A "form" (a `Resource`) is one API group and version in which a kind is served; its `stored` is the kind as
+which the objects are stored. The argument `form` is the one in which the expressions see the objects.
+`Attributes` describes the request: its `form` is the one that the client used, its `author` is the user who
+makes it, and its `snapshot` has the webhooks and admission policies that review it.
 """
 
 import asyncio
@@ -48,11 +49,12 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     Returns whether they hold, or the text of an error, to which the failure policy applies.
     Raises: ApiError if the objects cannot be converted.
     """
-    source = conditions_source(conditions)
-    programs_by_source = attributes.snapshot.memoized(_new_program_cache)
-    if source not in programs_by_source:
-        programs_by_source[source] = await compile_programs(source)
-    return await Expressions(attributes).run(programs_by_source[source], form, None, Evaluation.match)
+    texts = conditions_source(conditions)
+    # `memoized` calls the function once for each snapshot, and keeps the result.
+    programs_by_texts = attributes.snapshot.memoized(_new_program_cache)
+    if texts not in programs_by_texts:
+        programs_by_texts[texts] = await compile_programs(texts)
+    return await Expressions(attributes).run(programs_by_texts[texts], form, None, Evaluation.match)
 
 
 def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[ExpressionTexts, AdmissionPrograms]:
@@ -65,6 +67,7 @@ def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[ExpressionTexts,
 
 async def compile_programs(source: ExpressionTexts) -> AdmissionPrograms:
     """Compiles the expressions of a policy or a webhook in a thread. The compiler caches its results."""
+    # The string names a queue, whose calls run one at a time.
     return await compute_in_thread(partial(compile_cached, source), "compiling")
 
 
@@ -145,6 +148,7 @@ class Expressions:
         stored = await attributes.namespace_object()
         if stored is None:
             return None
+        # This is the namespace as JSON, as the REST API serves it.
         document = document_of(Resource(NAMESPACE), stored)
         for field in _HIDDEN_NAMESPACE_FIELDS:
             document["metadata"].pop(field, None)

@@ -1,8 +1,10 @@
 """Eviction: builds the request that deletes a pod if its PodDisruptionBudgets allow that.
 
 `ObjectStore.evict` (in `pods.py`) calls it. The healthy pods are counted in the store, because a budget's
-status may lag. The transaction that deletes the pod also writes each budget's status, as a "reservation" (an
-additional key that must be unchanged). So if two evictions have counted the same pods, only one succeeds.
+status may lag. The transaction that deletes the pod also writes each budget's status, as a "reservation" (a
+write of another key, which must not have changed since it was read). So if two evictions have counted the
+same pods, only one succeeds. A `ReservationSet` has such writes in `acquired`, and in `preconditions` the
+comparisons of keys that are only read.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -57,7 +59,10 @@ BY_API = EvictionCause("EvictionByEvictionAPI", "Eviction API: evicting")
 
 
 class Evictor:
-    """Builds the delete requests that evict pods."""
+    """Builds the delete requests that evict pods.
+
+    `store` is the key-value store, with a deadline on each call. `kinds` has all built-in and custom kinds.
+    """
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder, clock: Clock, kinds: Registry) -> None:
         self._kinds = kinds
@@ -77,11 +82,14 @@ class Evictor:
 
         Raises: TooManyRequests if a budget forbids the eviction; BadRequest.
         """
+        # The arguments are the kind, the copy to modify, the stored pod, and the subresource, then options.
         request = DeleteWrite(POD, copy_of(pod), pod, "eviction", is_dry_run(options), write_options, options)
-        # Webhooks and policies have already reviewed the Eviction, so they need not see the deletion.
+        # Webhooks and admission policies have already reviewed the Eviction, so they need not see the
+        # deletion.
         request.is_reviewed = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
+        # Budgets do not protect a pod that is pending, finished or being deleted.
         if budgets.is_protected(pod) and not cause.overrides_budgets:
             try:
                 request.reservations = await self._charge_budgets(pod)
@@ -118,6 +126,7 @@ class Evictor:
             # without counting the pods.
             _check_budget(budget, budget.status, pod)
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
+        # A percentage or `maxUnavailable` is relative to the replicas that the pods' controllers want.
         counted = pods if budgets.needs_replicas(budget) else ()
         lookup = await self._controllers(counted)
         custom = await custom_replicas(counted, self._kinds, self._read)
@@ -139,6 +148,7 @@ class Evictor:
         waiting: list[ApiObject] = list(pods)
         while waiting:
             obj = waiting.pop()
+            # This is the kind and the name of its controller, if that is of a built-in kind with replicas.
             named = budgets.scalable_controller(obj)
             if named is None or named in found:
                 continue
@@ -161,7 +171,8 @@ async def custom_replicas(
 
     read: reads an object by kind, namespace and name, and returns None if it does not exist.
     """
-    # An ordered set of (the owner's resource in the referenced version, namespace, name).
+    # An ordered set of (the owner's resource, namespace, name). A `Resource` is a kind in one API version,
+    # here that of the owner reference. Its `stored` is the kind as which all its versions are stored.
     named: dict[tuple[Resource, str, str], None] = {}
     for pod in pods:
         for owner in pod.metadata.ownerReferences:
@@ -170,12 +181,12 @@ async def custom_replicas(
                 if resource and resource.scalable and not resource.stored.is_built_in:
                     named[resource, pod.metadata.namespace, owner.name] = None
     found = {}
-    for form, namespace, name in named:
-        if (obj := await read(form.stored, namespace, name)) is not None:
+    for referenced, namespace, name in named:
+        if (obj := await read(referenced.stored, namespace, name)) is not None:
             # Prefer the scale paths of the version in which the object is stored. They need no conversion, so
             # no conversion webhook can delay an eviction.
             stored = kinds.named(obj.apiVersion, obj.kind)
-            version = cast("CustomVersion", stored if stored and stored.scalable else form)
+            version = cast("CustomVersion", stored if stored and stored.scalable else referenced)
             found[obj.metadata.uid] = version.replicas(obj)
     return found
 
