@@ -22,7 +22,7 @@ from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.generic.strict import wrong_kind
 from orchestra.objects.ownership.recording import with_explicit_reset
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.syntax.json_values import NotJson, check_tree, load_json
+from orchestra.objects.syntax.json_values import NotJson, check_depth_and_size, load_json
 from orchestra.objects.syntax.tree import TreePath, TreeProblem, Unreadable
 from orchestra.pb.rest_v1_pb2 import Unknown
 
@@ -85,7 +85,7 @@ def _parse_yaml(body: bytes, values_max: int) -> tuple[Any, list[_FieldWarning]]
         value = read_value(body, duplicates)
     except Unreadable as error:
         raise BadRequest(f"error decoding YAML: line {error.line}: {error}") from None
-    check_tree(value, _BODY, values_max)
+    check_depth_and_size(value, _BODY, values_max)
     return value, [
         (each.path, f'line {each.line}: key "{each.path[-1]}" already set in map') for each in duplicates
     ]

@@ -36,6 +36,7 @@ class Content:
 
     def add(self, key: str, value: bytes) -> None:
         """Adds a value. Raises: UsageError for an invalid key or a duplicate."""
+        # The checks in `names` return what is wrong with a name, or None if it is valid.
         problem = names.config_key(key)
         if problem is not None:
             raise UsageError(f'"{key}" is not a valid key name for a {self.kind_name}: {problem}')
@@ -119,6 +120,7 @@ def _folder_entries(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple
             # into those.
             continue
         if not file.is_file():
+            # The message names the type of the file, such as "a pipe" or "a device".
             warn(f"warning: {file} is {kind_of_file(file.stat().st_mode)}: skipped")
         elif (problem := names.config_key(file.name)) is not None:
             raise UsageError(
@@ -132,6 +134,7 @@ def _folder_entries(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple
 def _read_env_file(path: str, environment: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """The `NAME=value` lines of an env file. A line with only NAME takes the value from `environment`."""
     try:
+        # The file may be in UTF-8, UTF-16 or UTF-32. Any other encoding raises Unreadable.
         text = decode_text(read_file(path))
     except Unreadable as error:
         raise UsageError(f"{path}:{error.line}: {error.message}") from None

@@ -3,6 +3,11 @@
 A "service" here is a unit of the init system, and not a Kubernetes Service. Its "role" is "master" (the
 control plane) or "agent" (which makes the machine a node). `hosts/services` does the work with systemd, or on
 other machines with Orchestra's own supervisor process. These commands are synchronous, and need no cluster.
+
+A `Session` holds the positional arguments, the flags (`options`) and the output of one run of a command. A
+service's `layout` has the paths of its files, of which `config` is the YAML file with the role's flags. Its
+`definition_path` is its systemd unit, init script or cron file, which exists while it is installed. Its
+status has a `pid`, which is 0 unless it runs and is ready, and a `text` that describes its state.
 """
 
 import os
@@ -47,9 +52,10 @@ def _installed_service(session: Session) -> SystemService:
 def program_path_for_service(started_as: str) -> str:
     """Returns the path by which a service should start this program.
 
-    `started_as` is the path by which this process was started. `orchestra fleet` installs each version in
-    `releases/NAME`, with a symbolic link `current` to the active one. For such an installation the result
-    leads through that link, so that the service runs the new version after an upgrade.
+    `started_as` is the path by which this process was started. `orchestra fleet`, which sets up machines over
+    SSH, installs each version in `releases/NAME`, with a symbolic link `current` to the active one. For such
+    an installation the result leads through that link, so that the service runs the new version after an
+    upgrade.
     """
     match Path(started_as).resolve().parts:
         case (*home, "releases", _, "bin", name) if Path(*home, "current").is_symlink():
@@ -60,9 +66,11 @@ def program_path_for_service(started_as: str) -> str:
 def _install(session: Session) -> int:
     service = _service_from_arguments(session)
     program = os.path.abspath(session.options.program or program_path_for_service(sys.argv[0]))
+    # Rejects a path with characters that systemd, cron or a shell would interpret.
     check_program_path(program)
     if not os.path.isfile(program) or not os.access(program, os.X_OK):
         raise OrchestraError(f"{program} is not a program: give the path of `orchestra` with --program")
+    # `install` returns a sentence that names the init system and the file that it has written.
     session.print_line(service.install(program))
     if not service.layout.config.exists():
         session.warn(f"Warning: {service.layout.config} does not exist: write the flags there first")
@@ -145,6 +153,7 @@ def _supervise(session: Session) -> int:
 
 def _subcommand(name: str, summary: str, process: Callable[[Session], int], *flags: Flag) -> Command:
     example = f"# For this machine's agent\norchestra service {name} agent"
+    # With `run_standalone`, the function is called outside any event loop.
     return Command(
         f"service {name}", summary, "master|agent [options]", flags, example, run_standalone=process
     )

@@ -1,9 +1,12 @@
 """Requests and follows tasks on persistent volumes, for `orchestra volume` and `snapshot restore-volumes`.
 
-A "task" is a move, snapshot, restore or snapshot removal of the volume of one PersistentVolumeClaim
-("claim"). It is stored in the volume's `Copies` record, an annotation of the PersistentVolume, which has at
-most one task at a time. A controller in the leading master (control plane server) does the work, so a task
-continues after the command has ended.
+Orchestra's own provisioner keeps each volume's data on one node. A "task" is a move to another node, a
+snapshot, a restore or a snapshot removal of the volume of one PersistentVolumeClaim ("claim"). It is stored
+in the volume's "record" (`Copies`), an annotation of the PersistentVolume that lists the copies of its data
+and has at most one task at a time. A controller in the leading master (control plane server) does the work,
+so a task continues after the command has ended.
+
+A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """
 
 import asyncio
@@ -53,6 +56,7 @@ class ClaimedVolume:
         claim = await client.get(PERSISTENT_VOLUME_CLAIM, self.namespace, self.name)
         if claim.spec.volumeName:
             volume: storage.PersistentVolume = await client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+            # `node_of` returns the node that has the data, or "" for a volume of another provisioner.
             if not volumes.node_of(volume):
                 raise OrchestraError(
                     f'claim "{self.name}" has the volume "{volume.metadata.name}", which Orchestra has not '
@@ -85,9 +89,10 @@ class ClaimedVolume:
         `verb` is the type of the task, `node` is the destination or "" for the default, and `name` is the
         name of the snapshot.
         """
-        requested = Task(
-            secrets.token_hex(4), verb, node, name, getattr(self.session.options, "force", False)
-        )
+        # --force lets the task delete pods that have no controller, and restore a snapshot whose files have
+        # changed. Not every command has that flag.
+        force = getattr(self.session.options, "force", False)
+        requested = Task(id=secrets.token_hex(4), verb=verb, node=node, name=name, force=force)
 
         def change(copies: Copies) -> Task:
             if copies.task is None:
@@ -108,6 +113,7 @@ class ClaimedVolume:
         printed_lines = set()
 
         def has_ended(found: storage.PersistentVolume | None) -> bool:
+            # A volume is marked for the erasure of its data after a user has deleted it or its claim.
             if found is None or volumes.is_marked_for_erasure(found):
                 raise OrchestraError(f'the volume of claim "{self.name}" was deleted')
             current = read_copies(found).task

@@ -1,12 +1,13 @@
-"""The controllers of the leading master, as in kube-controller-manager.
+"""The controllers, as in kube-controller-manager. They run in the control-plane process that is the leader.
 
 `manager` creates and starts all controllers. `framework` has the `Reconciler` interface that each one
 implements, and the runner that calls it. The other packages group the controllers by subject.
 
 A controller reads from the informers' caches, decides with a pure function, and writes the result. These
 functions are in a package or module named `plans` beside the controller. They use no store, queue, clock or
-randomness, so that table-driven tests can cover them and the simulation can replay them. An import contract
-enforces this for every `plans` here.
+randomness, so that table-driven tests can cover them, and tests that simulate a whole cluster from a random
+seed are reproducible. A rule of import-linter in pyproject.toml enforces this for every `plans` here.
 
-Controllers know the store, its caches and the state of the agents' connections, but nothing of gRPC.
+Controllers know the store of API objects, its caches, and which agents (the node daemons, like the kubelet)
+are connected, but nothing of gRPC.
 """

@@ -1,6 +1,7 @@
 """Reads the text files that control an image build, in whatever encoding an editor or a shell has saved them.
 
-These are ignore files, Dockerfiles, Procfiles and requirements files. On Windows they are often in UTF-16.
+These are ignore files (such as .dockerignore), Dockerfiles, Procfiles and pip's requirements files. On
+Windows they are often in UTF-16.
 """
 
 import codecs
@@ -20,7 +21,7 @@ _COMMENT: Final = re.compile(rb"(?:^|(?<=\s))#[^\r\n]*")
 def lines_of(file: Path) -> list[str]:
     """Returns the lines of a file in UTF-8, UTF-16 or UTF-32. Its comments may be in a legacy encoding.
 
-    It never guesses, because a misread ignore file lets secrets into an image.
+    It never guesses an encoding, because a misread ignore file lets secrets into an image.
 
     Raises: BuildError, OSError.
     """
@@ -32,9 +33,12 @@ def lines_of(file: Path) -> list[str]:
     data = file.read_bytes()
     # PowerShell's `>>` appends UTF-16 to any file, and other shells append single bytes to any file.
     mixed = BuildError(f"cannot read {file}: it is not text, or it mixes encodings; save it as UTF-8")
+    # A line of little-endian UTF-16 ends with the bytes "\n\0", so a final "\n" was appended as single bytes.
     if data.startswith(codecs.BOM_UTF16_LE) and data.endswith(b"\n"):
         raise mixed
     try:
+        # Null bytes indicate UTF-16 or UTF-32. `decode_text` also removes byte order marks, turns all line
+        # ends into "\n", and raises Unreadable for invalid bytes.
         text = decode_text(data if b"\0" in data else _COMMENT.sub(_as_utf_8, data))
     except Unreadable as error:
         raise (

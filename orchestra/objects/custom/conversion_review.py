@@ -18,7 +18,7 @@ from orchestra.objects.codec.content import encoded_content
 from orchestra.objects.codec.text import json_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.ownership.packing import with_expanded_fields
-from orchestra.objects.syntax.json_values import check_tree
+from orchestra.objects.syntax.json_values import check_depth_and_size
 from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.validation.metadata import validate_annotations, validate_labels
 from orchestra.objects.validation.violations import FieldErrors
@@ -114,7 +114,7 @@ class ConversionReview:
             raise BadRequest("it is no JSON object")
         # Check the limits on size and depth without the metadata, because managedFields is as large as the
         # content, and a few levels deeper.
-        check_tree(document | {"metadata": None}, "it", VALUES_MAX)
+        check_depth_and_size(document | {"metadata": None}, "it", VALUES_MAX)
         for label, field, wanted in (
             ("groupVersion", "apiVersion", self._desired_api_version),
             ("kind", "kind", obj.kind),

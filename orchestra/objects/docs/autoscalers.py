@@ -1,7 +1,7 @@
 """Field documentation for HorizontalPodAutoscalers, in autoscaling/v2 and autoscaling/v1.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
+(an API type) and then a field name. The field name "" describes the message itself.
 """
 
 AUTOSCALER_DOCS = {

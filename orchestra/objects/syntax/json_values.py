@@ -60,7 +60,7 @@ def load_json(data: bytes, subject: str, values_max: int = VALUES_MAX) -> tuple[
         raise NotJson(f"{subject} is not JSON: {error}") from None
     is_small = len(data) <= values_max and data.count(b"{") + data.count(b"[") <= DEPTH_MAX
     if not is_small:
-        check_tree(value, subject, values_max)
+        check_depth_and_size(value, subject, values_max)
     return value, sorted(islice(_duplicate_paths(value, ()), PROBLEMS_MAX), key=len) if has_duplicates else []
 
 
@@ -81,7 +81,7 @@ def _reject_constant(word: str) -> NoReturn:
     raise ValueError(f"{word} is not a JSON number")
 
 
-def check_tree(root: Any, subject: str, values_max: int) -> None:
+def check_depth_and_size(root: Any, subject: str, values_max: int) -> None:
     """Checks that a parsed value has at most DEPTH_MAX levels and `values_max` values. Raises: BadRequest."""
     # The lists and objects at the current depth.
     level = [root] if isinstance(root, _CONTAINER_TYPES) else []

@@ -1,6 +1,7 @@
-"""Maintains the built-in IngressClass `orchestra`, whose Ingresses Orchestra's own proxy serves.
+"""Maintains the built-in IngressClass `orchestra`, whose Ingresses Orchestra's own HTTP proxy serves.
 
-It is marked as the default class, unless another IngressClass is the default or a user has disabled it.
+It is marked as the default class, unless another IngressClass is the default or a user has disabled this one
+with the annotation `orchestra.dev/disabled: "true"`.
 """
 
 import contextlib
@@ -24,10 +25,12 @@ class IngressClassReconciler:
     """Creates the class when it is missing. If a user sets its default annotation to "false", that stays."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `context.objects` reads and writes API objects. Its `rng` is a random number generator.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._classes = context.informers.of(INGRESS_CLASS)
         self._classes.subscribe(lambda old, new: self.queue.add(classes.OWN_CLASS))
+        # `reconcile` is called only once these caches are synced.
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:

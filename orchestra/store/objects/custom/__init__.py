@@ -1,6 +1,7 @@
 """Reads and writes of custom objects (instances of CustomResourceDefinitions), which have several versions.
 
-An ObjectStore imports this package when it first handles a custom object. Start with `objects.py`, which
-assembles the reader (`reading.py`), the writer (`writing.py`, `operations.py`) and the converter
+An ObjectStore (the layer that gets, lists and writes API objects in the key-value store) imports this package
+when it first handles a custom object. Start with `objects.py`, which creates and connects the reader
+(`reading.py`), the writer (`writing.py`, `operations.py`) and the converter between versions
 (`conversion.py`).
 """

@@ -1,6 +1,7 @@
-"""The work that a member does only while it leads the store's Raft group.
+"""The work that a member of the key-value store's Raft group does only while it is the Raft leader.
 
-`service.py` answers the requests that members send to the leader. `reconfiguration.py` carries out membership
-changes and leadership transfers for it. `housekeeping.py` expires leases and compacts old revisions.
-`election.py` makes the Raft leader's master the one that runs the scheduler and the controllers.
+Each master (control-plane process) contains one member. `service.py` answers the requests that members send
+to the leader. `reconfiguration.py` carries out membership changes and leadership transfers for it.
+`housekeeping.py` expires the store's leases (as in etcd) and compacts old revisions. `election.py` makes the
+Raft leader's master the one that runs the scheduler and the controllers.
 """

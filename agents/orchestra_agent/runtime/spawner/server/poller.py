@@ -1,4 +1,7 @@
-"""The core of the spawner's event loop: one epoll, and a handler for each file descriptor in it."""
+"""The core of the spawner's event loop: one epoll, and a handler for each file descriptor in it.
+
+The spawner is the helper process on each node that starts the containers' processes.
+"""
 
 from __future__ import annotations
 

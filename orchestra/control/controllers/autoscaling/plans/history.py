@@ -1,4 +1,6 @@
-"""What a HorizontalPodAutoscaler remembers between its decisions, only in the leader's memory.
+"""What a HorizontalPodAutoscaler remembers between its decisions.
+
+It is only in the memory of the leader, the elected control-plane process that runs the controllers.
 
 `behavior.py` needs the earlier recommendations (numbers of replicas) for stabilization windows, and the
 earlier changes for scaling policies. `replica_calculator.py` needs to know when each pod was *serving*, that
@@ -18,7 +20,7 @@ from orchestra.base.units import NS_PER_SECOND
 # How long entries are kept: the longest stabilization window, which also exceeds the longest period of a
 # policy.
 _KEPT_NS: Final = 3600 * NS_PER_SECOND
-# How long a pod is remembered after it has stopped serving. No valid measurement reaches further back.
+# How long a pod is remembered after it has stopped serving. No usable measurement of load is older than this.
 _PAST_SERVING_KEPT_NS: Final = 60 * NS_PER_SECOND
 # After this long without a recommendation, the stabilization windows start again.
 _GAP_NS: Final = 60 * NS_PER_SECOND
@@ -45,7 +47,8 @@ class AutoscalerHistory:
     # The recommendations that may still be the highest of a window, and those that may be the lowest.
     highs: Series = ()
     lows: Series = ()
-    # Like `lows`, without the dips that brief measurements and new pods have caused.
+    # Like `lows`, without the drops that may be only temporary: those seen in brief measurements, or while
+    # some pods were too new to be counted.
     lasting_lows: Series = ()
     # Like `highs`, for the replicas that the load needs if pods with brief measurements count as idle.
     sustained: Series = ()
@@ -86,8 +89,8 @@ class AutoscalerHistory:
         `may_be_low` means that the measurements may show less than the lasting load.
         """
         lasting = self.lasting_lows
-        # Kubernetes would average away a short pause in the load, so a pause must not restart the scale-up
-        # window.
+        # Kubernetes measures over longer periods, in which a short pause in the load hardly shows. So here,
+        # too, a pause must not restart the stabilization window for scaling up.
         is_pause = may_be_low and lasting and wanted < lasting[-1][1]
         return replace(
             self,

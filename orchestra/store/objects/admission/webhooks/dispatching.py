@@ -2,11 +2,19 @@
 
 `WebhookReviewer` is the last dynamic admission step of a write (see `../reviewing.py`). It also applies the
 webhooks' patches and implements `reinvocationPolicy`. A "form" (a `Resource`) is the API group and version in
-which a webhook gets the request's objects.
+which a webhook gets the request's objects. `form.stored` is the kind as which such objects are stored.
 
-`attributes` describes the request, and its `author` is the user who writes. Inside `author.waiting()`, a
-worker pool may start another write in place of this one. `check_preconditions` restarts the write if the
-cached configurations are out of date. `Hook.is_equivalent` means `matchPolicy: Equivalent`.
+`attributes` describes the request:
+
+- `author` is the user who writes. `author.waiting()` marks a period in which the write only waits, so that a
+  caller that limits its concurrent writes can start another one meanwhile.
+- `snapshot` has the cached webhook configurations. `memoized(WebhookIndex)` builds their index only once, and
+  the index's `candidates` are the webhooks with a rule for the request's operation and resource.
+- `check_preconditions` restarts the write if the cached configurations are out of date.
+- `documents(form)` returns the new and the old object as JSON values. Either may be None.
+
+A `Hook` is one webhook, and `configuration` is the name of the object that defines it, whose kind is `kind`.
+`is_equivalent` means `matchPolicy: Equivalent`, and `fails_open` means `failurePolicy: Ignore`.
 """
 
 import asyncio
@@ -21,7 +29,7 @@ from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import json_patch
 from orchestra.objects.patches.values import exceeds_size
-from orchestra.objects.syntax.json_values import check_tree
+from orchestra.objects.syntax.json_values import check_depth_and_size
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.contract import run_pure
 from orchestra.store.objects.admission.matching import matching_form
@@ -43,7 +51,10 @@ _COPIES_BYTES_MAX = 128 << 10
 
 
 class WebhookReviewer(Reviewer):
-    """Dispatches requests to the admission webhooks. All ObjectStores of a master share one instance."""
+    """Dispatches requests to the admission webhooks. A control-plane process has one instance for all writes.
+
+    `remote` is the client that sends the HTTP requests to the webhooks' servers.
+    """
 
     def __init__(self, remote: ExtensionClient, rng: random.Random) -> None:
         self.calls = WebhookCaller(remote, rng)
@@ -54,6 +65,7 @@ class WebhookReviewer(Reviewer):
         hooks = attributes.snapshot.memoized(WebhookIndex)
         if hooks is not self._last_index:
             self._last_index = hooks
+            # Discards what has been recorded about the calls of webhooks that are no longer configured.
             self.calls.keep_only({each.key for each in hooks.all})
         return any(
             matching_form(each.rules, each.is_equivalent, attributes) for each in hooks.candidates(attributes)
@@ -100,7 +112,8 @@ class WebhookReviewer(Reviewer):
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
-                # The patch reveals content of a `quoted` kind, so it is audited only if such objects are.
+                # The patch reveals content of the object. With `quoted`, this annotation of the audit event
+                # is logged only if the audit log would also record an object of that kind.
                 attributes.annotate(
                     audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
                 )
@@ -127,10 +140,12 @@ class WebhookReviewer(Reviewer):
 
         def patched() -> Any:
             after = json_patch(before, operations, copies_max=_COPIES_BYTES_MAX)
-            check_tree(after, "the patched object", values_max(form))
+            # Limits the depth of the result, and its number of JSON values to the maximum for its kind.
+            check_depth_and_size(after, "the patched object", values_max(form))
             return after
 
         try:
+            # `run_pure` calls the function, in a thread if `is_long`.
             if (after := await run_pure(is_long, patched)) == before:
                 return False
             await attributes.replace_object(form, after, is_long=is_long)
@@ -180,7 +195,8 @@ async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | No
     expressions = await import_in_thread("orchestra.store.objects.admission.expressions")
     with attributes.author.waiting():
         outcome = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
-    # A string is an evaluation error. Authors with a time budget for webhooks ignore all webhook failures.
+    # A string is an evaluation error. A write whose author limits the total time for webhooks, as when a node
+    # registers, ignores all failures of webhooks.
     if isinstance(outcome, str) and not hook.fails_open and attributes.author.webhook_budget_seconds is None:
         raise attributes.forbidden(outcome)
     return form if outcome is True else None
