@@ -1,11 +1,12 @@
-"""The `StoreBackend` for the embedded store, where each master is a member of one Raft group.
+"""Runs the embedded store, where each master (control plane server) is a member of one Raft group.
 
-`run.py` calls `open_embedded` unless the master is configured with an external etcd. The backend wraps the
-Raft `Member`, its gRPC transport to the other masters, the optional etcd-compatible API, and scheduled
-backups. An open (insecure) cluster is one without TLS, authentication or encryption of Secrets.
+`StoreBackend` is the interface through which a master uses either this store or an external etcd. `run.py`
+calls `open_embedded` unless it is configured with the latter. The backend wraps the Raft `Member`, its gRPC
+transport to the other masters, the optional etcd-compatible API, and scheduled backups.
 
-The "gate" is the master's access control, and holds its keys. "Hello" is the RPC with which one master asks
-another for its view of the cluster.
+An open (insecure) cluster is one without TLS, authentication or encryption of Secrets. The "gate" is the
+master's access control, and holds its keys. "Hello" is the RPC with which one master asks another for its
+view of the cluster. A Supervisor runs named background tasks, and restarts those that crash.
 """
 
 import asyncio
@@ -71,17 +72,19 @@ class EmbeddedBackend:
         ask_hello: AskHello = ask_hello,
         gate: Gate | None = None,
     ) -> None:
-        """Wraps an open member. `gate` is None if the master serves no port, as in a simulation."""
+        """Wraps an open member. `gate` is None if the master serves no port, as in a simulated cluster."""
         self._gate = gate
         self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
         # Tracks whether this member can serve requests, or is cut off from its leader.
         self.contact = member.contact
+        # Maintains this master's own membership: its published addresses, its promotion and its removal.
         self._own_member = OwnMember(settings, member, ask_hello)
         self._transport = transport
         self._etcd: EtcdServer | None = None
         self._health = MemberHealth(member, ask_hello)
+        # Serves the API calls that list, add and remove members.
         self.members: Members | None = Members(
             member, member.election, self._health.conditions, transport.connected if transport else None
         )
@@ -140,7 +143,7 @@ class EmbeddedBackend:
         return tuple(info.name for info in self._member.membership() if info.name)
 
     def image_replica_count(self) -> int:
-        """Returns the number of members, including those that are down."""
+        """Returns how many masters store the built-in registry's images: all members, even those down."""
         return len(self.names())
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
@@ -151,6 +154,7 @@ class EmbeddedBackend:
         self._member.api_address = api_address
         if settings.etcd_listen:
             etcd_api = await import_in_thread("orchestra.api.etcd.server")
+            # `progress_seconds` is the interval of progress notifications on an idle watch.
             self._etcd = etcd_api.EtcdServer(
                 self._member, progress_seconds=settings.progress_seconds, access=(self.gate, objects)
             )
@@ -158,6 +162,7 @@ class EmbeddedBackend:
         # These tasks finish by themselves. `forget` then drops them from the supervisor's status.
         supervisor.start("addresses", lambda: self._own_member.publish(api_address, etcd_address))
         supervisor.forget("addresses")
+        # A master that has joined a running cluster becomes a voter, unless it is set to remain a learner.
         if settings.join and not settings.learner:
             supervisor.start("promotion", self._own_member.promote)
             supervisor.forget("promotion")
@@ -170,19 +175,23 @@ class EmbeddedBackend:
         keys = self.gate.keys
         marker = self._settings.data_dir / _PLAIN_FILES_MARKER
         if self._started_insecure:
+            # `orchestra cluster secure` takes the cluster through several stages, starting from OPEN.
             await keys.wait_until(lambda: keys.trust.stage != trust_v1_pb2.OPEN)
             await asyncio.to_thread(marker.touch)
             await asyncio.to_thread(sync_directory, marker.parent)
         elif not await asyncio.to_thread(marker.exists):
             return
         await keys.wait_until(lambda: keys.is_secure)
-        # Each new snapshot needs a log entry of its own. `bump_revision` commits one that changes nothing.
+        # Each new snapshot needs a log entry of its own. `bump_revision` commits one without other effects.
         await self._member.snapshots.replace_files(self.gate.credential_cache.bump_revision)
         await asyncio.to_thread(marker.unlink)
         log.info("replaced the files that held Secrets in plain text")
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
-        """Watches the health of the other masters, and takes the scheduled backups."""
+        """Starts the leading master's tasks: it watches the others' health, and takes scheduled backups.
+
+        `recorder` records Events, and `items` supplies the images and the volumes for a backup.
+        """
         supervisor.start("masters", lambda: self._health.run(recorder))
         if self._backups is not None:
             supervisor.start("backups", partial(self._backups.run, recorder, items))
@@ -211,7 +220,10 @@ class EmbeddedBackend:
         await first_of(self._member.failed(), self._own_member.watch_removal())
 
     def set_cold(self, cold: bool) -> None:
-        """Makes this member wait longer than the others to start an election, while its caches are cold."""
+        """Sets whether this master's caches are still being filled ("cold").
+
+        A cold member waits longer than the others to start an election.
+        """
         self._member.set_cold(cold)
 
     async def transfer_leadership(self) -> None:
@@ -240,6 +252,7 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
 
     Raises: OrchestraError when the data directory, the other masters or the settings do not allow it.
     """
+    # A master is new if no member has run on its data directory before.
     is_new = not await asyncio.to_thread(has_run, settings.data_dir)
     responder = HelloResponder(is_new=is_new)
     gate = await open_gate(settings, is_new=is_new)
@@ -248,6 +261,7 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     if settings.peer_listen:
         from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
+        # The guard enforces the rules on incoming calls. `dial_tls` gives the TLS settings for outgoing ones.
         transport = GrpcTransport(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
         keys.subscribe(transport.tls_changed)
     try:
@@ -273,5 +287,6 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         # addresses in --initial-cluster.
         listed = settings.initial_cluster
         hints = {info.id: (listed[info.name],) for info in member.membership() if info.name in listed}
+        # The transport connects to its peers once it knows this member's identity.
         transport.identify(member.cluster_id, int(member.member_id, 16), [settings.peer_advertise], hints)
     return EmbeddedBackend(settings, member, transport, partial(ask_hello, tls=keys.dial_tls), gate)

@@ -23,7 +23,15 @@ _OUTCOMES: dict[int, Outcome] = {
 class WriteCalls(KindCalls):
     """A base class of Client. Objects are protobuf messages, or manifests as dictionaries.
 
+    A custom object can also be a ParsedObject, which gives its JSON content a typed `metadata`. ObjectOrAnyT
+    is the type of the object that was passed, or Any for a dictionary.
+
     A request carries its object in an "envelope", the message `api.Object`, which can hold any kind.
+    `from_envelope` unpacks a response; its second argument decides whether a custom object becomes a
+    dictionary or a ParsedObject.
+
+    KindCalls provides discovery and `_call`, whose first argument picks the gRPC method from the stubs of
+    one server (an "endpoint"). `write=True` forbids repeating a call that may have been executed.
 
     If this client has just written a CustomResourceDefinition, a write of such a custom resource waits until
     it is served. `_remember_if_definition` records those definitions, and returns its argument.
@@ -139,6 +147,7 @@ class WriteCalls(KindCalls):
         elif not isinstance(manifest, Mapping):
             from orchestra.objects.codec import to_manifest
 
+            # Required fields that are unset stay out, so that the manager does not come to own them.
             manifest = to_manifest(manifest, fill_required=False)
         metadata = manifest.get("metadata")
         if not isinstance(metadata, Mapping) or not metadata.get("name") or not manifest.get("kind"):
@@ -149,6 +158,7 @@ class WriteCalls(KindCalls):
             group, _, version = manifest["apiVersion"].partition("/")
             kind_arguments: dict[str, Any] = {"resource": f"{manifest['kind']}.{version}.{group}"}
         else:
+            # These look up the built-in kind by its name, and build the request's field that identifies it.
             kind = kind_of_argument(manifest["kind"])
             kind_arguments = kind_fields(kind)
             namespace = namespace if kind.namespaced else ""

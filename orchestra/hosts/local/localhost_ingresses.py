@@ -63,10 +63,12 @@ def local_ingresses(
             ingress = networking.Ingress()
             ingress.metadata.namespace = meta.namespace
             ingress.metadata.name = f"{meta.name}.localhost"
+            # These labels mark the Ingress as created by `orchestra up`, which `is_made_by_up` checks.
             ingress.metadata.labels.update(UP_LABELS)
             ingress.metadata.ownerReferences.add(
                 apiVersion="v1", kind="Service", name=meta.name, uid=meta.uid
             )
+            # This is the built-in IngressClass, which Orchestra's own proxy serves.
             ingress.spec.ingressClassName = OWN_CLASS
             add_route(ingress, host, "/", meta.name, ports[0].port)
             yield ingress
@@ -124,6 +126,7 @@ class LocalhostIngresses:
         created = []
         for ingress in local_ingresses(services, (await self._client.list(INGRESS, "")).items):
             try:
+                # `apply` returns the stored object, and whether it was created, changed or left as it was.
                 created.append((await self._client.apply(ingress))[0])
             except ApiError as error:
                 self._say(f"warning: cannot make the ingress {ingress.metadata.name}: {error}")
@@ -140,6 +143,7 @@ class LocalhostIngresses:
         routes = shown_routes(each for each in ingresses if class_of(each) in classes)
         try:
             async with asyncio.timeout(_DOWNLOAD_SECONDS):
+                # `provide` downloads HAProxy if it is missing, and returns whether the machine has it then.
                 if not routes or not await self._haproxy.provide():
                     return []
         except TimeoutError:
@@ -160,6 +164,8 @@ class LocalhostIngresses:
             # Try HTTP first, and HTTPS only after a redirect, because a public CA may never issue the
             # certificate.
             http_route = route._replace(has_tls=False)
+            # This repeats the request until it is answered, waiting cannot help, or the time is up. `status`
+            # is the last HTTP status, and `why_not` is the reason why the route has not answered, or "".
             outcome = await wait_for_route(self._client, ingress, http_route, _ANSWER_SECONDS, _LOOPBACK)
             if route.has_tls and not outcome.why_not and outcome.status in (301, 302, 307, 308):
                 outcome = await wait_for_route(self._client, ingress, route, _ANSWER_SECONDS / 2, _LOOPBACK)
@@ -172,7 +178,6 @@ class LocalhostIngresses:
             with contextlib.suppress(ApiError):
                 await self._client.delete(INGRESS, ingress.metadata.namespace, ingress.metadata.name)
             return ""
-        # `why_not` is the reason why the route has not answered.
         if outcome.why_not:
             return f"warning: {route.host} does not answer: {outcome.why_not}"
         when = "" if is_in_domain(route.host, "localhost") else f"  (once that name points to {_LOOPBACK})"

@@ -1,10 +1,11 @@
 """Entry point of the subprocess that generates a node's key and requests its certificate from a master.
 
-`node_identity.py` starts it when the node joins a cluster. It reads `JoinArguments` as JSON from standard
-input, prints the reason if it fails, and exits with a `JoinExitCode` (see `join_messages.py`).
+A master is a control plane server, and the agent is the node's daemon, like the kubelet. The agent's
+`node_identity.py` starts this process when the node joins a cluster. It reads `JoinArguments` as JSON from
+standard input, prints the reason if it fails, and exits with a `JoinExitCode` (see `join_messages.py`).
 
 Joining runs in a separate process for two reasons. The agent does not have to load the `cryptography`
-library, which takes megabytes. And a master trusts local connections from its own user, but not those from
+library, which takes megabytes. And a master trusts local processes of the Unix user that it runs as, but not
 the agent's process, because an agent also forwards other people's connections.
 
 This module only enables the start-up optimizations, before it imports the real code in `join_request.py`.
@@ -17,8 +18,8 @@ from orchestra.base.startup.garbage_collection import pause_collections, skip_la
 from orchestra.base.startup.lazy_protobuf import defer_python_messages
 
 if __name__ == "__main__":
-    # Start-up optimizations: no garbage collection during the imports or at exit, faster imports, and no
-    # import of protobuf's pure Python implementation.
+    # Start-up optimizations: no garbage collection during the imports or at exit, a shorter search for the
+    # cached bytecode of Orchestra's modules, and no import of protobuf's pure Python implementation.
     pause_collections()
     use_fast_imports()
     skip_last_collections()

@@ -4,6 +4,9 @@ Unlike a kubelet, an agent does not call the API for its pods. It sends PodRepor
 long-lived gRPC stream. The session's `PodReportWriter` updates each pod's status, removes a terminating pod
 once it has stopped, and maintains the mirror pods of static pods. `mirrored_hash` returns the hash of the
 static pod that a mirror pod shows, and "" for any other pod.
+
+A report has the pod's status. `finished` means that all its processes have ended and its resources are
+released, and `manifest` is set only for a static pod, to the Pod that the node runs.
 """
 
 import asyncio
@@ -45,7 +48,7 @@ log = get_logger("agents")
 WRITES_AT_ONCE: Final = 256
 # For how many pods of one node reports may be queued.
 PENDING_MAX: Final = 20_000
-# How many mirror pods a node with only a node's rights may create.
+# How many mirror pods a restricted agent may create (see `PodReportWriter.__init__`).
 MIRRORS_MAX: Final = 256
 _RETRIED: Final = (Unavailable, DeadlineExceeded, TooManyRequests, InternalError)
 
@@ -68,8 +71,9 @@ class PodReportWriter:
     ) -> None:
         """Creates the writer for one node.
 
-        `write_slots` limits the concurrent writes of all nodes. `is_restricted` means that the agent has only
-        a node's rights.
+        `objects` writes API objects, with admission and validation, and `pods` is the cache of all pods.
+        `write_slots` limits the concurrent writes of all nodes. `is_restricted` means that the agent has
+        authenticated with a node certificate, so that it has only the permissions of a kubelet.
         """
         self._is_restricted = is_restricted
         self._objects = objects
@@ -145,8 +149,9 @@ class PodReportWriter:
     async def run(self) -> None:
         """Writes until cancelled, from begin() on."""
         await self._begun.wait()
-        # The author is the identity with which the writes pass admission.
+        # The author is the identity with which the writes pass admission, here the user system:node:NAME.
         author = replace(authors.node_author(self._node), waiting=self._release_write_slot)
+        # This repeats `_step` forever in one worker task.
         await run_workers(self._step, count=1, author=author)
 
     async def _step(self) -> None:
@@ -173,6 +178,7 @@ class PodReportWriter:
                 self._backoffs.pop(uid, None)
             else:
                 self._pending.setdefault(uid, report)
+                # The delays grow from 50 ms to 2 s.
                 backoff = self._backoffs.setdefault(uid, Backoff(50, 2000, rng=self._objects.rng))
                 # Another worker runs `_step` during this sleep.
                 await sleep_with_replacement(backoff.next_ms() / 1000)
@@ -197,6 +203,7 @@ class PodReportWriter:
         await self._write_slots.acquire()
         self._slot_holders.add(asyncio.current_task())
         try:
+            # Let other tasks run first if this iteration of the event loop has used up its time.
             await yield_if_due()
             await self._write(report)
         except ApiError as error:
@@ -220,6 +227,7 @@ class PodReportWriter:
         if self._is_proxy(report):
             # A proxy's replacement has the same name and follows at once, so the writes must stay in order.
             async with self._proxy_writes:
+                # EXEMPT is the API server's own identity, marked as exempt from admission.
                 with authors.writing_as(authors.EXEMPT):
                     await self._write_mirror(report)
             return
@@ -239,7 +247,9 @@ class PodReportWriter:
     def _is_proxy(self, report: agent.PodReport) -> bool:
         """Whether a report is for one of the static pods that run the node's ingress proxy.
 
-        Their mirrors skip admission: the proxy runs in any case, so a rejection would only hide it.
+        PROXY and RELAY are the name prefixes of the proxy that serves Ingresses, and of the pod that passes
+        connections to it on a rootless node. Their mirrors skip admission: the proxy runs in any case, so a
+        rejection would only hide it.
         """
         names = (proxy_name(kind, self._node) for kind in (PROXY, RELAY))
         return is_proxy(report.manifest) and report.namespace == "kube-system" and report.name in names
@@ -297,6 +307,7 @@ class PodReportWriter:
 
     async def _write_status(self, report: agent.PodReport) -> None:
         now = time_from_ns(self._objects.clock.wall_ns())
+        # The callback gets the stored pod. It returns the status after the report, or None to write nothing.
         await self._objects.report_status(
             report.namespace,
             report.name,

@@ -1,9 +1,11 @@
 """Asks agents on demand for their pods' CPU and memory usage, or for their pods' listening sockets.
 
-An agent is Orchestra's kubelet. The usage serves the metrics API, and the sockets serve the diagnosis of
-Services. The leading control plane server sends a Measure message in the agent's session, a long-lived gRPC
-stream. The agent answers with a UsageReport in a separate call, PushUsage. A query's `detail` selects what is
-measured: RATES for the pods' current usage, or TOTALS for the raw counters.
+An agent is Orchestra's kubelet. The usage serves the metrics API. The sockets help to explain to a user why
+a Service does not answer, as when its pods listen on another port.
+
+The leading control plane server sends a Measure message in the agent's session, a long-lived gRPC stream
+whose outgoing queue is its `outbox`. The agent answers with a UsageReport in a separate call, PushUsage. A
+query's `detail` selects what is measured: RATES for the pods' current usage, or TOTALS for the raw counters.
 """
 
 import asyncio

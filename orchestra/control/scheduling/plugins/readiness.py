@@ -1,6 +1,7 @@
 """The scheduler's filter plugins that reject cordoned nodes and nodes that are not ready.
 
-A PodShape has the fields of a pod that affect scheduling. See `contract.py` for the plugin interfaces.
+A PodShape has the fields of a pod that affect scheduling, and a NodeView is the scheduler's model of a node.
+See `contract.py` for the plugin interfaces.
 """
 
 from orchestra.control.scheduling.model.nodes import NodeView
@@ -10,7 +11,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
 class NodeUnschedulable:
     """Rejects a cordoned node, unless the pod tolerates the taint node.kubernetes.io/unschedulable."""
 
-    _taint = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule")
+    _taint = Taint(key="node.kubernetes.io/unschedulable", value="", effect="NoSchedule")
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Returns why the node is rejected, or None if it passes."""

@@ -1,7 +1,8 @@
-"""Builds the status and the warning events of a HorizontalPodAutoscaler for one decision.
+"""Builds the status and the warning events of a HorizontalPodAutoscaler each time that it is evaluated.
 
 Measurements vary a little all the time. So this module also decides whether a new status differs enough from
-the stored one to be worth a write. `decision.plan` and the autoscaling controller fill an `AutoscalerReport`.
+the stored one to be worth a write. The autoscaling controller and `decision.plan`, which chooses the number
+of replicas, fill an `AutoscalerReport`.
 """
 
 import re
@@ -103,8 +104,8 @@ def _significant_parts(status: v2.HorizontalPodAutoscalerStatus) -> object:
             # The message names the highest metric, which alternates while the workload is idle.
             conditions.append((condition.type, VALID_METRIC))
         elif condition.reason in (TOO_FEW[0], WITHIN_RANGE[0]):
-            # An idle workload's recommendation wavers around its minimum, so these two reasons count as
-            # equal.
+            # These are the reasons TooFewReplicas and DesiredWithinRange. The recommended number of replicas
+            # of an idle workload varies around minReplicas, so they count as equal.
             conditions.append((condition.type, ""))
         else:
             conditions.append(

@@ -1,7 +1,7 @@
 """A Deployment's history: the pod template, the revision number and the annotations of its ReplicaSets.
 
-The *new* ReplicaSet is the one with the Deployment's current template, and all others are *old*. The
-Deployment controller's plan (`deployments.py`) calls these pure functions.
+The *new* ReplicaSet is the one with the Deployment's current template, and all others are *old*.
+`deployments.py`, which decides what the Deployment controller writes, calls these pure functions.
 
 Source: Kubernetes' pkg/controller/deployment/util.
 """
@@ -30,7 +30,7 @@ _OWN_ANNOTATIONS = frozenset(
         REVISION_HISTORY,
         DESIRED_REPLICAS,
         MAX_REPLICAS,
-        # Scale to zero keeps the number of replicas to restore in this annotation.
+        # While a Deployment is scaled to zero for being idle, this annotation has the replicas to restore.
         ASLEEP,
         "deprecated.deployment.rollback.to",
     )
@@ -62,6 +62,7 @@ def template_hash(template: core.PodTemplateSpec, collision_count: int | None) -
 
 def find_new(deployment: apps.Deployment, sets: Iterable[apps.ReplicaSet]) -> apps.ReplicaSet | None:
     """Returns the ReplicaSet with the Deployment's current template; the oldest, if there are several."""
+    # The comparison ignores HASH_LABEL, the label pod-template-hash, which only the ReplicaSet has.
     for replica_set in by_age(sets):
         if same_template(replica_set.spec.template, deployment.spec.template):
             return replica_set
@@ -70,6 +71,7 @@ def find_new(deployment: apps.Deployment, sets: Iterable[apps.ReplicaSet]) -> ap
 
 def by_age(sets: Iterable[apps.ReplicaSet]) -> list[apps.ReplicaSet]:
     """Sorts ReplicaSets by age, oldest first, and then by name."""
+    # `ns_of` converts a timestamp to nanoseconds since the epoch.
     return sorted(sets, key=lambda s: (ns_of(s.metadata.creationTimestamp), s.metadata.name))
 
 
