@@ -204,13 +204,14 @@ class ObjectRenderer:
         kind = self._resource.stored
         now_ns = self._clock.wall_ns()
         # Takes an object of this kind and the time, and returns the cells of its row.
-        cells_of: Callable[..., Sequence[object]]
+        cells_of: Callable[[Any, int], Sequence[object]]
         if kind.is_built_in:
             cells_of = partial(cells, kind)
         else:
             cells_of = cast("CustomVersion", self._resource).columns.cells
         for encoded in items:
-            row = json.dumps(cells_of(kind.message.FromString(encoded), now_ns), separators=(",", ":"))
+            obj: Any = kind.message.FromString(encoded)
+            row = json.dumps(cells_of(obj, now_ns), separators=(",", ":"))
             included = (
                 b"null" if self.included == "None" else formats.typed_json(self.type, self.convert(encoded))
             )
