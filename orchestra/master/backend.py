@@ -1,8 +1,11 @@
 """The interface between a master and its key-value store, with leader election and the list of masters.
 
+A master is a control plane server. The masters elect one of themselves as the leader, which runs the
+controllers for as long as its term lasts.
+
 `run.py` assembles a master on top of a `StoreBackend`. There are three implementations: `embedded_backend.py`
-(the masters form a Raft group), `etcd_backend.py` (an external etcd), and `processes/linked_backend.py` (a
-child process of a master, which forwards to its parent).
+(the masters form a Raft group), `etcd_backend.py` (an external etcd), and `processes/linked_backend.py`. The
+last is for the child processes of a master that runs as several processes, and forwards calls to the parent.
 """
 
 from typing import TYPE_CHECKING, Protocol
@@ -67,20 +70,25 @@ class StoreBackend(Protocol):
         ...
 
     def image_replica_count(self) -> int:
-        """Returns how many masters store the images of the built-in registry.
+        """Returns how many masters store the container images of Orchestra's built-in image registry.
 
         The registry acknowledges a pushed blob only when a majority of them has it.
         """
         ...
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
-        """Starts background tasks, and enters the leader election. `api_address` is this master's own."""
+        """Starts background tasks, and enters the leader election.
+
+        `supervisor` runs the tasks, and restarts one that crashes. `api_address` is this master's own.
+        `objects` reads and writes the API objects in the key-value store.
+        """
         ...
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
         """Starts tasks that only the leader runs. The supervisor stops them when the term ends.
 
-        `items` reads the pushed images and the volume data that scheduled backups include.
+        `recorder` records Kubernetes Events. `items` reads the pushed images and the data of
+        PersistentVolumes that scheduled backups include.
         """
         ...
 

@@ -1,7 +1,8 @@
 """Implements `orchestra patch`, which works like `kubectl patch`.
 
 It sends a strategic merge patch, a JSON merge patch or a JSON patch. `ChangePrinter` prints the result for
-each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
+each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`. A `Session` is one run
+of the command, with its parsed `options` and its API `client`.
 """
 
 from typing import Any
@@ -47,8 +48,10 @@ def patch_locally(obj: ApiObject, patch: Any, patch_type: str) -> ApiObject:
 
     kind = kind_of(obj)
     if isinstance(kind, CustomKind):
+        # A custom object is patched in the form of its JSON manifest, and then converted back.
         apply_patch = json_patch if patch_type == "json" else merge_patch
         return custom_object(kind, apply_patch(manifest(obj, managed_fields=True), patch))
+    # A built-in kind is patched by the same function as on the server.
     result: ApiObject = patched(kind, obj, patch_type, patch)
     return result
 
@@ -73,6 +76,7 @@ async def _patch(session: Session) -> int:
         else:
             result = await session.client.patch(
                 kind,
+                # This is "" for a cluster-scoped kind.
                 request_namespace(kind, obj.metadata.namespace),
                 obj.metadata.name,
                 patch,
@@ -84,7 +88,9 @@ async def _patch(session: Session) -> int:
         is_dry_run = changes.is_client_dry_run or changes.is_server_dry_run
         is_unchanged = not is_dry_run and result.metadata.resourceVersion == obj.metadata.resourceVersion
         changes.report(result, "patched (no change)" if is_unchanged else "patched")
+    # Prints the patched objects if -o asks for them.
     changes.finish()
+    # The errors for objects that could not be fetched come last, after all others have been patched.
     found.raise_failures()
     return 0
 

@@ -6,5 +6,6 @@ provider offers, like a node group.
 
 Start with `controller`, which carries out the plans and runs the `provider`. `plan` decides without I/O,
 using `scale_up`, `scale_down` and the scheduler's own filters. `state` is what the controller keeps in the
-store for the next leader. A master runs the autoscaler only if it has the flag --node-provider.
+store, so that another master (control plane server) can continue its work. A master runs the autoscaler only
+while it is the elected leader, and only if it has the flag --node-provider.
 """

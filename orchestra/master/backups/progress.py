@@ -1,8 +1,11 @@
 """Records the last scheduled backup in the store, so that the next leader continues the schedule.
 
+The leader is the one master (control plane server) that takes the backups at the moment. The store is the
+cluster's key-value store, with etcd's API (`Range`, `Put`, `Txn`). `guards` are the comparisons of a
+transaction that make a write fail once this master no longer leads.
+
 `scheduled.py` reads and writes the record. A series is the set of backups of one cluster: its random name is
-part of each file name, and retention deletes only backups of the same series. `guards` are the comparisons
-that make a write fail once this master no longer leads.
+part of each file name, and when old backups are deleted, only those of the same series are.
 """
 
 import contextlib
@@ -24,15 +27,16 @@ KEY = b"/orchestra/backups"
 
 @dataclass(frozen=True, slots=True)
 class BackupProgress:
-    """A cluster's series of backups, and its last good backup. The field names are the stored JSON keys."""
+    """A cluster's series of backups, and its last successful one. The fields are the stored JSON keys."""
 
     # The id of the cluster that wrote the record. A restored cluster has another id.
     cluster: str
-    # A random name for the series. The cluster's id would not do: an empty cluster with the same
-    # --initial-cluster has the same id, and would delete the backups of the cluster that it replaces.
+    # A random name for the series. The cluster's id would not do: an empty cluster whose masters start with
+    # the same list of members (--initial-cluster) has the same id, and would delete the backups of the
+    # cluster that it replaces.
     series: str
-    # Of the last good backup: its Unix time, its size in bytes, and the version of the cluster's keyring (its
-    # cryptographic keys) at that time. All are 0 before the first backup.
+    # Of the last successful backup: its Unix time, its size in bytes, and the version of the cluster's
+    # keyring (its cryptographic keys) at that time. All are 0 before the first backup.
     taken: int = 0
     size: int = 0
     keyring_version: int = 0
@@ -57,7 +61,7 @@ async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -
 
 
 async def last_taken(store: Store, cluster: str) -> int:
-    """Returns the Unix time of the last good backup, or 0. It reads this master's local copy of the store."""
+    """Returns the Unix time of the last successful backup, or 0, from this master's copy of the store."""
     for kv in (await store.range(Range(KEY, serializable=True))).kvs:
         # The leader replaces a record that cannot be read, and warns of it.
         with contextlib.suppress(ValueError, KeyError, TypeError):

@@ -3,7 +3,12 @@
 The controller in `admission_policy_status.py` writes the result to the policy's `status.typeChecking`. A type
 error is only a warning, because at run time `object` has no static type.
 
-A "form" (a `Resource`) is a kind in one API group and version.
+A "form" (a `Resource`) is a kind in one API group and version. A `Registry` has all forms that the API
+serves.
+
+The CEL types are derived from JSON schemas. For a built-in kind, these are built from its protobuf class,
+`form.message`, whose fields `schema_of` lists. A field's `shape` is the type of its JSON value, and its
+`schema` is set only if that value is an object with fields of its own.
 """
 
 from collections.abc import Mapping, Sequence
@@ -65,6 +70,7 @@ def type_check(
     spec: admission.ValidatingAdmissionPolicySpec, forms: Sequence[Resource], params: Resource | None
 ) -> admission.TypeChecking:
     """Returns the type warnings for a policy's validations. This is slow if the schemas are large."""
+    # The texts of the policy's expressions. `messages` has the messageExpression of each validation.
     source = policy_source(spec)
     params_type = DYN if source.has_params else None
     if params is not None:
@@ -72,8 +78,10 @@ def type_check(
     # For each form: its name in warnings, and the types of the CEL variables.
     environments = []
     for form in forms:
+        # This declares the variables that every expression has, such as `object`, `oldObject` and `params`.
         declarations = declare_variables(params_type, _type_of(form))
-        # Consuming the generator adds `variables` to the declarations.
+        # Consuming the generator adds the policy's own `variables` to the declarations. AUTHORIZER_VARIABLES
+        # adds Kubernetes' `authorizer`.
         list(compile_variables(source.variables, declarations))
         environments.append(
             (f"{form.group}/{form.version}, Kind={form.kind}", declarations | AUTHORIZER_VARIABLES)
@@ -82,6 +90,7 @@ def type_check(
     characters_left = _CHARACTERS_MAX
     for index, texts in enumerate(zip(source.validations, source.messages, strict=True)):
         for field, text in zip(("expression", "messageExpression"), texts, strict=True):
+            # `problem` is the compiler's error message, and is empty if the expression compiles.
             problems = (
                 (name, compile_one(text, declarations).problem) for name, declarations in environments
             )
@@ -99,8 +108,8 @@ def type_check(
 
 
 def _type_of(form: Resource) -> CelType:
-    # `stored` is the kind in the version in which it is stored. The form of a custom kind is a
-    # `CustomVersion` of `objects.custom`, whose `props()` returns the schema.
+    # `form.stored` is the form's kind, in the version in which its objects are stored. The form of a custom
+    # kind is a `CustomVersion` of `objects.custom`, whose `props()` returns its OpenAPI schema.
     is_built_in = form.stored.is_built_in
     schema = (
         _expand_message({_MESSAGE: form.message})

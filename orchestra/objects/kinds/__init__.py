@@ -4,9 +4,9 @@ Nearly every module imports this one, so it has only the kinds' names. The rules
 validation and so on) are called its strategy, and are in `orchestra.objects.strategies`. A kind's protobuf
 message class is imported when it is first needed, so that looking up names is cheap.
 
-`api.Kind` and `api.Object` below belong to our gRPC API: an enum of the kinds, and a oneof with a field for
-each kind. The submodule `resources` has the API versions in which a kind is served, and `registry` has what
-one master serves at the moment, including custom kinds.
+`api.Kind` and `api.Object` below belong to Orchestra's own gRPC API: an enum of the kinds, and a oneof with a
+field for each kind. The submodule `resources` has the API versions in which a kind is served. The submodule
+`registry` has what one master (a control plane server) serves at the moment, including custom kinds.
 """
 
 import re
@@ -55,8 +55,8 @@ if TYPE_CHECKING:
     class ApiObject(Message, Protocol):  # type: ignore[misc]
         """An object of any kind: a generated message that has `metadata`.
 
-        Use it for code that reads nothing but the metadata, or that works by reflection. `families` has the
-        types for code that treats several kinds alike.
+        Use it for code that reads nothing but the metadata, or that works by reflection. The submodule
+        `families` has unions and protocols for code that reads the same fields of several kinds.
         """
 
         @property
@@ -183,9 +183,9 @@ class AddedKind(Kind["custom.CustomObject"]):
     """A custom kind, which a CustomResourceDefinition has added to a master. Get it from `added_kind`.
 
     It has only names, and no version or schema, so the instance stays valid when the definition changes.
-    Masters of different clusters in one process can also share it. `Registry.definition` returns the current
-    versions and schemas. The objects are CustomObject messages, each with its own apiVersion. Their store
-    keys include the API group.
+    Masters of different clusters in one process can also share it. `registry.Registry.definition` returns the
+    current versions and schemas. The objects are CustomObject messages, each with its own apiVersion. Their
+    store keys include the API group.
     """
 
     is_built_in = False
@@ -208,7 +208,8 @@ class AddedKind(Kind["custom.CustomObject"]):
 
 # The custom kinds in use, by group, kind, plural, and whether they are namespaced.
 _added_kinds: WeakValueDictionary[tuple[str, str, str, bool], AddedKind] = WeakValueDictionary()
-# Large definitions are read in a worker thread. The lock prevents a second instance of a kind.
+# Large CustomResourceDefinitions are read in a worker thread, so two threads may call `added_kind` at once.
+# The lock prevents a second instance of a kind.
 _added_kinds_lock = allocate_lock()
 
 
@@ -416,7 +417,8 @@ _BY_MESSAGE = _ByMessage()
 def kind_of(obj: ObjectT) -> Kind[ObjectT]:
     """Returns the kind of an object.
 
-    Custom objects carry their kind with them: a master's CustomObject as well as a client's ParsedObject.
+    Custom objects carry their kind with them. On a master they are CustomObject messages, which have the
+    kind's names as fields. In a client they are ParsedObjects, which have the attribute `custom_kind`.
 
     Raises: KeyError for a message that is only a part of an object, such as a PodSpec.
     """

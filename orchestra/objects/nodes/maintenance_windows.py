@@ -1,6 +1,7 @@
 """Parses weekly time windows for maintenance, such as `sat,sun 02:00-05:00 Europe/Berlin`.
 
-A flag of the masters sets such a window, and automatic reboots of nodes begin only while it is open.
+A command-line flag of the control plane servers sets such a window, and automatic reboots of nodes begin only
+while it is open.
 """
 
 import re

@@ -1,6 +1,7 @@
 """The scopes of a ResourceQuota (spec.scopes and spec.scopeSelector), which restrict it to some objects.
 
-`quotas` uses them to decide which pods and PersistentVolumeClaims count, and validation to check a quota.
+The module `quotas` uses them to decide which pods and PersistentVolumeClaims count against a quota. The
+validation of a ResourceQuota uses them to check the scopes that it names.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,6 +24,7 @@ class QuotaScope(NamedTuple):
 
 
 def _crosses_namespaces(pod: core.Pod) -> bool:
+    """Whether any term of a pod's affinity or anti-affinity to other pods selects namespaces."""
     return any(term.namespaces or term.HasField("namespaceSelector") for term in affinity_terms(pod.spec))
 
 

@@ -2,10 +2,20 @@
 
 A change of the voters takes two log entries: first the joint configuration C_old,new, then C_new once that
 is committed. A change of only the learners or of the context (the members' names and addresses) takes one.
-`RaftCore` starts a change, `replication.py` continues it at each commit, and `output.py` finishes it.
+`RaftCore`, the public interface of this package, starts a change. `replication.py` continues it at each
+commit, and `output.py` finishes it.
 
-A "node" is the id of a member, and `state.node` is this member's own id. A follower's `progress.match` is the
-index up to which its log is known to match the leader's.
+A "node" is the id of a member, `state.node` is this member's own id, and NO_NODE stands for an unknown
+leader. Time is counted in ticks of Raft's timer, and `election_ticks` is the election timeout.
+
+`log.configuration` is the newest configuration in the log, and `log.configuration_index` the index of its
+entry, which is committed if `log.commit` has reached it. Its `all_voters` are those of both C_old and C_new.
+
+`progress` is what the leader knows of one follower:
+- `match` is the index up to which its log is known to match the leader's.
+- `commit_sent` is the commit index that it can learn from the last message sent to it.
+- `is_active` says that it has responded recently.
+- The state REPLICATE means that it keeps up, so that the leader sends entries without awaiting responses.
 """
 
 from orchestra.store.raft.encoding import encode_configuration

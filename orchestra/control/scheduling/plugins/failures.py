@@ -1,7 +1,9 @@
 """A score plugin of the scheduler that avoids nodes where a pod of the same controller has recently failed.
 
-kube-scheduler has no such plugin. The scheduler's cache records the failures in the ClusterView, by "owner"
-(the controller's uid). Sets of nodes are bitmasks; see `contract.py` for the plugin interfaces.
+kube-scheduler has no such plugin. A pod's "owner" is the uid of its controller. The "view" is the scheduler's
+in-memory picture of the cluster, and its `failures` has, for each owner, the names of the nodes where one of
+its pods has recently failed. A set of nodes is a bitmask, in which each node has its own `bit`. See
+`contract.py` for the plugin interfaces.
 """
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue, union
@@ -17,7 +19,8 @@ class RecentFailures:
     name = "RecentFailures"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores -100 for nodes with a recent failure, and 0 for the others."""
+        """Returns sets of nodes by score: -100 for those with a recent failure. The others score 0."""
         view = candidates.view
+        # `shape` has the properties of the pod that is being scheduled.
         failed = view.failures.get(candidates.shape.owner)
         return {-MAX_SCORE: union(view.nodes[n].bit for n in failed if n in view.nodes)} if failed else {}

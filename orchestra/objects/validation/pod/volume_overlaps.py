@@ -32,6 +32,8 @@ def overlap_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     ):
         for later, earlier in _overlaps(files):
             pair = f"{later} with {earlier}"
+            # As in Kubernetes, this warning is printed without the volume's field path. The command line only
+            # uses `path` to find the line in the manifest.
             yield WarningWithoutPath(
                 path, f'volume "{volume.name}" ({description}): overlapping paths: {pair}'
             )
