@@ -26,8 +26,8 @@ def open_channel(
 ) -> Channel:
     """Returns a channel to one server. It connects at the first call, and reconnects with back-off.
 
-    session: use the keep-alive of a node agent's stream to its master. It detects a dead peer within 3 s,
-        also between calls.
+    session: use the keep-alive of the long-lived stream from a node's daemon to a control plane server. It
+        detects a dead peer within 3 s, also between calls.
     keepalive: other keep-alive settings, which override `session`.
     tls: None for plain text.
     Raises: UsageError for an invalid address.

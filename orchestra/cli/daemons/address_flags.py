@@ -81,17 +81,22 @@ FLAGS = (
 
 
 def with_addresses(settings: MasterSettings, virtual_ip: list[str], cluster_address: str) -> MasterSettings:
-    """Adds both flags to the settings, and their hosts to the certificate's names. Raises: UsageError."""
+    """Adds both flags to the settings, and their hosts to the names in the API's TLS certificate.
+
+    Raises: UsageError.
+    """
     virtual_ips = parse_virtual_ips(virtual_ip)
     if not virtual_ips and not cluster_address:
         return settings
     own_port = settings.listen.rpartition(":")[2]
     if settings.listen.startswith("unix:") or not int(own_port):
         raise UsageError("--virtual-ip and --cluster-address need a fixed TCP port in --listen")
+    # Where this master listens, the address that it gives to others, and those in --initial-cluster.
     master_addresses = (settings.listen, settings.advertise, *settings.initial_cluster.values())
     for ip in virtual_ips:
         if ip in (host_of(each).strip("[]") for each in master_addresses):
             raise UsageError(f"--virtual-ip: {ip} is the address of a master: choose an unused one")
+        # These blocks are the CIDRs from which LoadBalancer Services get their addresses.
         if any(ip_address(ip) in block for block in pool_networks(settings.ranges.pool)):
             raise UsageError(f"--virtual-ip: {ip} is in --load-balancer-pool, so a Service could get it too")
     host, port = parse_cluster_address(cluster_address) if cluster_address else (virtual_ips[0], 0)

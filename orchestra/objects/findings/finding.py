@@ -1,4 +1,7 @@
-"""Defines `Finding`, the result of every health check of `orchestra doctor` and of the dashboard."""
+"""Defines `Finding`, the result of every health check of the web dashboard and of `orchestra doctor`.
+
+That command looks for faults, and tells the user how to repair them.
+"""
 
 from collections.abc import Iterable, Sequence
 

@@ -28,6 +28,7 @@ DOCS = {
 class ClusterRoleStrategy(role.RoleStrategy[rbac.ClusterRole]):
     """Like the strategy for Roles, but also allows nonResourceURLs and an aggregationRule."""
 
+    # An update of a ClusterRole that does not exist creates it.
     allows_create_on_update = True
     docs = DOCS
 

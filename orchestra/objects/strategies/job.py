@@ -3,7 +3,7 @@
 A Job runs pods until a given number of them have succeeded. The base class in `strategy.py` documents each
 attribute and hook of a strategy.
 
-Syntax checks return an error message, or None if the text is valid.
+Syntax checks, such as `names.label_value`, return an error message, or None if the text is valid.
 """
 
 from collections.abc import Iterator, Sequence
@@ -55,10 +55,11 @@ _NO_LIMIT = 2**31 - 1
 
 
 class JobStrategy(WorkloadStrategy[batch.Job]):
-    """The strategy for Jobs."""
+    """The strategy for Jobs. Its base class is for all kinds that have a pod template and a selector."""
 
     # A name that is not a DNS label causes a warning, because the name is used in these places.
     name_is_used_in = "Pod names and hostnames"
+    # A delete without a propagation policy leaves the Job's pods behind.
     orphans_by_default = True
     docs = DOCS
     columns = ("NAME", "STATUS", "COMPLETIONS", "DURATION", "AGE")
@@ -68,6 +69,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         spec = obj.spec
         if not spec.HasField("parallelism"):
             spec.parallelism = 1
+            # `default_number` sets an integer or boolean field only if it is absent, so 0 and false stay.
             default_number(spec, "completions", 1)
         default_number(
             spec, "backoffLimit", _NO_LIMIT if spec.HasField("backoffLimitPerIndex") else _BACKOFF_LIMIT
@@ -90,6 +92,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         _generate_labels(new)
 
     def validate_before_defaults(self, errors: FieldErrors, obj: batch.Job, old: batch.Job | None) -> None:
+        # Kubernetes rejects an explicit "" in these fields, which the defaults would replace.
         for field in ("completionMode", "podReplacementPolicy"):
             errors.not_empty_if_set("spec", obj.spec, field)
 
@@ -130,11 +133,13 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
             f"{obj.status.succeeded}/{total}",
             _duration_text(obj, now_ns),
             age(obj.metadata, now_ns),
+            # The cells CONTAINERS and IMAGES.
             *container_cells(spec.template.spec.containers),
             selector_text(spec.selector),
         ]
 
     def describe(self, out: Description, obj: batch.Job, related: Sequence[ApiObject]) -> None:
+        """Writes the text of the `describe` command to `out`. A Job shows no other objects (`related`)."""
         from orchestra.objects.printers.containers import describe_template
 
         status = obj.status
@@ -188,6 +193,7 @@ def _generate_labels(job: batch.Job) -> None:
         and job.spec.HasField("template")
         and not names.label_value(job.metadata.name)
     ):
+        # These labels have the Job's name and uid. UID_LABEL is batch.kubernetes.io/controller-uid.
         generated = jobs.generated_labels(job)
         labels.update(generated)
         job.metadata.labels.update({key: generated[key] for key in generated if key in job.metadata.labels})

@@ -1,10 +1,14 @@
-"""Tracks which NetworkPolicies each node needs, and produces the updates for the nodes' agents.
+"""Tracks which NetworkPolicies each node needs, and produces the updates for the nodes, which enforce them.
 
 A node needs the policies that select one of its pods, and the *groups* to which those refer. A group is the
-set of IP addresses that a peer's selectors match (see `groups`). The leading master passes every change of
-pods, nodes, namespaces and policies to `NodePolicyTracker` (`control.agents.feeds.policies`). A *piece* is
-the protobuf message of one update, which adds, replaces or removes a policy, a group or some of a group's
-members.
+set of IP addresses that the selectors of a `from` or `to` peer match (see `groups`). The leading control
+plane server passes every change of pods, nodes, namespaces and policies to `NodePolicyTracker`
+(`control.agents.feeds.policies`).
+
+A CompiledPolicy has a policy's protobuf message for the nodes, and the definitions of its groups by id. A
+*piece* is the protobuf message of one update, which adds, replaces or removes a policy, a group or some of a
+group's members. A PolicyUpdate is a serialized piece, with a key that identifies what it is about. An
+*endpoint* is something that a group can contain: a pod, or a node's built-in ingress proxy or DNS server.
 
 Policies with the same selector share their count of pods, and selectors are indexed. So the cost of a pod's
 change depends on the policies that select that pod, and not on the total number of policies.
@@ -63,6 +67,7 @@ class NodePolicyTracker:
     """
 
     def __init__(self, send: Send) -> None:
+        """`send` takes the names of nodes, and an update to send to them."""
         self._send = send
         self._groups = GroupTracker(send)
         self._policies: dict[Name, _Policy] = {}
@@ -101,6 +106,7 @@ class NodePolicyTracker:
     def set_pod(self, name: Name, pod: core.Pod | None) -> Steps:
         """Adds, changes or removes a pod."""
         old = self._groups.get_endpoint(name)
+        # Policies cannot select a pod that has finished or uses hostNetwork.
         new = pod_endpoint(pod) if pod is not None and pod.spec.nodeName and is_selectable(pod) else None
         if old == new:
             return
@@ -166,6 +172,7 @@ class NodePolicyTracker:
         """Returns each selection that includes a pod, paired with the pod's node."""
         if endpoint is None:
             return []
+        # The index returns a superset of the matches.
         selections = self._index.candidates(endpoint.namespace, endpoint.labels)
         return [
             (selection, endpoint.node)

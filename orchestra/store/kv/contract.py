@@ -3,7 +3,8 @@
 The storage of API objects, informers and controllers use only this protocol. So they work the same on the
 Raft store that is built into the control plane servers, on an external etcd cluster, and in memory.
 `orchestra.store.mvcc.model` defines the requests and results. A "revision" is the store's global counter of
-writes, as in etcd. CommandRefused is the base class of the errors for a write that has changed nothing.
+writes, as in etcd. CommandRefused is the base class of the errors for a rejected request, which has no
+effect.
 """
 
 from collections.abc import AsyncIterator, Sequence

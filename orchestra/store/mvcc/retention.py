@@ -2,6 +2,9 @@
 
 The decision depends on the number of revisions and the bytes in the history, never on time. The Raft leader
 calls `plan_compaction`, and proposes the resulting command to the log.
+
+The history has one event for each change of a key since `compact_revision`, the revision of the last
+compaction. The length of a KvStateMachine is its current number of keys.
 """
 
 from orchestra.base.records import dataclass

@@ -2,6 +2,8 @@
 
 Admission plugins and allocators add reservations to a write request. They become part of the transaction that
 stores the object (`writes/commit.py`), so that nothing is allocated twice and nothing leaks.
+
+The transaction is like etcd's: it performs its operations (Op) only if all its comparisons (Compare) hold.
 """
 
 from collections.abc import Callable, Sequence
@@ -13,6 +15,7 @@ from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Ke
 from orchestra.store.objects.encoding import encode_for_storage
 
 
+# `record` makes a hashable dataclass with slots, which the type checker treats as frozen.
 @record
 class Reservation:
     """A key that a write sets together with its object.
@@ -96,4 +99,5 @@ def unchanged_since_read(obj: ApiObject) -> Compare:
 
 
 def _key(obj: ApiObject) -> bytes:
+    """Returns the key under which an object is stored."""
     return kind_of(obj).key(obj.metadata.namespace, obj.metadata.name).encode()

@@ -1,5 +1,8 @@
 """Manages the node's TLS client certificate, and opens the agent's connections to the masters with it.
 
+The agent is the node's daemon, like the kubelet, and the masters are the control plane servers. The
+"authorities" are the cluster's CA certificates.
+
 `daemon/parts.py` creates one `NodeIdentity`, and the agent's session (its stream to the leading master)
 connects through `dial`. A node without a certificate first joins the cluster, in the subprocess `join.py`.
 For that it needs a join string (a token and the public key of the cluster's certificate authority), unless
@@ -52,8 +55,8 @@ class NodeIdentity:
     """The node's credentials, with which it joins a cluster and dials the masters.
 
     A node that has joined never falls back to plain text, because a fake master could then run programs on
-    the node. The exception is a new cluster of the same user on this machine, which replaces an earlier
-    cluster.
+    the node. The exception is a new cluster on this machine that runs as the same Unix user, and replaces an
+    earlier cluster.
     """
 
     def __init__(self, settings: AgentSettings) -> None:
@@ -61,11 +64,14 @@ class NodeIdentity:
         self.files = IdentityFiles(settings.data_dir)
         # None until the node has joined, and in an open cluster.
         self.tls: Tls | None = None
+        # What is stored about the last join: the node's `name`, `joined_by` (see below), the `version` of the
+        # credentials that were last issued, and the addresses of the `masters`.
         self.state = JoinState()
         # The stub for the Identity service on the session's connection, if that has TLS.
         self.calls: IdentityAsyncStub | None = None
         self._settings = settings
-        # What `JoinState.joined_by` would be if the node joined with the current settings.
+        # What `JoinState.joined_by` would be if the node joined with the current settings: the public id of
+        # the join token, or else the configured masters. A different value asks the node to join again.
         self._joined_by = token_id(settings.join.token) if settings.join else ",".join(settings.masters)
         # By master address: the open channel, and whether it uses TLS.
         self._channels: dict[str, tuple[Channel, bool]] = {}
@@ -139,8 +145,8 @@ class NodeIdentity:
             try:
                 await channel.connected()
             except ConnectionRefusedError as error:
-                # There is advice only for TLS failures. The master may belong to a new cluster, so join again
-                # if the settings allow it.
+                # `advice` returns the cause and how to fix it for a TLS failure, and "" for other failures.
+                # The master may belong to a new cluster, so join again if the settings allow it.
                 if advice := causes.advice(str(error).partition(f"{master}: ")[2]):
                     self._must_join = self._has_new_token or (
                         self._joins_locally and self.state.joined_by == self._joined_by
@@ -185,7 +191,7 @@ class NodeIdentity:
         settings = self._settings
         join = self._settings.join
         # Without a join string nothing authenticates the master. So a node that has already joined a cluster
-        # accepts only a master of its own user.
+        # accepts only a master that runs as the agent's Unix user.
         only_own_master = self.tls is not None and join is None
         arguments = JoinArguments(
             str(settings.data_dir),
@@ -204,8 +210,8 @@ class NodeIdentity:
             self._must_join = self.tls is None and (join is not None or self._joins_locally)
             if outcome == JoinExitCode.REFUSED and join is not None and self.tls is None:
                 self._refusals[master] = why
-                # An untrusted certificate may only mean one wrong address, so wait until all masters have
-                # failed.
+                # UNTRUSTED is the message for a master's certificate that is not trusted. That may only mean
+                # one wrong address, so wait until all masters have failed.
                 if causes.UNTRUSTED not in why or self._refusals.keys() >= set(settings.masters):
                     self._permanently_refused.set()
             return why or f"joining has failed with exit code {outcome}"
@@ -233,7 +239,11 @@ class NodeIdentity:
                 self._joining.cancel()
 
     async def remember_masters(self, registration: Registration) -> None:
-        """Stores each change of the masters' addresses, for the next agent and for pods. Never returns."""
+        """Stores each change of the masters' addresses, for the next agent and for pods. Never returns.
+
+        `registration` has the address of the `master` that last accepted the agent, and the list of all
+        `masters` that it has sent. Its `version` counts its changes.
+        """
         while True:
             seen = registration.version
             async with self._saving:
@@ -282,6 +292,7 @@ class NodeIdentity:
             async for _ in calls.Renew(pb.RenewRequest()):
                 self._must_join = self.tls is None
                 await self._join(master)
+                # Reconnect, now with TLS, after telling the master to wait for the new stream.
                 session.replace_stream()
             return
         self.calls = calls

@@ -1,8 +1,9 @@
-"""The agent's copy of the cluster's network topology: the cluster's CIDRs, and each node's address and CIDRs.
+"""A node's copy of the cluster's network topology: the cluster's CIDRs, and each node's address and CIDRs.
 
-A master (a control-plane server) streams updates to the agent. In the protocol, one update is an `Order`,
-and a batch of them is an `Orders` message. Each connection to a master begins with a snapshot, which can span
-several batches. `NodeNetwork` passes all batches to `Topology.handle`. This module does no I/O.
+A master (a control-plane server) streams updates to the agent (the node's daemon, like the kubelet). In the
+protocol, one update is an `Order`, a batch of them is an `Orders` message, and `wire.NodeNetwork` describes
+one node. Each connection to a master begins with a snapshot, which can span several batches. The agent passes
+all batches to `Topology.handle`. This module does no I/O.
 """
 
 from ipaddress import ip_address, ip_network
@@ -20,7 +21,7 @@ class Topology:
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
-        # The nodes that are ready and whose agents answer path probes (`is_awake` in the protocol).
+        # The nodes that are ready and whose agents answer other nodes' connectivity probes (`is_awake`).
         # `dump` leaves this out, because it would soon be out of date.
         self.ready_nodes: set[str] = set()
         # The updates of a snapshot that is not complete yet; None outside of a snapshot.
@@ -83,7 +84,9 @@ class Topology:
         return self.nodes.get(name) or wire.NodeNetwork()
 
     def layout(self, names: KernelNames, node: str, address: str) -> NetworkLayout:
-        """Returns the layout of the pod network of the node with this name and address.
+        """Returns what the devices and nftables rules of the node with this name and address are built from.
+
+        `names` has the names of that node's network devices and nftables tables.
 
         Raises: ValueError, with a message for users, if the node has no usable pod CIDR.
         """
@@ -96,7 +99,8 @@ class Topology:
             node_cidr = ip_network(text, strict=False)
             cluster_cidrs = map(ip_network, self.cluster.pod_cidrs)
             cluster_cidr = next((each for each in cluster_cidrs if node_cidr[0] in each), None)
-            # The node itself uses three addresses of its CIDR, and pods need some more.
+            # Three addresses of the CIDR are reserved, for testing the firewall, for the gateway and for the
+            # ingress proxy, and pods need some more.
             if cluster_cidr is None or node_cidr.num_addresses < 8:
                 raise ValueError(
                     f"the node's range {node_cidr} is too small, or no part of the cluster's --pod-cidr"
@@ -104,4 +108,5 @@ class Topology:
             same_family = tuple(each for each in service_cidrs if each.version == node_cidr.version)
             families.append(FamilyRanges(node_cidr, cluster_cidr, same_family))
         pool = self.cluster.load_balancer_pool if self.cluster.HasField("load_balancer_pool") else None
+        # `zone` is the node's label topology.kubernetes.io/zone.
         return NetworkLayout(names, node, ip_address(address), tuple(families), assigned.zone, pool)

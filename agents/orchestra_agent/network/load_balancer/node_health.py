@@ -1,7 +1,11 @@
-"""Builds the responses of kube-proxy's health endpoints, which the agent serves in kube-proxy's place.
+"""Builds the responses of kube-proxy's health endpoints, which the node's daemon serves in its place.
 
 A cloud's load balancer probes `/healthz` on the health port, 10256, to choose the nodes that get connections.
 The status port is 10249. `health_ports.py` listens on both, and imports this module at the first request.
+
+ServiceHealth tells whether the node forwards the traffic of Services as it should. If it does not,
+`failing_since` is the Unix time when that began. `is_leaving` means that the node is about to be deleted, and
+`mode` is "nftables" or "userspace".
 
 Source: Kubernetes, pkg/proxy/healthcheck/proxy_health.go.
 """

@@ -1,8 +1,11 @@
 """Makes the spawner prepare the next container while starts are frequent, and free memory once they stop.
 
-The spawner is the process that starts a node's containers. To prepare is to fork a process and to create
-namespaces in advance (see `Forker.prepare_next`). The spawner's event loop in `daemon.py` reports what
-happens, and asks what is due.
+The spawner is the process that starts a node's containers, and its Forker creates their processes. To prepare
+is to fork a process (`preforked`) and to create Linux namespaces (`spare_namespaces`) in advance. The
+spawner's event loop in `daemon.py` reports what happens, and asks what is due.
+
+To release code pages is to unmap the clean pages of mapped files, such as the interpreter and its libraries.
+The kernel maps them again when they are used.
 """
 
 from __future__ import annotations
