@@ -1,4 +1,8 @@
-"""Keeps the memory of the agent's own process small, and protects that process from the OOM killer."""
+"""Keeps the memory of the agent's own process small, and protects that process from the OOM killer.
+
+The agent is the daemon on each node, like the kubelet. "Activity" is work that allocates much memory: the
+agent's start, and each batch of changed objects that it receives from the control plane.
+"""
 
 import asyncio
 import contextlib
@@ -67,6 +71,7 @@ class MemoryTrimmer:
             # them.
             gc.freeze()
             self._frozen = True
+        # Calls glibc's malloc_trim, which returns the allocator's free pages to the system.
         release_memory()
         # Unmaps the unmodified pages of mapped files, such as program code, until they are used again.
         release_code_pages()

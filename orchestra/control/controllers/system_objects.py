@@ -1,7 +1,8 @@
 """The controller that creates the system namespaces and PriorityClasses, and recreates them if deleted.
 
 Every Kubernetes cluster has these objects, and Helm charts rely on them. This controller handles only those
-that a master does not need before it starts serving.
+that the API server does not need before it starts serving: the namespaces kube-node-lease and kube-public,
+and the classes system-cluster-critical and system-node-critical.
 """
 
 import contextlib
@@ -31,11 +32,13 @@ class SystemObjectsReconciler:
     """Creates the missing objects of `_OBJECTS`. The keys of its queue are the objects' names."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `context.objects` reads and writes API objects. Its `rng` is a random number generator.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._caches: dict[Kind, Informer] = {
             kind: context.informers.of(kind) for kind in (NAMESPACE, PRIORITY_CLASS)
         }
+        # `reconcile` is called only once these caches are synced.
         self.informers = tuple(self._caches.values())
         for informer in self.informers:
             informer.subscribe(self._changed)

@@ -1,8 +1,8 @@
 """The checks of `orchestra doctor` for the cluster's edge (incoming HTTP traffic) and for NetworkPolicies.
 
-"Routes" are the HTTP routes that Ingresses and the Gateway API define. A node serves them with its "proxy",
-an HAProxy that the node's agent runs on ports 80 and 443. Each check yields findings: a problem with its
-remedy.
+That command diagnoses problems of a machine and of its cluster. "Routes" are the HTTP routes that Ingresses
+and the Gateway API define. A node serves them with its "proxy", an HAProxy that the node's agent (its daemon,
+like the kubelet) runs on ports 80 and 443. Each check yields findings: a problem with its remedy.
 """
 
 import re
@@ -24,7 +24,11 @@ _RECOVERY_REASONS: Final = {"ProxyFailed": "ProxyWorks", "ProxyPortTaken": "Prox
 
 
 def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
-    """Yields the problems that keep clients from reaching a node's proxy on ports 80 and 443."""
+    """Yields the problems that keep clients from reaching a node's proxy on ports 80 and 443.
+
+    `facts` describes this machine. Its `firewalls` are the netfilter chains that drop packets by default,
+    each with the tool that manages it as its `owner`. Its `ports` has the program that listens on each port.
+    """
     # Chains of iptables and ufw are ignored, because the agent adds its own rules to them.
     input_chains = [
         each for each in facts.firewalls if each.hook == "input" and each.owner in ("nftables", "firewalld")
@@ -34,6 +38,7 @@ def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
         program = facts.ports.get((port.protocol, port.number))
         if program and not re.match(r"haproxy\b", program):
             remedy = "stop that program, or give the agent other --proxy-ports"
+            # `port.use` says in words what the port is for.
             yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
         # A chain's `web_ports` are those of the two ports that its table has a rule for.
         if closed := [each for each in input_chains if port.number not in each.web_ports]:
@@ -51,10 +56,12 @@ def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> 
     for reason, recovery in _RECOVERY_REASONS.items():
         unresolved = {}
         for name in names:
+            # Of the warnings since the node's last recovery Event, this keeps only the newest.
             if warnings := unresolved_warnings(by_node[name, reason] + by_node[name, recovery], recovery):
                 unresolved[name] = warnings
         if unresolved:
             first, *others = unresolved
+            # Of many names only the first few are shown, as in "a, b, c, d and 3 more".
             also = f" (and {join_first_names(others)} too)" if others else ""
             yield Finding(
                 unresolved[first][0].message + also, "run `orchestra doctor` as root there", is_fatal=False

@@ -1,6 +1,11 @@
-"""Reads and writes the metadata of the masters' image registry in the replicated key-value store.
+"""Reads and writes the metadata of the built-in image registry in the replicated, etcd-like key-value store.
 
-Each blob, manifest and tag of a repository has one `ImageRecord`; the contents are files (see `disk.py`).
+The masters (the control-plane processes) serve that registry. Each blob, manifest and tag of a repository has
+one `ImageRecord`; the contents are files (see `disk.py`). A record's `size` is that of the content itself,
+and a manifest's `total` also includes everything that it refers to. `put()` returns the operation that stores
+a record. The registry's garbage collector removes the blobs and manifests that nothing refers to. It first
+marks them, by setting `unused_since` to the current time.
+
 Writes are optimistic transactions that are retried after a conflict. Every removal of a blob or manifest also
 writes REMOVALS_KEY, so that one comparison shows that the records which a writer has read still exist.
 """
@@ -61,7 +66,8 @@ class ImageRecords:
     def __init__(self, store: Store, keys: MasterKeys) -> None:
         # GuardedStore puts a deadline on each call.
         self.store = GuardedStore(store)
-        # The garbage collector also scans workloads, which may be encrypted at rest.
+        # The garbage collector also scans workloads for the images that they use. Those objects may be
+        # encrypted at rest, and `keys` has this master's keys to decrypt them.
         self._decrypting_store = GuardedStore(EncryptedStore(store, keys))
 
     async def revision(self) -> int:
@@ -69,7 +75,10 @@ class ImageRecords:
         return (await self.store.range(Range(REMOVALS_KEY))).revision
 
     async def scan(self, prefix: bytes, revision: int = 0, after: bytes = b"") -> AsyncIterator[KeyValue]:
-        """Yields the keys with a prefix and their values, page by page and all at one revision."""
+        """Yields the keys with a prefix and their values, page by page and all at one revision.
+
+        A `revision` of 0 means the current one. If `after` is given, the scan begins behind that key.
+        """
         start = after + b"\0" if after else prefix
         while True:
             page = await self._decrypting_store.range(Range(start, prefix_end(prefix), _PAGE, revision))

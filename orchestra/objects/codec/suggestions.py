@@ -1,4 +1,8 @@
-"""Finds the "did you mean" suggestions for misspelt or misplaced field names in manifests and selectors."""
+"""Finds the "did you mean" suggestions for misspelt or misplaced field names in manifests and selectors.
+
+A `Schema` describes the JSON fields of one API type. Iterating over it yields them, and `by_name` has them by
+their JSON names. A field's `schema` describes the objects in that field, and is None if it holds no objects.
+"""
 
 from orchestra.objects.codec.schema import Field, Schema
 
@@ -31,7 +35,10 @@ def nearest(word: str, known: list[str]) -> str | None:
 
 
 def _nested_path(schema: Schema, key: str) -> str | None:
-    """Returns the path of the shallowest nested field named `key`, or None if there are several or none."""
+    """Returns the path of the shallowest nested field named `key`, or None if there are several or none.
+
+    It does not search below `status`, which users do not write.
+    """
     level: list[tuple[str, Schema]] = [("", schema)]
     for _ in range(DEPTH_MAX):
         level = [

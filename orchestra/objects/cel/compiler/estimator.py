@@ -2,8 +2,19 @@
 
 A CustomResourceDefinition is refused if the estimates of its rules are too high (`schemas/checks/costs.py`).
 Every definition that Kubernetes accepts must be accepted here, so the formulas and constants are those of
-Kubernetes and cel-go, even where they underestimate. A "fold" is the loop to which a macro such as `all`
-expands; `tree.py` describes the kinds of nodes.
+Kubernetes and cel-go, even where they underestimate.
+
+What a node of the syntax tree (`ExprNode`) holds depends on its `kind`. A "const" has its `value`. An "ident"
+has a variable's `name`. A "select" (`a.b`) and a "has" have the field's `name`, and the operand in `args`.
+The `args` of a "list" are its items, and those of a "map" are keys and values in turn. A "call" has the
+function's `name`, such as `_+_` for an operator, its `args` with any receiver first, and the `overloads`
+(signatures) that match them. A "fold" is the loop to which a macro such as `all` expands.
+
+The `params` of a type are its type parameters, such as a list's item type, and those of an overload are the
+types of its parameters. A `SchemaType` is a type that is derived from the definition's schema, and its
+`max_size` is the largest size that the schema allows. `scan_cost_of` is the cost of reading a string of a
+given length once, and `pattern_cost` that of searching it with a regular expression. LIST_COST and MAP_COST
+are the costs of creating a list and a map.
 
 Source: https://kubernetes.io/docs/reference/using-api/cel/#resource-constraints
 """
@@ -341,5 +352,6 @@ def _estimate_string_function(
         case "fieldSelector" | "labelSelector":
             return selector_cost(last.max_size), None
         case "check":
+            # This is the method of Kubernetes' `authorizer` that runs an authorization check.
             return CHECK_COST, None
     return None

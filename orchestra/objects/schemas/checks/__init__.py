@@ -1,9 +1,9 @@
 """Validates the schemas of a CustomResourceDefinition when it is written.
 
-The definition's strategy calls `check_schemas`, which runs these stages for each version: `structure` (with
-`keywords`) checks that the schema is structural, `defaults` checks its default values, and `costs` compiles
-its CEL rules and checks their estimated cost. A `node` is a compiled schema, and a "step" is about a
-microsecond of CPU time (see `work_limit.py`).
+The validation of the definition calls `check_schemas`, which runs these stages for each version: `structure`
+(with `keywords`) checks that the schema is structural, `defaults` checks its default values, and `costs`
+compiles its CEL rules and checks their estimated cost. A `node` is a compiled schema. The work is limited by
+a budget of "steps", each of which is about a microsecond of CPU time (see `work_limit.py`).
 """
 
 import re
@@ -35,7 +35,10 @@ _FORMAT_OF_STRING: Final = re.compile(rb"\x2a\x06string\x32([\x01-\x7f])")
 
 
 def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iterable[Version] = ()) -> None:
-    """Checks the schema and the selectable fields of each version, unless they equal a `stored` version's."""
+    """Checks the schema and the selectable fields of each version, unless they equal a `stored` version's.
+
+    For an update, `stored` has the versions of the old definition.
+    """
     budget = ValidationBudget(STEPS_MAX)
     accepted = set(map(_check_key, stored))
     # Keeps the nodes alive, so that later versions share them and their compiled rules.
@@ -56,8 +59,9 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
             ):
                 root = compile_node(props)
                 roots.append(root)
-                # A caller that does not compile CEL, or lacks the library, skips the checks that would need
-                # it.
+                # `has_rules` says that the schema has CEL rules, and `errors.compiles` that the caller wants
+                # CEL to be compiled. Without that, or without the library, the checks that need it are
+                # skipped.
                 if not root.has_rules or (errors.compiles and is_installed("cel_expr_python")):
                     _check_defaults_and_rules(errors, root, schema_path, budget)
                 _check_selectable_fields(errors, version, root, f"{path}.selectableFields")
@@ -74,6 +78,7 @@ def _check_defaults_and_rules(
 ) -> None:
     errors_before = len(errors.violations)
     if type(root.default) is dict:
+        # The default of the root is a whole object, so its apiVersion, kind and metadata must be valid.
         errors.extend(f"{path}.default", embedded_violations(root.default))
     if is_installed("re2"):
         check_defaults(errors, root, path, budget)
@@ -83,7 +88,8 @@ def _check_defaults_and_rules(
 
 def _check_key(version: Version) -> tuple[object, ...]:
     """Returns everything in a version that affects the result of its check."""
-    # Serializing a large schema holds the GIL, and an update serializes several in a row.
+    # Serializing a large schema holds the GIL, and an update serializes several in a row. So a worker thread
+    # pauses here to let the event loop's thread run.
     yield_to_loop_thread()
     selectable = (field.jsonPath for field in version.selectableFields)
     return digest(version.schema.openAPIV3Schema), version.subresources.HasField("status"), *selectable
@@ -97,17 +103,19 @@ def _check_selectable_fields(errors: FieldErrors, version: Version, root: Schema
         if not check_not_empty(errors, json_path_field, text):
             continue
         try:
-            steps, node = resolve_field_path(root, text, brackets=False)
+            # The syntax `['name']` is not allowed here.
+            field_names, node = resolve_field_path(root, text, brackets=False)
         except ValueError as problem:
             errors.invalid(json_path_field, text, f"is an invalid path: {problem}")
             continue
-        if steps[0] == "metadata":
+        if field_names[0] == "metadata":
             errors.invalid(json_path_field, text, "must not point to fields in metadata")
         if node.type not in ("string", "boolean", "integer"):
             allowed = "Enum string fields and strings with formats are allowed."
             errors.invalid(
                 json_path_field, text, f"must point to a field of type string, boolean or integer. {allowed}"
             )
+        # Reports a path that is in `seen` already, and adds it to `seen`.
         errors.unique(json_path_field, text, seen)
     errors.max_items(path, len(seen), _SELECTABLE_MAX)
 
@@ -124,4 +132,5 @@ def unknown_formats(versions: Iterable[Version]) -> list[str]:
             length = match[1][0]
             names.add(data[match.end() : match.end() + length])
     texts = (name.decode(errors="replace") for name in names)
+    # `format_check` returns the function that validates a format, or None if there is none.
     return sorted(text for text in texts if format_check(text) is None)[:_FORMATS_REPORTED_MAX]

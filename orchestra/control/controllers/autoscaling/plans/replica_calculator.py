@@ -1,9 +1,16 @@
 """Computes the *proposal* of one HorizontalPodAutoscaler metric: the number of replicas that it calls for.
 
 `decision.plan` calls `propose` for each metric. The algorithm is that of Kubernetes' replica_calculator.go.
-Values are in thousandths of their unit, and a *ratio* is a measured value divided by its target. The nodes'
-agents measure CPU and memory. All other metrics are *readings* from a metrics adapter, and a reading's
-`asked_ns` is the monotonic time at which it was requested.
+Values are in thousandths of their unit, and a *ratio* is a measured value divided by its target. The agents
+(the node daemons, like the kubelet) measure CPU and memory. All other metrics are *readings* from a metrics
+adapter. A reading's `asked_ns` is the monotonic time at which it was requested, and its `items` are pairs of
+an object's name and its value.
+
+`observed` is the input of one decision: the `autoscaler`, its workload's `scale` subresource and `pods`, the
+`readings` by the metric's index, the agents' measurements (`loads`) by pod uid, and the current time by the
+monotonic clock (`now_ns`) and by the wall clock (`wall_ns`). `history` is what earlier decisions have
+recorded. Its `serving` maps each serving pod's uid to the time since which it serves, and its
+`past_serving_periods` has the start and the end for each pod that has recently stopped serving.
 
 Kubernetes decides every 15 s, on measurements that all pods took at about the same time. Here a decision can
 follow the last within a second, on measurements of different ages. So this module also considers which pods
@@ -42,15 +49,16 @@ _CPU_INITIALIZATION_NS: Final = 300 * NS_PER_SECOND
 _INITIAL_READINESS_NS: Final = 30 * NS_PER_SECOND
 # For this long after a pod has become ready, its CPU usage may still be due to its start-up.
 _YOUNG_NS: Final = 60 * NS_PER_SECOND
-# A pod on a lost node may still be serving, for up to this long. Then it is evicted, unless it has its own
-# toleration.
+# A pod on a lost node (one whose agent is disconnected) may still be serving, for up to this long. Then it is
+# evicted, unless it has its own toleration.
 _LOST_NODE_SERVING_NS: Final = 300 * NS_PER_SECOND
 # The time that traffic takes to reach a pod that has become ready.
 _TRAFFIC_SHIFT_NS: Final = NS_PER_SECOND
 # A measurement with a shorter window than this is brief.
 _BRIEF_NS: Final = 10 * NS_PER_SECOND
 _INT32_MAX: Final = 2**31 - 1
-# For each resource: (its position in a container's measurement, the factor that converts it to thousandths).
+# An agent's measurement of a container is a pair of millicores and bytes. For each resource, this has its
+# position in the pair, and the factor that converts it to thousandths.
 _MEASURED: Final = {"cpu": (0, 1), "memory": (1, 1000)}
 _NO_PODS: Final = "no pods returned by selector while calculating replica count"
 
@@ -103,6 +111,7 @@ class _PerPodTarget(NamedTuple):
 def propose(observed: AutoscalerObserved, history: AutoscalerHistory, index: int) -> Proposal:
     """Returns the proposal of the metric at `index` in spec.metrics. Raises: UnusableMetric."""
     metric = observed.autoscaler.spec.metrics[index]
+    # The part of the metric that its type selects, such as `metric.resource`.
     source = source_of(metric)
     if is_from_agents(metric):
         try:
@@ -156,6 +165,7 @@ def _milli(quantity: Any) -> int:
 def _value_status(field: str, milli: int, resource: str = "") -> v2.MetricValueStatus:
     """Builds a metric's status in which `field`, which is "value" or "averageValue", is set."""
     value_status = v2.MetricValueStatus()
+    # The suffixes of the quantity's text: BINARY has Ki and Mi, and DECIMAL has m, k and M.
     form = BINARY if resource == "memory" else DECIMAL
     # Memory is rounded down to whole KiB, because a fraction of a byte would make the text unreadable.
     shown = milli // 1_024_000 * 1_024_000 if resource == "memory" else milli
@@ -225,8 +235,10 @@ def _long_running_containers(pod: core.Pod, only: str) -> list[core.Container]:
 def _request(pod: core.Pod, resource: str, container: str) -> int:
     """Returns the resource request of a pod, or of one container if `container` is not empty."""
     name = pod.metadata.name
+    # An "amount" is an integer: millicores for CPU, and bytes for memory.
     unit = _MEASURED[resource][1]
     if pod.spec.resources.requests and not container:
+        # These are the whole pod's effective requests, in which the pod-level ones take precedence.
         if (amount := pod_amounts(pod.spec).get(resource)) is None:
             raise UnusableMetric(f"missing pod-level request for {resource} in Pod {name}")
         return amount * unit
@@ -244,6 +256,7 @@ def _sample(load: PodUsage | None, names: list[str], resource: str) -> _Sample |
         return None
     position, unit = _MEASURED[resource]
     value = sum(load.containers[name][position] for name in names) * unit
+    # CPU usage is averaged over a window that starts at `began_ns` and lasts `window_ns`.
     return _Sample(value, load.began_ns, resource == "cpu" and load.window_ns < _BRIEF_NS)
 
 

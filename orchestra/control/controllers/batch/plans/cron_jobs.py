@@ -41,7 +41,7 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
     spec = cron.spec
     if spec.suspend:
         return CronPlan()
-    # The master that validated the CronJob may have had a different time zone database than this one.
+    # The API server that validated the CronJob may have had a different time zone database than this process.
     try:
         if spec.timeZone:
             parse_zone(spec.timeZone)
@@ -59,9 +59,11 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
         message = f"invalid schedule: {spec.schedule} : no such time ever comes"
         return CronPlan(notice=("Warning", "InvalidSchedule", message))
     last = _last_scheduled_time(cron, owned) or cron.metadata.creationTimestamp.seconds
+    # The newest scheduled time that is after `last` and not after `now`, if there is one.
     due = schedule.latest(last, now)
     if due is None:
         return CronPlan(next_time)
+    # The time as RFC 3339 text.
     when = format_seconds(due)
     if spec.HasField("startingDeadlineSeconds") and now - due > spec.startingDeadlineSeconds:
         message = f"The job of {when} does not start: startingDeadlineSeconds have passed"
@@ -70,6 +72,7 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
     if running and spec.concurrencyPolicy == "Forbid":
         message = f"The job of {when} waits for job {running[0].metadata.name}: concurrencyPolicy is Forbid"
         return CronPlan(next_time, notice=("Normal", "JobAlreadyActive", message))
+    # The Job is built from the jobTemplate. SCHEDULED_AT is batch.kubernetes.io/cronjob-scheduled-timestamp.
     job = jobs.job_from(cron, job_name(cron, due))
     job.metadata.annotations[jobs.SCHEDULED_AT] = when
     if spec.HasField("startingDeadlineSeconds"):

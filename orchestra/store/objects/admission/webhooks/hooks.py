@@ -1,8 +1,9 @@
 """The configured admission webhooks, in the order in which they are called, with their rules parsed.
 
-`dispatching.py` builds one `WebhookIndex` for each snapshot of the admission configurations. `Attributes`
-describe a request: its `form` is the API resource in the version that the client used, and its `author` is
-the user.
+`dispatching.py` builds one `WebhookIndex` for each snapshot, which is the cached state of all webhook
+configurations at one time. `Attributes` describe a request: its `form` is the API resource in the version
+that the client used, and its `author` is the user. `WebhookLike` and `WebhookConfigurationLike` stand for
+both the mutating and the validating API type.
 """
 
 from collections.abc import Sequence
@@ -49,11 +50,15 @@ class Hook:
         self.fails_open: bool = spec.failurePolicy == "Ignore"
         self.is_equivalent: bool = spec.matchPolicy == "Equivalent"
         self.rules = [MatchRule(each) for each in spec.rules]
+        # The webhook's namespaceSelector and objectSelector.
         self.selectors = MatchSelectors(spec)
 
 
 class WebhookIndex:
-    """All webhooks of a snapshot of the configurations. Get it with `snapshot.memoized(WebhookIndex)`."""
+    """All webhooks of a snapshot of the configurations.
+
+    Get it with `snapshot.memoized(WebhookIndex)`, which builds it only once for each snapshot.
+    """
 
     def __init__(self, snapshot: ConfigurationSnapshot) -> None:
         self.all: list[Hook] = []
@@ -73,6 +78,7 @@ class WebhookIndex:
         """Returns whether this is a node's write that a webhook's own pod may need to start or become ready.
 
         A failed webhook call must not block such a write, or the webhook could never recover from a restart.
+        A node is recognized by the group system:nodes (NODES_GROUP).
         """
         return (
             (attributes.form.plural, attributes.subresource) in _POD_STARTUP_WRITES
