@@ -1,7 +1,8 @@
 """The entry point of the agent's process, which `orchestra agent` calls.
 
-It prepares the process, locks the data directory, and runs an `Agent`. If the spawner (the separate parent
-process of all containers) dies, it starts a new `Agent` in the same process.
+The agent is the node's daemon, like the kubelet. This module prepares the process, locks the data directory,
+and runs an `Agent`. The container runtime is the "spawner", a separate process that is the parent of all
+containers. If it dies, `Agent.run` raises RuntimeLost, and a new `Agent` starts in the same process.
 """
 
 import asyncio
@@ -31,7 +32,7 @@ async def run_agent(
     Raises: RuntimeFailure when this machine cannot run containers as the settings ask, OrchestraError when
     another agent uses the data directory.
     """
-    # So that containers of any user can read their files, whatever umask the agent was started with.
+    # The umask 022 lets containers of any user read their files, whatever umask the agent was started with.
     os.umask(FILES_UMASK)
     # Each connection through the userspace proxy for node ports needs two file descriptors.
     raise_open_files_limit()
@@ -40,7 +41,8 @@ async def run_agent(
     memory.lower_oom_score()
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:
-            # Creates the subfolders now, because the runtime hides them from containers only if they exist.
+            # Log shippers read the containers' logs from subfolders of this folder. These are created now,
+            # because the runtime hides them from containers only if they exist.
             node_logs.prepare(settings.node_log_dir)
         await _restart_until_stopped(live or LiveSettings(settings), stop)
 

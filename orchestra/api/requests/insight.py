@@ -1,9 +1,15 @@
 """The gRPC service Insight, which supplies the dashboard's overview, explanations and history.
 
-The gRPC and REST APIs both call this class. Only the leading master computes the answers, in
-`control/insight`, so a follower forwards each request. A follower also keeps a copy of the history, so that
-it survives a change of leader. The history consists of samples of resource usage, and of marks, which are
-entries on a timeline such as an Event or a user's change of an object.
+The gRPC and REST APIs both call this class. Of the masters (control plane servers), only the leader, which
+runs the controllers, computes the answers, in `control/insight`. The others, the followers, forward each
+request to it. They also keep a copy of the history, so that it survives a change of leader.
+
+The overview is the current state of the cluster. The history consists of samples of resource usage, and of
+marks, which are entries on a timeline such as an Event or a user's change of an object. Masters transfer it
+in pieces, the `HistoryPart` messages.
+
+CALLER is the context variable with the identity of the current request, which forwarded calls pass on.
+`MasterCaller` is the identity of a master's own background work.
 """
 
 import asyncio
@@ -64,6 +70,7 @@ class Insight:
 
     async def _copy_history(self) -> None:
         # Repeat the last two sampling intervals, which the previous leader may not have completed.
+        # `series.newest` is the time of the newest sample, in seconds.
         request = pb.CopyRequest(since=max(0, self.history.series.newest - 2 * STEP_SECONDS))
         try:
             async with aclosing(self._stream("CopyHistory", request, None)) as parts:
@@ -113,6 +120,7 @@ class Insight:
         """Streams the leader's history to a follower, which ends the call when the leader changes."""
         _require_master()
         if self._leader is None:
+            # `not_done` tells the caller that the request had no effect, so it can safely retry.
             raise Unavailable("this master does not lead", retry_after_ms=1000, not_done=True)
         async with aclosing(self.history.parts(request.since)) as parts:
             async for part in parts:
@@ -140,8 +148,8 @@ class Insight:
 
 def _require_master() -> None:
     """Raises Forbidden unless a master calls on its own behalf. Users must not forge the history."""
-    # `actor` is the authenticated caller, and `user` is the user that it impersonates. A master's own calls
-    # have the user API_SERVER.
+    # `actor` is the authenticated caller, whose name begins with MASTER_PREFIX if it is a master. `user` is
+    # the user that it impersonates. A master's own calls have the user API_SERVER.
     actor = CALLER.get().actor
     user = CALLER.get().user
     # In a cluster without access control, every caller is UNSECURED, including the masters.

@@ -50,8 +50,9 @@ def _defer(spec: ModuleSpec, preset_attributes: dict[str, str]) -> None:
         return
     module = module_from_spec(spec)
     is_package = spec.submodule_search_locations is not None
-    # Masters import in threads. A second thread must wait until the module's code has run to its end.
-    # The lock is from `_thread`, because short commands do not import `threading`.
+    # A master imports some modules in worker threads, so two threads may use this one at once. The second
+    # must wait until the module's code has run to its end. The lock is from `_thread`, so that quick commands
+    # of the command line do not spend time on importing `threading`.
     lock = RLock()
     has_begun = False
 

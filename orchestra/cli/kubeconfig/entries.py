@@ -1,12 +1,22 @@
 """Builds a cluster's entries for a kubeconfig: chooses the server, and finds or creates the credentials.
 
-`orchestra config kubeconfig` calls it, and so does `renewal.py` when a cluster has been recreated. The server
-is the cluster's common address, or a single master (control plane server), or else the "forwarder": a local
-TCP proxy to whichever master is ready, which the kubeconfig's credential plugin starts. A "profile" is the
-private file with the masters' addresses and the user's credentials, which the plugin and the forwarder read.
+The entries are a kubeconfig's cluster, user and context. `orchestra config kubeconfig` calls this module, and
+so does `renewal.py`, which rewrites the entries after a cluster on this machine has been recreated.
 
-An "open" cluster has neither TLS nor authentication. The "owner" is the system user whom a master on the same
-machine lets in without credentials. kubectl needs credentials, so the owner gets an admin user with a token.
+The server is the first of these that applies:
+
+- the cluster's address: a virtual IP or another address that leads to a working master (control plane
+  server), if the cluster has one;
+- a single master, if there is only one or the user asks for that;
+- the "forwarder": a TCP proxy on HOST (127.0.0.1) to whichever master is ready, which the kubeconfig's
+  credential plugin starts.
+
+A "profile" is the private file with the masters' addresses and the user's credentials, which the plugin and
+the forwarder read. The profiles are in FOLDER, a directory below the user's home.
+
+An "open" cluster has neither TLS nor authentication, and reports every caller as the user UNSECURED. The
+"owner" is the system user whom a master on the same machine lets in without credentials, under a name that
+begins with LOCAL_PREFIX. kubectl needs credentials, so the owner gets an admin user with a token.
 """
 
 import asyncio
@@ -75,7 +85,10 @@ class BuiltEntries(NamedTuple):
 
 
 def default_name(master: str) -> str:
-    """Returns the name of the entries for a cluster that is known only by the address of a master."""
+    """Returns the name of the entries for a cluster that is known only by the address of a master.
+
+    The name is just "orchestra" for the client's default address, which is on this machine.
+    """
     return "orchestra" if master == DEFAULT_SERVER else re.sub(r"[^\w.]+", "-", f"orchestra-{master}")
 
 
@@ -89,7 +102,10 @@ async def build_entries(
 ) -> BuiltEntries:
     """Asks the cluster for what the entries need, and saves the profile if they have one.
 
-    `name` is the name of the entries, and `origin` has the flags with which the user has chosen the server.
+    `name` is the name of the entries. `origin` is stored with them, and records how they were generated:
+    `direct` and `masters` are the flags --direct (name only the first master) and --master, and
+    `local_master` is the address of a master on this machine from which they can be generated again.
+
     Raises: OrchestraError.
     """
     user = (await client.whoami()).name
@@ -110,7 +126,7 @@ async def build_entries(
             certificate=credentials.certificate.decode(),
             key=credentials.key.decode(),
         )
-        # These entries cannot be renewed automatically: a later local cluster would not accept the
+        # These entries cannot be rewritten automatically, because a recreated cluster would not accept the
         # credentials.
         origin = origin._replace(local_master="")
     shown_user = "" if is_open else user
@@ -125,14 +141,14 @@ async def build_entries(
 
     if server:
         if is_owner:
-            # Saved only so that the next run finds the token. The file is named after the token, so clusters
-            # with the same address get separate files.
+            # Saved only so that the next run finds the token. The file is named after the token's public part
+            # (its id), so clusters with the same address get separate files.
             save_profile(_profile_path([token_id(profile.token)])[0], profile)
         cluster = _cluster_entry(server, authorities, is_in_certificate=server == cluster_address)
         entries = Entries(name, cluster, _static_user(profile) if authorities else {}, origin=origin)
         return BuiltEntries(entries, shown_user, [_static_note(server, server == cluster_address)])
 
-    # The constant False is part of the checksum, and so of the names of existing profiles.
+    # The constant False has no meaning, but removing it would change the file names of existing profiles.
     path, checksum = _profile_path([name, user, sorted(masters), False])
     profile = _with_forwarder(profile, path, checksum, is_open=is_open)
     save_profile(path, profile)
@@ -167,6 +183,7 @@ async def _probe_address(address: str, authorities: bytes) -> str:
         async with asyncio.timeout(_ADDRESS_SECONDS):
             while True:
                 try:
+                    # `dial` returns a connected TCP socket.
                     _, writer = await asyncio.open_connection(
                         sock=await dial(host, port), ssl=tls, server_hostname=host if tls else None
                     )
@@ -196,6 +213,7 @@ async def _owners_token(client: "Client", user: str, warn: Callable[[str], None]
     if ids:
         await client.revoke("user", user)
         warn(f'warning: {FOLDER} has no token of "{user}", so earlier files with it work no more')
+    # SUPERUSERS is the group system:masters.
     return str((await client.create_user(user, [SUPERUSERS])).token)
 
 
@@ -239,6 +257,7 @@ def _plugin_user(path: str) -> dict[str, object]:
             "apiVersion": f"{API_GROUP}/{_PLUGIN_VERSION}",
             "command": command[0],
             "args": command[1:],
+            # This variable tells the plugin which version of ExecCredential to print.
             "env": [{"name": VERSION_VARIABLE, "value": _PLUGIN_VERSION}],
             "interactiveMode": "Never",
             "installHint": _INSTALL_HINT,

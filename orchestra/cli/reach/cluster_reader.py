@@ -11,7 +11,7 @@ from typing import Any
 from orchestra.base.errors import Forbidden, NotFound
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, Kind, ObjectT
-from orchestra.objects.network.cluster_ips import API_SERVICE
+from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
 from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.objects.traffic.api_access import ApiServer, api_servers
 from orchestra.pb import core, meta, networking
@@ -47,8 +47,7 @@ class ReachabilityReader:
     async def read_api_servers(self) -> None:
         """Reads the endpoints of the `kubernetes` Service, if the user may."""
         with suppress(Forbidden, NotFound):
-            # API_SERVICE is that Service's namespace and name.
-            self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *API_SERVICE))
+            self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *KUBERNETES_SERVICE_KEY))
 
     async def list_all_namespaces(self, kind: Kind[ObjectT]) -> list[ObjectT]:
         """Lists a kind in all namespaces, or only in the user's own namespace if that is forbidden."""

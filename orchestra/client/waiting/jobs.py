@@ -1,6 +1,10 @@
 """Waits for a Job's pods to start, for `orchestra logs job/NAME`, and for a Job to end, for `orchestra up`.
 
 `orchestra up` runs a local cluster and applies manifests to it.
+
+`watch_objects_until` watches the objects of a kind in a namespace until a function returns true for them. It
+passes them by NAMESPACE/NAME, and raises TimeoutError after the given seconds. `watch_object_until` does the
+same for one object, and passes None if it does not exist.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -95,6 +99,8 @@ async def wait_for_job(
     try:
         await watch_objects_until(client, JOB, namespace, is_finished, _END_SECONDS)
     except TimeoutError:
+        # `unready_reasons` returns a line for each reason why the Job's pods are not ready.
         say("\n".join([f"job/{name} has not finished yet", *await unready_reasons(client, job)]))
-    if outcome := outcome_of(job):
-        say(outcome)
+    # The message says how the Job has ended, and is "" if it has not.
+    if message := outcome_of(job):
+        say(message)

@@ -1,4 +1,4 @@
-"""The progress display of the `orchestra fleet` commands, which work on many hosts at once.
+"""The progress display of the `orchestra fleet` commands, which set up many hosts at once over SSH.
 
 On a terminal, each host has a "live" line at the bottom, which shows its current step and is redrawn in
 place. Otherwise, each step is printed as a new line. Notes and other messages are always permanent.

@@ -18,7 +18,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
 
 # The namespace and name of the Service for the API server.
-API_SERVICE: Final = ("default", KUBERNETES)
+KUBERNETES_SERVICE_KEY: Final = ("default", KUBERNETES)
 _MANAGED_BY_LABEL: Final = "ipaddress.kubernetes.io/managed-by"
 _MANAGED_BY: Final = "ipallocator.k8s.io"
 
@@ -85,7 +85,10 @@ def why_address_forbidden(service: core.Service, address: str, ranges: ClusterRa
     for block in ranges.pods:
         if single[0] in block:
             return f"it is in the pod range {block}"
-    if single[0] == ranges.api_address and (service.metadata.namespace, service.metadata.name) != API_SERVICE:
+    if (
+        single[0] == ranges.api_address
+        and (service.metadata.namespace, service.metadata.name) != KUBERNETES_SERVICE_KEY
+    ):
         return "it is kept for the service default/kubernetes"
     return ""
 

@@ -26,7 +26,7 @@ USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
 # The requirement of a pod that needs a user namespace.
 USER_NAMESPACE_REQUIREMENT = "a user namespace for hostUsers: false"
 # The pod annotation that gives host devices to all containers, or with the suffix ".NAME" to one container.
-DEVICES = "orchestra.dev/devices"
+DEVICES_ANNOTATION = "orchestra.dev/devices"
 # The pod annotation that, with the value `live`, lets containers see later changes to the node's files.
 NODE_FILES = "orchestra.dev/node-files"
 # Admission permanently adds this annotation to a pod whose namespace enforces a Pod Security level.

@@ -30,7 +30,7 @@ def is_static(pod: core.Pod) -> bool:
     return annotations.get(SOURCE) == FROM_FILE and MIRROR not in annotations
 
 
-def is_proxy(pod: core.Pod) -> bool:
+def is_ingress_proxy(pod: core.Pod) -> bool:
     """Whether this is one of the static pods of a node's ingress proxy, and not its mirror."""
     return pod.metadata.uid.startswith(PROXY_UID)
 

@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.objects.pods.static_pods import is_proxy
+from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.masters.session.outbox import AgentOutbox
@@ -57,8 +57,8 @@ class IngressLoader:
         self._supervisor = supervisor
         self._start_pod = start_pod
         self._record = record
-        # `is_proxy` recognizes the static pods that run HAProxy.
-        if stored or any(is_proxy(worker.pod) for worker in self._registry):
+        # `is_ingress_proxy` recognizes the static pods that run HAProxy.
+        if stored or any(is_ingress_proxy(worker.pod) for worker in self._registry):
             self._manager.pieces.handle(wire.Orders.FromString(stored))
         self._started.set()
 

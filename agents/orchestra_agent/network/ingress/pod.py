@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from orchestra.base.system.haproxy import HAProxyProgram
-from orchestra.objects.pods.static_pods import is_proxy
+from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.network.ingress import manifest
 from orchestra_agent.network.ingress.contract import LocalPod, LocalPods, NodeContext
@@ -89,7 +89,7 @@ class ProxyPod:
 
     def is_own(self, pod: core.Pod) -> bool:
         """Returns whether a manifest belongs to this pod."""
-        return is_proxy(pod) and pod.metadata.name.startswith(self.name)
+        return is_ingress_proxy(pod) and pod.metadata.name.startswith(self.name)
 
     @property
     def is_outdated(self) -> bool:

@@ -12,7 +12,7 @@ from enum import Enum
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.signals import SIGNALS
-from orchestra.objects.pods.static_pods import is_proxy
+from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 
 _SIGTERM = 15
@@ -184,7 +184,7 @@ def plan_of(pod: core.Pod, backoff: BackoffPlan) -> PodPlan:
     policy = spec.restartPolicy or "Always"
     has_grace = spec.HasField("terminationGracePeriodSeconds")
     app_containers = tuple(_container_plan(c, policy, init=False) for c in spec.containers)
-    if is_proxy(pod):
+    if is_ingress_proxy(pod):
         backoff = _PROXY_BACKOFF
         app_containers = tuple(replace(each, probes=_PROXY_PROBES) for each in app_containers)
     return PodPlan(

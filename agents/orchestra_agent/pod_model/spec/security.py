@@ -1,7 +1,8 @@
 """Merges the securityContexts of a pod and a container into the `Security` that the runtime applies.
 
-`pods/containers/container_spec.py` calls this for each start of a container. The container's fields override
-the pod's. The defaults depend on the container's root file system:
+In the agent (the node's daemon, like the kubelet), `pods/containers/container_spec.py` calls this for each
+start of a container. The container's fields override the pod's. The defaults depend on the container's root
+file system:
 
 - A container that runs an image (`of_image`) has the defaults of Kubernetes with containerd.
 - Orchestra can also run a container on the node's own files. Its defaults are stricter: the node's set-uid
@@ -13,8 +14,8 @@ from collections.abc import Iterable
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.pods.capabilities import CAPABILITIES, normalize_capability
-from orchestra.objects.pods.isolation import DEVICES, is_confined
-from orchestra.objects.pods.static_pods import is_proxy
+from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, is_confined
+from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import Security
 
@@ -22,6 +23,7 @@ from orchestra_agent.runtime.contract import Security
 RUNTIME_DEFAULT = "default"
 UNCONFINED = ""
 
+# CAPABILITIES has the names of all Linux capabilities, in the order of their bit numbers.
 ALL_CAPABILITIES = (1 << len(CAPABILITIES)) - 1
 # containerd's default capabilities without MKNOD, which only containers that run an image get.
 _DEFAULT_NAMES = (
@@ -115,15 +117,16 @@ def security_of(
         seccomp=UNCONFINED if privileged else _seccomp(container_context, pod_context, default_seccomp),
         devices=_devices(pod, container),
         image_user=image_user,
-        # A pod is confined if its namespace enforces a Pod Security level.
+        # A pod is confined if its namespace enforces a Pod Security level. The node's files are then hidden.
         confined=is_confined(pod),
         of_image=of_image,
+        # The image's /etc/passwd and /etc/group determine the user and groups even if a volume covers them.
         hides_accounts=of_image and any(map(_hides_account_files, container.volumeMounts)),
         # The node's ingress proxy (HAProxy) gets ambient capabilities, which work for a user other than root.
-        is_ambient=is_proxy(pod),
+        is_ambient=is_ingress_proxy(pod),
         # It also gets SCHED_BATCH. Otherwise it would preempt a backend that has a small CPU request at each
         # response, and be a third slower.
-        is_batch=is_proxy(pod),
+        is_batch=is_ingress_proxy(pod),
     )
 
 
@@ -190,7 +193,7 @@ def _devices(pod: core.Pod, container: core.Container) -> tuple[str, ...]:
     """Returns the node's devices that the pod's annotations request for all containers or for this one."""
     annotations = pod.metadata.annotations
     found: list[str] = []
-    for key in (DEVICES, f"{DEVICES}.{container.name}"):
+    for key in (DEVICES_ANNOTATION, f"{DEVICES_ANNOTATION}.{container.name}"):
         for word in annotations.get(key, "").split(","):
             path = word.strip()
             if path and (not path.startswith("/dev/") or ".." in path.split("/")):

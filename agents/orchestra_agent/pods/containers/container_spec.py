@@ -18,8 +18,8 @@ from pathlib import Path
 
 from orchestra.base import service_account_files
 from orchestra.base.records import dataclass
-from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
-from orchestra.objects.pods.static_pods import is_proxy
+from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, NODE_FILES, is_confined
+from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ONLY_PUSHED_FOLDERS_MESSAGE, ImageConfig, is_pushed_folder
 from orchestra_agent.node import user_ids
@@ -86,7 +86,7 @@ def _root(pod: core.Pod, images: ContainerImages) -> Root:
     """Chooses the container's root file system."""
     if images.image is not None and not is_pushed_folder(images.image):
         return Root("image", images.layers, images.image.config.volumes)
-    if is_confined(pod) or is_proxy(pod):
+    if is_confined(pod) or is_ingress_proxy(pod):
         # A pod under Pod Security, and the node's ingress proxy, see only the node's programs and libraries.
         return Root("programs", images.layers, shown=visible_paths())
     # With "live", the container sees the node's files read-only, instead of below a writable overlay.
@@ -247,7 +247,7 @@ def check_devices_and_seccomp(security: Security, data_dir: Path) -> None:
     """Checks that the node has the container's devices and seccomp profile. Raises: SecurityFailure."""
     for path in security.devices:
         if not os.path.exists(path):
-            raise SecurityFailure(f"annotation {DEVICES}: this node has no {path}")
+            raise SecurityFailure(f"annotation {DEVICES_ANNOTATION}: this node has no {path}")
     profile = data_dir / security.seccomp
     if security.seccomp not in (UNCONFINED, RUNTIME_DEFAULT) and not profile.exists():
         raise SecurityFailure(f"seccompProfile: this node has no {profile}")

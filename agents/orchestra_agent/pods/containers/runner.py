@@ -18,7 +18,7 @@ from functools import partial
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.restrictions import has_user_namespace
-from orchestra.objects.pods.static_pods import is_proxy
+from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.node.limit_support import not_enforced, why_not_enforced
@@ -146,7 +146,7 @@ class ContainerRunner:
         """
         context = self._context
         network = self._network
-        if is_proxy(self.pod):
+        if is_ingress_proxy(self.pod):
             # The node's ingress proxy needs its configuration files.
             await context.prepare_proxy(self.pod)
         images = await self._images.fetch(self.pod, self.manifest_of(instruction.container), instruction.run)

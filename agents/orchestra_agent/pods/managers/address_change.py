@@ -2,10 +2,11 @@
 
 A container depends on the address if it listens on it, which is possible when its pod shares the node's
 network, or if it has the address in a downward API variable. Only containers with restart policy Always are
-restarted. The node agent (`agent.py`) calls `address_changed`.
+restarted. The agent (the node's daemon, like the kubelet) calls `address_changed` from `agent.py`.
 
-A run is one start of a container, numbered from 1. A worker is the task that runs one pod, and
-`registry.tell` sends it a message. A container's `plan` has the settings from its manifest.
+A run is one start of a container, numbered from 1. A worker is the task that runs one pod. The `PodRegistry`
+has all workers by pod uid, and its `tell` sends one a message. In a container's state, `plan` has the
+settings from its manifest, and `is_active` means that it is starting, running or stopping.
 """
 
 from __future__ import annotations
@@ -56,7 +57,9 @@ def depends_on_former_address(
 ) -> bool | None:
     """Whether a running container on the node's network depends on one of the node's former addresses.
 
-    `sockets` are all listening sockets of the node. Returns None if the container does not listen yet.
+    `ports` are the container's declared ports, each with the port of the node (`host_port`) and the hostIP
+    (`host`) on which it listens. `sockets` are all listening sockets of the node. Returns None if the
+    container does not listen yet.
     """
     if any(entry.valueFrom.fieldRef.fieldPath in _ADDRESS_FIELDS for entry in container.env):
         return True
@@ -126,6 +129,7 @@ class AddressChangeHandler:
                 self._candidates.discard(run)
             if depends:
                 to_restart.append(run)
+        # `is_assigned` tests whether this machine still has an address.
         old_address_works = any(is_assigned(address) for address in self._former)
         parallel = _PARALLEL_RESTARTS_WHILE_IN_USE if old_address_works else _PARALLEL_RESTARTS
         for start in range(0, len(to_restart), parallel):
@@ -146,6 +150,7 @@ class AddressChangeHandler:
             return False
         if container_state.phase is not Phase.RUNNING:
             return None
+        # The container's entry in the pod's spec.
         container = worker.runner.manifest_of(name)
         if worker.network.has_own_namespace:
             return any(entry.valueFrom.fieldRef.fieldPath in _NODE_FIELDS for entry in container.env)
@@ -183,6 +188,7 @@ def _has_restarted(run: Run, worker: PodWorker) -> bool:
     container_state = worker.state.container(name)
     return (
         container_state is None
+        # The container has ended permanently, or waits in a back-off before its next start.
         or container_state.phase in (Phase.DONE, Phase.BACKOFF)
         or (container_state.run > number and container_state.ready)
     )

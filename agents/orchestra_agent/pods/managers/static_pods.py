@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.static_pods import is_proxy, is_static
+from orchestra.objects.pods.static_pods import is_ingress_proxy, is_static
 from orchestra.pb import core
 from orchestra_agent.node.folder_watch import FolderWatch
 from orchestra_agent.pod_model.lifecycle import events, instructions
@@ -219,7 +219,9 @@ class StaticPodManager:
             self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, container=""))
         wanted = {pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._duplicates}
         # The node's ingress proxy is a static pod too, but has no file in this folder.
-        workers = [worker for worker in self._registry if is_static(worker.pod) and not is_proxy(worker.pod)]
+        workers = [
+            worker for worker in self._registry if is_static(worker.pod) and not is_ingress_proxy(worker.pod)
+        ]
         if self._protected_uids is None:
             # At start: a running pod may belong to a file that is invalid by now.
             self._invalid_at_start = set(self._errors)

@@ -17,7 +17,7 @@ from orchestra.base.log import get_logger
 from orchestra.linux.netlink import SOCK_DIAG, Netlink
 from orchestra.objects.pods.isolation import why_own_network
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
-from orchestra.objects.pods.static_pods import is_proxy
+from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.network.addressing.ipam import NoFreeAddress, pod_number_of
 from orchestra_agent.network.kernel import netns
@@ -113,7 +113,7 @@ class NetworkAttachment:
             not netns.pod_network.is_rootless
             or spec.hostNetwork
             or why_own_network(self._pod)
-            or is_proxy(self._pod)
+            or is_ingress_proxy(self._pod)
         ):
             return
         if images is not None and not self._context.settings.ignores_images:

@@ -1,11 +1,13 @@
 """Reserves a port of the node for each port that a pod's containers declare.
 
 A port with a hostPort gets exactly that port. For any other port of a pod that shares the node's network, the
-node agent chooses a free port, and tells the program through its PORT variable. `network_attachment.py` calls
-this module.
+agent (the node's daemon, like the kubelet) chooses a free port, and tells the program through its PORT
+variable. Several nodes, each with its own agent, may share one machine and its ports. `network_attachment.py`
+calls this module.
 
 `fixed_port` returns the containerPort if the program listens on exactly that port, and 0 if the node may
-choose. In contrast, `HostPort.fixed` means that the port is a hostPort from the manifest.
+choose. A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, `host`
+is the manifest's hostIP, and `fixed` means that the port is a hostPort from the manifest.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -62,7 +64,10 @@ async def reserve_ports(
 
 
 def _ports_in_status(status: core.PodStatus) -> dict[tuple[str, int, str], int]:
-    """Returns the node's ports that a status lists, by (container name, containerPort, protocol)."""
+    """Returns the node's ports that a status lists, by (container name, containerPort, protocol).
+
+    Unlike in Kubernetes, a container's status has `ports`, where `hostPort` is the port that it was given.
+    """
     return {
         (container.name, port.containerPort, port.protocol or "TCP"): port.hostPort
         for container in (*status.initContainerStatuses, *status.containerStatuses)
@@ -105,7 +110,10 @@ def _reserve(
 
 
 def reclaim_ports(ports: Ports, reservations: PortReservations) -> None:
-    """Reserves the ports of a running pod that the previous agent started."""
+    """Reserves the ports of a running pod again, after the agent has restarted.
+
+    The pod already listens on them, so conflicts are ignored, which is what `running=True` asks for.
+    """
     for port in (port for container_ports in ports.values() for port in container_ports):
         if port.fixed:
             reservations.add_host_port(port.host, port.host_port, port.protocol, running=True)

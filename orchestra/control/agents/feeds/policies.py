@@ -24,7 +24,7 @@ from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.contract import Key, key_of
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, POD
-from orchestra.objects.network.cluster_ips import API_SERVICE
+from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, networking
 from orchestra.store.informer import BY_NODE, Informers, latest
@@ -172,7 +172,7 @@ class PolicyFeed:
 
         Rules that allow the API's usual ports are extended to the masters' real ports (`traffic.api_access`).
         """
-        if self._model is not None and key_of(latest(old, new)) == API_SERVICE:
+        if self._model is not None and key_of(latest(old, new)) == KUBERNETES_SERVICE_KEY:
             with_egress = (each for each in self._policies.list() if each.spec.egress)
             self._changed_policies.update(dict.fromkeys(map(key_of, with_egress)))
             self._wake()
@@ -257,7 +257,7 @@ class PolicyFeed:
         from orchestra.objects.traffic.api_access import api_servers, with_api_rules
         from orchestra.objects.traffic.compiling import CompiledPolicy, compile_policy
 
-        masters = api_servers(self._endpoints.get(*API_SERVICE))
+        masters = api_servers(self._endpoints.get(*KUBERNETES_SERVICE_KEY))
 
         def compile_one(policy: networking.NetworkPolicy) -> CompiledPolicy:
             return compile_policy(with_api_rules(policy, masters))

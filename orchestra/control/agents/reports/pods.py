@@ -32,7 +32,14 @@ from orchestra.base.log import get_logger
 from orchestra.control.agents.reports.pod_status import merged_status
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.references import config_references
-from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, mirror_of, mirrored_hash, proxy_name
+from orchestra.objects.pods.static_pods import (
+    PROXY,
+    RELAY,
+    is_ingress_proxy,
+    mirror_of,
+    mirrored_hash,
+    proxy_name,
+)
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent
@@ -252,7 +259,9 @@ class PodReportWriter:
         rejection would only hide it.
         """
         names = (proxy_name(kind, self._node) for kind in (PROXY, RELAY))
-        return is_proxy(report.manifest) and report.namespace == "kube-system" and report.name in names
+        return (
+            is_ingress_proxy(report.manifest) and report.namespace == "kube-system" and report.name in names
+        )
 
     def _may_remove(self, pod: core.Pod, uid: str) -> bool:
         """Whether the pod is this node's, and is being deleted or mirrors a static pod."""

@@ -1,8 +1,8 @@
 """Maintains the Service `kubernetes` in the namespace `default`, through which pods reach the API.
 
 Its Endpoints list the running masters, as kube-apiserver's endpoint reconciler does. In this module,
-`API_SERVICE` is the namespace and the name of this Service. It has nothing to do with the kind APIService.
-`KUBERNETES` is the name of both this Service and the default ServiceCIDR.
+`KUBERNETES_SERVICE_KEY` is the namespace and the name of this Service. It has nothing to do with the kind
+APIService. `KUBERNETES` is the name of both this Service and the default ServiceCIDR.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -19,7 +19,7 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.objects import intstr
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
-from orchestra.objects.network.cluster_ips import API_SERVICE
+from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core, meta
 from orchestra.store.informer import latest
@@ -35,7 +35,7 @@ _POLL_AGAIN = ReconcileResult(requeue_after_ns=NS_PER_SECOND)
 
 
 def _metadata() -> meta.ObjectMeta:
-    return meta.ObjectMeta(namespace=API_SERVICE[0], name=KUBERNETES, labels=_LABELS)
+    return meta.ObjectMeta(namespace=KUBERNETES_SERVICE_KEY[0], name=KUBERNETES, labels=_LABELS)
 
 
 def _subsets(masters: Sequence[tuple[str, int]]) -> list[core.EndpointSubset]:
@@ -69,12 +69,16 @@ class KubernetesServiceReconciler:
 
     def all_keys(self) -> list[Key]:
         """Returns the key of the Service `kubernetes`, which is this controller's only key."""
-        return [API_SERVICE]
+        return [KUBERNETES_SERVICE_KEY]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         # The Service or its Endpoints, the default ServiceCIDR, or the namespace `default`.
-        if key_of(latest(old, new)) in (API_SERVICE, ("", KUBERNETES), ("", API_SERVICE[0])):
-            self.queue.add(API_SERVICE)
+        if key_of(latest(old, new)) in (
+            KUBERNETES_SERVICE_KEY,
+            ("", KUBERNETES),
+            ("", KUBERNETES_SERVICE_KEY[0]),
+        ):
+            self.queue.add(KUBERNETES_SERVICE_KEY)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Creates or corrects the Service and its Endpoints, so that they list the running masters."""

@@ -1,8 +1,8 @@
 """Pod Security admission: checks a pod against the level that its namespace's labels choose.
 
 The admission plugins call `level_of` and `violations`. Version labels are ignored: the latest rules always
-apply. Two annotations of Orchestra's own need the level privileged: DEVICES, which passes host devices to a
-container, and NODE_FILES with the value "live", which shows the node's current files to the pod.
+apply. Two annotations of Orchestra's own need the level privileged: DEVICES_ANNOTATION, which passes host
+devices to a container, and NODE_FILES with the value "live", which shows the node's current files to the pod.
 
 Source: Kubernetes, "Pod Security Standards".
 """
@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from orchestra.objects.pods.capabilities import normalize_capability
-from orchestra.objects.pods.isolation import DEVICES, NODE_FILES
+from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, NODE_FILES
 from orchestra.pb import core
 
 LABEL_PREFIX: Final = "pod-security.kubernetes.io/"
@@ -128,8 +128,8 @@ def _check_host_access(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_CheckR
             yield _CheckResult("hostPort", f'container "{container.name}"', f"uses hostPort {ports}")
     with_host = (each.name for each in _all_containers(spec) if _has_handler_with_host(each))
     yield _CheckResult("probe or lifecycle host", _format_names("container", with_host), "must not set host")
-    # The annotation's key is DEVICES for all containers, or DEVICES + ".NAME" for one container.
-    device_keys = (key for key, _ in annotations if key.startswith(DEVICES))
+    # The plain key applies to all containers, and the key with the suffix ".NAME" to one container.
+    device_keys = (key for key, _ in annotations if key.startswith(DEVICES_ANNOTATION))
     yield _CheckResult("host devices", _format_names("annotation", device_keys))
     if pod.metadata.annotations.get(NODE_FILES) == "live":
         yield _CheckResult("host files", _format_names("annotation", [NODE_FILES]))

@@ -17,7 +17,7 @@ from orchestra.base.errors import (
 )
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CONFIG_MAP, JOB, LEASE, NAMESPACE, POD, SERVICE
-from orchestra.objects.pods.isolation import DEVICES
+from orchestra.objects.pods.isolation import DEVICES_ANNOTATION
 from orchestra.pb import core, meta
 from orchestra.store.objects import ObjectStore, WriteOptions
 from tests.unit.store.samples import pod, sample
@@ -94,7 +94,10 @@ async def test_unknown_and_repeated_fields_of_a_patch(objects: ObjectStore) -> N
 
 async def test_a_status_write_changes_metadata_but_gives_no_rights(objects: ObjectStore) -> None:
     await objects.create(pod("a"))
-    body = {"metadata": {"annotations": {"seen": "yes", DEVICES: "/dev/fuse"}}, "status": {"reason": "r"}}
+    body = {
+        "metadata": {"annotations": {"seen": "yes", DEVICES_ANNOTATION: "/dev/fuse"}},
+        "status": {"reason": "r"},
+    }
     assert not (await patch(objects, body, WriteOptions(), "status")).metadata.annotations
     assert (await patch(objects, body, STRICT, "status")).metadata.annotations == {"seen": "yes"}
     with pytest.raises(Invalid, match=r"metadata\.labels"):
@@ -125,7 +128,7 @@ async def test_a_binding(objects: ObjectStore) -> None:
     with pytest.raises(Invalid):
         await objects.bind("default", "a", "", "n1", annotations={"no key": ""})
     assert await objects.get(POD, "default", "a") == made
-    await objects.bind("default", "a", "", "n1", annotations={"by": "me", DEVICES: "/dev/fuse"})
+    await objects.bind("default", "a", "", "n1", annotations={"by": "me", DEVICES_ANNOTATION: "/dev/fuse"})
     bound = await objects.get(POD, "default", "a")
     assert (bound.spec.nodeName, bound.metadata.annotations) == ("n1", {"by": "me"})
 

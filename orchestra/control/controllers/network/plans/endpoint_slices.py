@@ -99,7 +99,7 @@ def has_topology_aware_routing(service: core.Service) -> bool:
     return mode in ("Auto", "auto")
 
 
-def labels_of(service: core.Service) -> dict[str, str]:
+def slice_labels(service: core.Service) -> dict[str, str]:
     """Returns the labels of the Service's slices."""
     labels = dict(service.metadata.labels)
     labels[SERVICE_NAME_LABEL] = service.metadata.name
@@ -424,7 +424,7 @@ def _build_slice(
     if list(result.metadata.ownerReferences) != [reference]:
         del result.metadata.ownerReferences[:]
         result.metadata.ownerReferences.append(reference)
-    labels = labels_of(service)
+    labels = slice_labels(service)
     if dict(result.metadata.labels) != labels:
         result.metadata.labels.clear()
         for key, value in labels.items():

@@ -17,11 +17,11 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
     MANAGED_BY_LABEL,
     SERVICE_NAME_LABEL,
     SlicesPlan,
-    labels_of,
+    slice_labels,
 )
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.copying import copy_field, copy_of
-from orchestra.objects.network.cluster_ips import API_SERVICE
+from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.pb import core, discovery
 
@@ -48,14 +48,15 @@ def _copy(fields: Sequence[str], target: Message, source: Message) -> None:
 def build_endpoints(
     service: core.Service, slices: Sequence[discovery.EndpointSlice], existing: core.Endpoints | None
 ) -> Steps[core.Endpoints]:
-    """Builds the Endpoints that correspond to a Service's slices, yielding between batches of work.
+    """Builds the Endpoints that correspond to a Service's slices. `existing` is the stored object.
 
-    A pod appears once, with its address in the Service's primary IP family. `existing` is the stored object.
+    A pod appears once, with its address in the Service's primary IP family. This is a generator that returns
+    its result (`Steps`). It yields between batches of work, so that the caller can let other tasks run.
     """
     built = core.Endpoints() if existing is None else core.Endpoints(metadata=existing.metadata)
     metadata = built.metadata
     # The Service's labels, and two more that only slices have.
-    labels = labels_of(service)
+    labels = slice_labels(service)
     metadata.namespace = service.metadata.namespace
     metadata.name = service.metadata.name
     del labels[SERVICE_NAME_LABEL], labels[MANAGED_BY_LABEL]
@@ -129,7 +130,7 @@ def build_mirrored_slices(endpoints: core.Endpoints) -> list[discovery.EndpointS
                 _copy(_PORT_FIELDS, built.ports.add(name=""), port)
             slices.append(built)
     # Kubernetes' clients expect the slice of the Service `kubernetes` to be named exactly `kubernetes`.
-    stem = name if (namespace, name) == API_SERVICE else f"{name}-{endpoints.metadata.uid[:6]}"
+    stem = name if (namespace, name) == KUBERNETES_SERVICE_KEY else f"{name}-{endpoints.metadata.uid[:6]}"
     for index, built in enumerate(slices):
         built.metadata.namespace = namespace
         built.metadata.name = f"{stem}-{index + 1}" if index else stem
@@ -143,7 +144,7 @@ def build_mirrored_slices(endpoints: core.Endpoints) -> list[discovery.EndpointS
 def plan(
     wanted: Sequence[discovery.EndpointSlice], existing: Sequence[discovery.EndpointSlice]
 ) -> SlicesPlan:
-    """Returns the writes that turn the existing mirrored slices into the wanted ones."""
+    """Returns the slices to create, to update and to delete, so that the existing ones become `wanted`."""
     unmatched = {(each.metadata.name, each.addressType): each for each in existing}
     create = []
     update = []

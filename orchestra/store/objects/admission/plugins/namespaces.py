@@ -9,7 +9,7 @@ from functools import partial
 from orchestra.base.errors import Violation, not_found
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.pods.admission.pod_security import PRIVILEGED, level_of, violations
-from orchestra.objects.pods.isolation import CONFINED, DEVICES, NODE_FILES
+from orchestra.objects.pods.isolation import CONFINED, DEVICES_ANNOTATION, NODE_FILES
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Request
@@ -79,7 +79,9 @@ def _security_relevant_parts(pod: core.Pod) -> tuple[int, list[str], dict[str, s
     """Returns the updatable parts of a pod that can gain privileges, or give them to another program."""
     spec = pod.spec
     annotations = pod.metadata.annotations
-    requested = {key: value for key, value in annotations.items() if key.startswith((DEVICES, NODE_FILES))}
+    requested = {
+        key: value for key, value in annotations.items() if key.startswith((DEVICES_ANNOTATION, NODE_FILES))
+    }
     return (
         len(spec.ephemeralContainers),
         [each.image for each in (*spec.initContainers, *spec.containers)],

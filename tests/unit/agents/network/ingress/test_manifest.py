@@ -8,7 +8,7 @@ from orchestra.base.system.haproxy import HAProxyProgram
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.pods.critical import is_critical
-from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, is_static, mirror_of
+from orchestra.objects.pods.static_pods import PROXY, RELAY, is_ingress_proxy, is_static, mirror_of
 from orchestra_agent.network.ingress.manifest import ProxyEnvironment, manifest
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 
@@ -32,8 +32,8 @@ def test_the_node_runs_the_pod_and_the_api_takes_its_mirror(name, setting, user,
         unsupported_pod_failure(pod, "namespaces" if setting.is_isolated else "host", user, id_count=ids)
         is None
     )
-    assert (is_static(pod), is_proxy(pod), is_critical(pod)) == (True, True, True)
+    assert (is_static(pod), is_ingress_proxy(pod), is_critical(pod)) == (True, True, True)
     mirror = mirror_of(pod)
     set_defaults(mirror)
-    assert not is_proxy(mirror)
+    assert not is_ingress_proxy(mirror)
     assert [each for each in validate_create(mirror) if not each.lenient] == []
