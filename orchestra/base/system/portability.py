@@ -55,8 +55,8 @@ def local_libc() -> str:
     try:
         return ".".join((os.confstr("CS_GNU_LIBC_VERSION") or "").replace(" ", "-").split(".")[:2])
     except (OSError, ValueError):
-        # musl does not report its version. Every system with Python 3.11 has 1.2, the newest version in any
-        # musllinux wheel tag.
+        # musl does not report its version. A system that is recent enough for Python 3.11, which Orchestra
+        # needs, has musl 1.2. That is also the newest version in any musllinux wheel tag.
         has_musl = os.path.isdir("/lib") and any("ld-musl-" in name for name in os.listdir("/lib"))
         return "musl-1.2" if has_musl else ""
 

@@ -1,6 +1,7 @@
 """Implements `orchestra create ingress`, which builds an Ingress from rules in kubectl's notation.
 
-`create.py` registers the command.
+`create.py` registers the command. The module `generated` has the parsers for arguments and flag values that
+the subcommands of `create` share. A `Session` is one run of a command, with its arguments and parsed flags.
 """
 
 import re
@@ -51,6 +52,7 @@ def build_ingress(name: str, rules: Sequence[str], default_backend: str = "") ->
             raise UsageError(f"rule {rule[:200]} is invalid and should be in format {_RULE_SYNTAX}")
         host, path, backend, has_tls, secret = parsed.groups("")
         path_type = "Prefix" if path.endswith("*") else "Exact"
+        # `paths_of` returns the paths of the host's rule, and adds that rule if the Ingress has none yet.
         paths_of(ingress, host).add(
             path=path.removesuffix("*"), pathType=path_type, backend=_parse_backend(backend)
         )
@@ -73,6 +75,7 @@ async def _create_ingress(session: Session) -> int:
     ingress.metadata.annotations.update(generated.annotations(options.annotation))
     if class_name := getattr(options, "class"):
         ingress.spec.ingressClassName = class_name
+    # This creates the Ingress and prints a line about it. `finish` prints the object if -o asks for that.
     await changes.create(ingress)
     changes.finish()
     return 0
@@ -84,11 +87,13 @@ INGRESS_COMMANDS = tuple(
         "Create an ingress.",
         "NAME --rule=HOST/PATH=SERVICE:PORT[,tls[=SECRET]] [options]",
         (
+            # kubectl's flags --dry-run, --output, --show-managed-fields, --field-manager and --validate.
             DRY_RUN,
             OUTPUT,
             MANAGED_FIELDS,
             FIELD_MANAGER,
             VALIDATE,
+            # A flag of type "array" may be repeated, and its values are not split at commas.
             Flag("annotation", "An annotation of the ingress (KEY=VALUE).", type="array"),
             Flag("class", "The ingress class (default: the cluster's default class)."),
             Flag("default-backend", "The SERVICE:PORT for requests that no rule matches."),

@@ -1,7 +1,8 @@
 """The API strategy for ReplicationController: its rules for writes, and how it is printed.
 
-A ReplicationController is the predecessor of a ReplicaSet. Its selector is a plain map of labels. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
+A ReplicationController is the predecessor of a ReplicaSet, and `ReplicasStrategy` has what the two share. Its
+selector is a plain map of labels. The base class in `strategy.py` documents each attribute and hook of a
+strategy.
 """
 
 from orchestra.objects.defaults import default_number, set_pod_spec_defaults
@@ -30,6 +31,7 @@ DOCS = {
 class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]):
     """The strategy for ReplicationControllers. The selector and labels default to the template's labels."""
 
+    # As in Kubernetes, a delete through the REST API without a propagation policy leaves the pods running.
     orphans_by_default = True
     docs = DOCS
 
@@ -40,6 +42,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
             spec.selector.update(labels)
         if not obj.metadata.labels:
             obj.metadata.labels.update(labels)
+        # This sets the field only if it is absent, so an explicit 0 stays.
         default_number(spec, "replicas", 1)
         if spec.HasField("template"):
             set_pod_spec_defaults(spec.template.spec)
@@ -71,6 +74,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
         return str(selector_from_map(obj.spec.selector))
 
     def _selector_text(self, obj: core.ReplicationController) -> str:
+        """Returns the selector as `get` and `describe` print it. It overrides the base class's method."""
         return labels_text(obj.spec.selector)
 
 

@@ -1,6 +1,8 @@
 """Validates requests to the key-value store before they are proposed to the Raft log.
 
-These checks need only the request, not the store's state.
+These checks need only the request, not the store's state. A "command" is a write request, encoded as an entry
+of that log. The requests and their fields are those of etcd's API.
+
 Source: etcd's checks (server/etcdserver/api/v3rpc/key.go) and default limits.
 """
 
@@ -52,7 +54,7 @@ def check_range(request: Range) -> None:
 def check_lease_ttl(ttl_seconds: int) -> None:
     """Raises LeaseTtlTooLarge if a TTL is above the maximum.
 
-    A TTL that is too small is not an error: the state machine increases it to the minimum.
+    A TTL that is too small is not an error: the store increases it to the minimum when it grants the lease.
     """
     if ttl_seconds > MAX_LEASE_TTL_SECONDS:
         raise LeaseTtlTooLarge(f"too large lease TTL: {ttl_seconds} seconds, at most {MAX_LEASE_TTL_SECONDS}")

@@ -8,6 +8,9 @@ A container has three sets of resources, which differ only while a resize is pen
 - allocated: the resources that the node has granted to it;
 - applied: the resources that are in force in its cgroup.
 
+A `PodState` is the node's record of one pod. It has a `ContainerState` for each container, which holds the
+allocated and applied resources, and whose `plan` has the container's name and settings from the manifest.
+
 Source: Kubernetes' KEP 1287 and pkg/kubelet/allocation.
 """
 
@@ -48,7 +51,7 @@ class ResizeRefusal:
 
 
 def to_amounts(resources: core.ResourceRequirements) -> Amounts:
-    """Converts requests and limits to sorted tuples, which can be compared and stored in a checkpoint."""
+    """Converts requests and limits to sorted tuples, which can be compared and saved to the node's disk."""
     return tuple(
         (section, name, quantity.string)
         for section, quantities in (("limits", resources.limits), ("requests", resources.requests))
@@ -126,6 +129,7 @@ def with_amounts(pod: core.Pod, state: PodState, *, applied: bool = False) -> co
 
 def check_resize(desired: core.Pod, allocated: core.Pod, node: NodeResources) -> ResizeRefusal | None:
     """Returns why a resize is not possible now, or None. Lowering a request is never refused."""
+    # Each is the effective requests of the whole pod by resource name, in the units of `NodeResources`.
     before = pod_amounts(allocated.spec)
     after = pod_amounts(desired.spec)
     for name in _RESIZABLE:
@@ -208,6 +212,7 @@ def containers_to_resize(state: PodState, pod: core.Pod) -> tuple[list[Container
 
 
 def _memory_limit(entries: Amounts | None) -> float:
+    """Returns the memory limit in bytes, or infinity if there is none."""
     return amounts_of(from_amounts(entries or ()).limits).get("memory") or float("inf")
 
 

@@ -1,1 +1,1 @@
-"""The ServiceAccount tokens of pods: fetches them from a master, writes their files, and renews them."""
+"""Fetches the ServiceAccount tokens of pods from the control plane, writes their files, and renews them."""

@@ -1,5 +1,8 @@
 """Persists the certificate controller's state for the next leader.
 
+That controller obtains TLS certificates from an ACME server such as Let's Encrypt. It runs on the leader, the
+one master (control plane server) that currently runs the controllers.
+
 The state is a set of `StateRecord`s: the usage of the ACME rate limits, the back-offs after failures, the
 unfinished orders, and which namespace owns each host name. `acme_orders.py` and `issuer.py` each have a
 `RecordStore`. The records are plain keys in the cluster's key-value store and not API objects, so deleting
@@ -41,10 +44,14 @@ def _decode(value: bytes) -> StateRecord:
 
 
 class RecordStore(Mapping[str, StateRecord]):
-    """The records of one scope, such as an ACME server, cached in memory. Only the leader can write them."""
+    """A group of records, cached in memory. Only the leader can write them.
+
+    `scope` names the group, such as the records of one ACME server, and is a part of their keys.
+    """
 
     def __init__(self, objects: ObjectStore, scope: str) -> None:
-        # Its writes have the same "guards" as those of `objects`: they fail once this master no longer leads.
+        # The key-value store below `objects`. It is guarded: its writes fail once this master no longer
+        # leads.
         self._store = objects.guarded_store
         self._clock = objects.clock
         self._prefix = f"{_PREFIX}{scope}/".encode()
@@ -62,7 +69,8 @@ class RecordStore(Mapping[str, StateRecord]):
         now = self.now()
         # `since` is when a record was written, and `keep` (in `write`) is when it expires.
         if record.since > now + _SLACK_SECONDS:
-            # Move the record to the present. Its back-off would otherwise last until the clock has caught up.
+            # Move all of the record's times back, so that it dates from now. Its back-off would otherwise
+            # last until the clock has caught up.
             record = self._records[key] = record.shifted(now - record.since)
         return record
 
@@ -87,7 +95,8 @@ class RecordStore(Mapping[str, StateRecord]):
     async def write(self, changes: RecordChanges) -> None:
         """Applies the changes in memory before its first `await`, and returns once they are stored.
 
-        It also deletes records that have expired. Raises: Unavailable, DeadlineExceeded.
+        `changes` maps each key to its new record, or to None to delete it. This also deletes records that
+        have expired. Raises: Unavailable, DeadlineExceeded.
         """
         if not changes:
             return
@@ -102,6 +111,7 @@ class RecordStore(Mapping[str, StateRecord]):
         async with self._writing:
             while keys := list(self._unwritten)[:_BATCH]:
                 written = {key: self._records.get(key) for key in keys}
+                # The first argument is the transaction's comparisons, of which there are none.
                 await self._store.commit((), [self._operation(*each) for each in written.items()])
                 for key, record in written.items():
                     # A record that has changed again during the commit has to be written once more.

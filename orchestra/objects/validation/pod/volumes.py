@@ -3,8 +3,10 @@
 The volume types that only pods have are checked here. `volume_sources.py` checks the types that
 PersistentVolumes have too.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+`errors` collects the violations. Its `check` and `check_required` apply a syntax check from `names`, and
+return whether the value passes. A *lenient* error rejects a write through the REST API, but is only a warning
+for a write through the more tolerant gRPC API. `with_kubernetes_*` gives the path or reason that Kubernetes
+reports for an error, where ours differs.
 """
 
 from collections.abc import Iterable
@@ -21,7 +23,7 @@ from orchestra.objects.volumes import claim_name
 from orchestra.pb import core
 
 _MODE_MAX = 0o777
-# Limits the trust bundle projections that select by signer. For each, the leading master has to read all of
+# Limits the trust bundle projections that select by signer. For each, the control plane has to read all of
 # the signer's ClusterTrustBundles.
 _SIGNER_SELECTIONS_MAX = 16
 _TOKEN_SECONDS_MIN = 600
@@ -42,7 +44,8 @@ def validate_volumes(errors: FieldErrors, spec: core.PodSpec, path: str) -> dict
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
         item_path = f"{path}.volumes[{index}]"
-        # Orchestra 0.4.0 ran a pod with an invalid volume as long as no container mounted it.
+        # Orchestra 0.4.0 ran a pod with an invalid volume as long as no container mounted it. So that such
+        # pods keep working, `validate_source` makes the errors that 0.4.0 did not report lenient for them.
         ran_in_0_4 = volume.name not in mounted
         if errors.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             errors.duplicate(f"{item_path}.name", volume.name)
@@ -128,6 +131,7 @@ def _validate_downward_api_file(errors: FieldErrors, file: core.DownwardAPIVolum
     elif file.HasField("fieldRef") and file.HasField("resourceFieldRef"):
         errors.invalid(path, file.path, "must specify exactly one of fieldRef and resourceFieldRef")
     elif file.HasField("fieldRef"):
+        # `in_file` selects the fields that are allowed in a volume, rather than in an environment variable.
         validate_field_ref(errors, file.fieldRef, f"{path}.fieldRef", in_file=True)
     else:
         if not file.resourceFieldRef.containerName:
@@ -191,7 +195,10 @@ def _validate_file_mode(errors: FieldErrors, mode: int, path: str) -> None:
 
 
 def _validate_file_path(errors: FieldErrors, file_path: str, path: str) -> None:
-    """Checks the path of a file inside a volume. Names that begin with `..` are reserved for updates."""
+    """Checks the path of a file inside a volume.
+
+    As with the kubelet, names that begin with `..` are reserved for updating the volume's files atomically.
+    """
     if not file_path:
         errors.required(path)
     elif errors.check(path, file_path, names.local_path) and file_path.startswith(".."):

@@ -1,7 +1,9 @@
 """Compacts the history of an external etcd cluster, as kube-apiserver does.
 
-The leading master runs it. It keeps as much history as the `Retention` gives a small built-in store: a number
-of revisions, and of bytes. Unlike there, these limits do not grow with the number of keys.
+Orchestra can keep its objects in etcd instead of its own key-value store. The leader among the masters
+(control plane servers) then runs this module. It keeps the amount of history that a `Retention` specifies: at
+least `revisions` revisions, unless their values exceed `value_bytes`. Orchestra's own store raises these
+limits as its number of keys grows, but for etcd they are fixed.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""Bundles everything that an ObjectStore needs for custom objects, so that one lazy import loads it all."""
+"""Bundles everything that an ObjectStore needs for custom objects, so that one lazy import loads it all.
+
+An ObjectStore is the API server's storage layer for API objects. Custom objects are those whose kind a
+CustomResourceDefinition defines.
+"""
 
 from collections.abc import Callable
 
@@ -14,7 +18,9 @@ from orchestra.store.objects.writes.chain import FieldManagers
 class CustomObjects:
     """The version converter for custom objects, and the reader and the writer that use it.
 
-    `managers` records metadata.managedFields, and `remote` calls conversion webhooks.
+    `kinds` has the kinds that the cluster knows, and `decoder` parses stored objects. `managers` records
+    metadata.managedFields. `remote` calls conversion webhooks, and `new_uid` generates the uid of each
+    ConversionReview.
     """
 
     def __init__(

@@ -1,9 +1,9 @@
 """Finds the pods to kill when the node's lease expires.
 
-The spawner, the parent process of all containers, does this even while the node's agent is not running. The
-lease is the time until which the masters (the control plane) promise not to start this node's pods elsewhere.
-It only concerns "leased" pods, which must never run twice. A pod's `Sandbox` has `lease_over` set once the
-pod has been found here.
+The spawner, the parent process of all containers, does this even while the agent (the node's daemon, like the
+kubelet) is not running. The lease is the time until which the control plane promises not to start this node's
+pods elsewhere. It only concerns "leased" pods, which must never run twice. A `Sandbox` is the spawner's
+record of one pod, and its `lease_over` is set once `expire` has returned the pod to be killed.
 """
 
 import time

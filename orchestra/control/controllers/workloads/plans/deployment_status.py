@@ -1,9 +1,10 @@
 """The status of a Deployment: its counts, and its conditions Available, Progressing and ReplicaFailure.
 
-The Deployment controller's plan (`deployments.py`) calls these pure functions. A *draft* is a working copy of
-one of the Deployment's ReplicaSets: `original` is the ReplicaSet as it was observed, and `size` is its
-planned number of replicas. `new` is the draft with the Deployment's current template, or None if there is
-none yet. `now_ns` is wall time.
+`deployments.py`, which decides what the Deployment controller writes, calls these pure functions. A *draft*
+is a working copy of one of the Deployment's ReplicaSets: `original` is the ReplicaSet as it was observed, and
+`size` is its planned number of replicas. `new` is the draft with the Deployment's current template, or None
+if there is none yet. `now_ns` is wall time, in nanoseconds since the Unix epoch. `time_from_ns` and `ns_of`
+convert such a time to and from a timestamp of the API.
 
 Source: Kubernetes' pkg/controller/deployment/progress.go and util/deployment_util.go.
 """
