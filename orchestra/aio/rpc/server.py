@@ -65,6 +65,8 @@ class ListenError(OrchestraError):
 class RpcServer:
     """A gRPC server, with the standard health and reflection services.
 
+    keepalive: the HTTP/2 pings. The default detects a dead peer within 3 seconds.
+    calls_max: the most concurrent calls, over all connections.
     translate: for exception types other than ApiError, a function that returns the ApiError for the caller.
     wall_ns: a clock in nanoseconds since the epoch. Its time is sent with each successful unary response.
     tls: None for plain text only.
@@ -125,7 +127,10 @@ class RpcServer:
         self.add_methods(service, methods if around is None else map(around, methods))
 
     def add_methods(self, service: ServiceDescriptor, methods: Iterable[Method]) -> None:
-        """Adds a service whose methods handle errors, deadlines and the end of streams themselves."""
+        """Adds a service whose methods handle errors, deadlines and the end of streams themselves.
+
+        A `Method` is a gRPC method's path together with its handler.
+        """
         if self._guard is not None:
             methods = map(self._guard.protect, methods)
         for method in methods:
@@ -168,6 +173,7 @@ class RpcServer:
             return self._make_server()
         # Unless the guard admits all callers, it needs to know the connection (the origin) of each call.
         server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
+        # The guard's TLS settings can change while the server runs.
         self._guard.on_renewal(server.renew_tls)
         return server
 
@@ -253,6 +259,7 @@ class _HandlerWrapper:
                     )
                 return answer
             except Aborted:
+                # The handler has already ended the call with a status, by `context.abort`.
                 raise
             except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
                 await self._fail(method, context, error)
@@ -326,7 +333,7 @@ class _HandlerWrapper:
             if isinstance(error, cls):
                 return translated(error)
         if isinstance(error, CallError):
-            # The caller has gone, or another server did not answer.
+            # A gRPC call has failed: this call's client has gone, or another server did not answer.
             return from_call_error(error)
         if isinstance(error, TimeoutError):
             return DeadlineExceeded(

@@ -8,8 +8,12 @@ EVERYTHING is the right that only a cluster-admin has. Keys map to rights as fol
   needs the right to list.
 - Any other key belongs to the resource `keys.orchestra.dev`. Its resource name is its first path segment:
   `app/` for app/config, and `/app/` for /app/config.
-- The masters' own keys need cluster-admin. So does a range that spans several kinds of objects, or that
-  includes both objects and other keys.
+- The keys under /orchestra/ (`store_layout.PREFIX`) have the control plane's own data, such as credentials,
+  and need cluster-admin. So does a range that spans several kinds of objects, or that includes both objects
+  and other keys.
+
+`requires_orchestra_right` names a right in the API group `orchestra.dev`. The rule `any_user` admits every
+authenticated caller, and `no_credentials` also admits those who are not authenticated.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -42,7 +46,7 @@ _RequestT = TypeVar("_RequestT", bound=Message)
 # The RBAC resource of all keys that are not reserved.
 KEYS_RESOURCE: Final = "keys"
 OBJECT_PREFIX: Final = REGISTRY.encode()
-# The prefixes of Kubernetes objects and of the masters' own keys.
+# The prefixes of Kubernetes objects and of the control plane's own keys.
 _RESERVED_PREFIXES: Final = (OBJECT_PREFIX, store_layout.PREFIX)
 # The most values that are taken from `_txn_rights`. A transaction within etcd's limit of 128 operations in a
 # branch normally has far fewer.
@@ -78,6 +82,7 @@ def _admin_right(key: bytes) -> Attributes:
 
 def _is_within(prefix: bytes, end: bytes) -> bool:
     """Whether a range that starts under `prefix` and ends at `end` stays under that prefix."""
+    # `prefix_end` returns etcd's `range_end` for all keys with a prefix.
     return end != b"\0" and end <= prefix_end(prefix)
 
 
@@ -87,6 +92,7 @@ def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
     An object's key is /registry/PLURAL/NAMESPACE/NAME, or /registry/PLURAL/NAME if it is cluster-scoped.
     """
     plural, slash, rest = key.removeprefix(OBJECT_PREFIX).decode(errors="replace").partition("/")
+    # `BY_PLURAL` has the built-in kinds.
     kind = BY_PLURAL.get(plural)
     if kind is None or not slash:
         return None
@@ -227,6 +233,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
             election_pb.ResignRequest, lambda request: (right_to_overwrite("delete", request.leader.key),)
         ),
         "Leader": _decoding_rule(election_pb.LeaderRequest, _leader_rule),
+        # This method streams its responses, and its request arrives decoded.
         "Observe": _leader_rule,
     },
 }

@@ -29,7 +29,7 @@ PROBES: Final = ("healthz", "livez", "readyz")
 #   majority: this master is in contact with a majority of the masters.
 #   serving: the master is not shutting down.
 # The others are start-up steps, which pass permanently once they have succeeded:
-#   leader: a leader has created the system namespaces.
+#   leader: a leader (the master that runs the controllers) has created the system namespaces.
 #   admission, definitions, api services: the master has read the admission configurations, the
 #   CustomResourceDefinitions and the APIServices, respectively.
 _Dependency = Literal["loop", "majority", "serving", "leader", "admission", "definitions", "api services"]
@@ -72,7 +72,7 @@ _TEXT_HEADERS: Final = (("content-type", "text/plain; charset=utf-8"), ("x-conte
 
 
 class Probes:
-    """The health of one process of a master.
+    """Runs the health checks of this master.
 
     `contact_problem` returns why this master has lost contact with the other masters, or "" if it has not.
     """
@@ -87,7 +87,9 @@ class Probes:
         self._objects = objects
         self._contact_problem = contact_problem
         self._is_stopping = is_stopping
-        # The steps of the start-up that have not succeeded yet.
+        # The steps of the start-up that have not succeeded yet. They read from the store, in this order: the
+        # system namespaces, the configurations of admission webhooks and admission policies, the
+        # CustomResourceDefinitions, and the APIServices.
         self._pending: dict[_Dependency, Callable[[], Awaitable[object]]] = {
             "leader": self._read_permanent_namespaces,
             "admission": objects.review_dispatcher.configurations.refresh,

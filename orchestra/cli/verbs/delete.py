@@ -2,6 +2,7 @@
 
 It deletes objects by file, name or label, several at a time, and by default waits until they are gone.
 `ChangePrinter` prints the results, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
+The `Session` has the parsed flags in `options`, and the names of those that the user typed in `given_flags`.
 """
 
 import asyncio
@@ -68,8 +69,9 @@ async def _delete(session: Session) -> int:
             f'invalid cascade value ({options.cascade}). Must be "background", "foreground", or "orphan"'
         )
     grace_period = _grace_seconds(session)
-    # An object whose stored data is corrupt cannot be read, but must be deletable by name. `custom` includes
-    # custom objects.
+    # This reads the objects that the command line names. `found.failures` has the errors of those that cannot
+    # be read, and `ignore_missing` drops the NotFound errors among them. An object whose stored data is
+    # corrupt must still be deletable by name (`with_unreadable`). `custom` includes custom objects.
     found = await find(session, with_unreadable=True, custom=True)
     if options.ignore_not_found or options.all:
         found.ignore_missing()
@@ -86,8 +88,8 @@ async def _delete(session: Session) -> int:
     async def delete_in_order(obj: ApiObject) -> bool:
         """Deletes an object. Returns whether it is gone already, and not just terminating."""
         if kind_of(obj) is CUSTOM_RESOURCE_DEFINITION:
-            # The CRD's custom objects, which are ParsedObjects here, go first. Otherwise they would vanish
-            # with it, and deleting them would fail.
+            # The CRD's custom objects go first. Otherwise they would vanish with it, and deleting them would
+            # fail. The client represents a custom object as a ParsedObject.
             custom_object_deletions = [
                 task
                 for each, task in pairs
@@ -124,6 +126,7 @@ async def _delete(session: Session) -> int:
     if options.wait and terminating:
         await _wait_until_gone(session, terminating)
     if failures:
+        # This error makes the command fail with one message for each failure.
         raise Reported([line for failure in failures for line in format_error(failure)])
     return 0
 
@@ -137,6 +140,7 @@ async def _delete_object(
     kind = kind_of(obj)
     _, removed = await session.client.delete(
         kind,
+        # This is "" for a cluster-scoped kind.
         request_namespace(kind, obj.metadata.namespace),
         obj.metadata.name,
         propagation=cascade,
@@ -166,6 +170,7 @@ async def _wait_until_gone(session: Session, objects: list[ApiObject]) -> None:
         ) from None
 
 
+# `main.py` looks the commands up under this name.
 COMMANDS = (
     Command(
         "delete",
@@ -178,6 +183,7 @@ COMMANDS = (
                 "cascade",
                 "How to treat dependents: background, foreground or orphan.",
                 default="background",
+                # The value of a bare --cascade.
                 implied_value="background",
             ),
             DRY_RUN,
@@ -191,6 +197,7 @@ COMMANDS = (
                 "How many seconds the processes get to stop. If negative, it is the object's own setting.",
                 type="int",
                 default=-1,
+                # The value must fit an int64.
                 bits=64,
             ),
             Flag("ignore-not-found", "Succeed if a named object does not exist.", type="bool"),

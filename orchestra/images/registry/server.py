@@ -1,7 +1,8 @@
-"""The HTTP front end of the masters' image registry. `service.py` loads it with the first request.
+"""The HTTP front end of the image registry that the masters (the control plane servers) run.
 
-It passes each request through the master's access control (the gate), runs its handler from `routes.py`, and
-turns errors into the JSON format of the OCI distribution specification.
+`service.py` loads it with the first request. It passes each request through the master's access control (the
+gate), runs its handler from `routes.py`, and turns errors into the JSON format of the OCI distribution
+specification.
 """
 
 import errno
@@ -52,6 +53,7 @@ class RegistryServer:
 
     def __init__(self, service: RegistryService) -> None:
         self._service = service
+        # The host names, besides IP addresses, by which a caller without TLS may address this master.
         self._hosts = {each.lower() for each in ("localhost", os.uname().nodename, *service.hosts)}
         self._requests = 0
 
@@ -60,8 +62,8 @@ class RegistryServer:
         try:
             self._refuse_browsers(request)
             problem = self._service.unavailable_reason()
-            # With this header, a client states that it can try other masters. It is refused at once while
-            # this master is cut off from its peers.
+            # With this header, which is a (name, value) pair, a client states that it can try other masters.
+            # It is refused at once while this master is cut off from its peers.
             if problem and request.header(HAS_OTHER_MASTERS[0]):
                 raise Unavailable(problem)
             registry_request = RegistryRequest(self._service, request)
@@ -80,17 +82,19 @@ class RegistryServer:
             # The error came in the middle of a streamed response, so it cannot be reported.
             request.abort()
             return None
+        # Every response has the header Docker-Distribution-API-Version.
         return reply._replace(headers=(*reply.headers, API_VERSION))
 
     async def _answer(self, registry_request: RegistryRequest, context: Context) -> HttpResponse | None:
         if self._requests >= _REQUESTS_MAX:
             raise Unavailable("this master has too many requests for images: try again")
-        # The request counts against the caller's limit of open streams.
+        # The request counts against the authenticated caller's limit of open streams, until `release`.
         release = CALLER.get().count_stream()
         self._requests += 1
         try:
             return await registry_request.answer()
         except FormatError as error:
+            # Something in the request, such as a digest, does not follow the OCI specification.
             raise RegistryApiError(400, "DIGEST_INVALID", str(error)) from None
         except TimeoutError:
             raise Unavailable("the other masters are too slow: try again") from None
@@ -114,6 +118,7 @@ class RegistryServer:
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")
+        # A cluster that is not secure lets callers without credentials do everything anyway.
         if request.origin.has_tls or not self._service.gate.keys.is_secure:
             return
         try:

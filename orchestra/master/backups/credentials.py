@@ -1,6 +1,7 @@
-"""Loads the credentials for backups to an S3-compatible store, from a file or from the environment.
+"""Loads the credentials with which backups of the cluster's state are uploaded to an S3-compatible store.
 
-Unlike AWS' own libraries, it never queries an instance metadata service.
+They come from a file or from the environment. Unlike AWS' own libraries, this module never queries an
+instance metadata service.
 """
 
 import os

@@ -1,6 +1,7 @@
 """Resolves the paths in an image layer as if the layer's directory were the root, so that none escapes it.
 
-`tree.py` and `stacks.py` use it. A *clean* path is relative to that root, and has no `.` or `..` components.
+`tree.py` uses it to unpack a layer, and `stacks.py` to merge layers. A *clean* path is relative to that root,
+and has no `.` or `..` components.
 """
 
 import errno

@@ -2,8 +2,9 @@
 
 That takes a hundredth of the time of running the nft program. `installer.py` uses it. `table.py` describes
 the sets, and defines an `Element` as (key, type of its second attribute, bytes of that attribute). That type
-is NOTHING if there is no such attribute, VALUE for a map's value, and LAST_KEY for the end of a range. A
-netlink `Request` is (message type, flags, body).
+is NOTHING if there is no such attribute, VALUE for a map's value, LAST_KEY for the end of a range, and
+otherwise the type for an element's flags. A `SetChange` is (name of a set, whether to add or else to delete,
+elements). A netlink `Request` is (message type, flags, body).
 
 All methods block, and raise OSError. Source: linux/netfilter/nf_tables.h.
 """
@@ -58,7 +59,7 @@ class SetsConnection(Netlink):
     def commit(self, table: str, changes: Iterable[SetChange]) -> None:
         """Applies the changes in one transaction, or in several if they do not fit the socket's send buffer.
 
-        That happens only to an agent without root, which cannot enlarge the buffer beyond the system's limit.
+        That happens only to a process without root, which cannot grow the buffer beyond the system's limit.
         """
         self._transact(
             [
@@ -89,7 +90,8 @@ class SetsConnection(Netlink):
     def _transact(self, requests: Sequence[Request]) -> None:
         if requests:
             needed = _BATCH_OVERHEAD_BYTES + sum(_MESSAGE_HEADER_BYTES + len(body) for _, _, body in requests)
-            for batch in _batches(requests, self.grow_send_buffer(needed)):
+            max_bytes = self.grow_send_buffer(needed)
+            for batch in _batches(requests, max_bytes):
                 nftables.commit_requests(self, batch)
 
 

@@ -7,8 +7,8 @@ The namespace's loopback device stays down, so packets to loopback addresses als
 That is how a Service reaches an endpoint on the machine's loopback, such as the API server. The node's
 nftables rules keep pods from connecting to such addresses directly.
 
-Other machines reach the pods through the VXLAN tunnel, whose UDP port slirp4netns forwards into the
-namespace.
+With `with_tunnel`, other machines reach the pods through the VXLAN tunnel that connects the nodes.
+slirp4netns then forwards the tunnel's UDP port into the namespace.
 
 Source: slirp4netns(1).
 """
@@ -74,6 +74,7 @@ def start(namespace: int, exit_fd: int, *, with_tunnel: bool) -> "subprocess.Pop
 def _launch(namespace: int, exit_fd: int, flags: list[str]) -> "subprocess.Popen[bytes]":
     """Runs slirp4netns, and waits until it reports that it is ready."""
     ready_read, ready_write = os.pipe()
+    # `find_program` also searches /usr/sbin and /sbin, which an ordinary user's PATH may lack.
     argv = [
         rootless.find_program("slirp4netns") or "slirp4netns", "--enable-sandbox", "--enable-seccomp",
         *flags, f"--cidr={_SUBNET}", f"--ready-fd={ready_write}", f"--exit-fd={exit_fd}",

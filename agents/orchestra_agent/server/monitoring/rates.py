@@ -1,4 +1,7 @@
-"""Computes each pod's CPU rate and memory from two snapshots of cumulative usage, for `metering.py`."""
+"""Computes each pod's CPU rate and memory from two snapshots of cumulative usage.
+
+`metering.py` uses it to answer the control plane's requests for the node's metrics.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -26,6 +29,7 @@ def rates(before: UsageSnapshot, after: UsageSnapshot) -> list[metrics.PodUsage]
 
     def fill(into: metrics.Usage, name: str, now: ResourceUsage) -> None:
         previous = before.usage.get(name)
+        # `cpu_millis_total` is CPU time in milliseconds, and `cpu_millis` is a rate in thousandths of a core.
         spent = now.cpu_millis_total - (previous.cpu_millis_total if previous is not None else 0)
         into.cpu_millis = max(0, spent) * 1000 // elapsed_ms
         into.memory_bytes = now.memory_bytes

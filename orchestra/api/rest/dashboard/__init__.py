@@ -1,4 +1,4 @@
-"""The web dashboard that every master serves below /dashboard/.
+"""The web dashboard that every master (control plane server) serves below /dashboard/.
 
 `handler.py` answers its requests, `files.py` loads its static files, and `page/` has these files: the HTML,
 CSS and JavaScript that the browser runs.

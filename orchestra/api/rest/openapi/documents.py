@@ -19,16 +19,18 @@ _SECURITY_SCHEMES: Final = {
     "BearerToken": {"type": "apiKey", "name": "authorization", "in": "header", "description": "Bearer TOKEN"}
 }
 
-# The entries of `generate_paths` or `definitions`, as (name, value). None marks a point where the consumer
-# may pause.
+# The members of a document's paths or of its schema definitions, as (name, value). None marks a point where
+# the consumer may pause.
 Members: TypeAlias = Iterable[tuple[str, Json] | None]
 
+# Like `json.dumps`, with compact output.
 _dumps = large_json.encoder(check_circular=False)
 
 
 def v3_json(routes: Sequence[RestRoute]) -> Iterator[bytes]:
     """Yields the OpenAPI v3 document for the routes of one version of an API group."""
-    definitions = Definitions(3)
+    # It collects the schemas that the paths refer to, in the format of this major version of OpenAPI.
+    definitions = Definitions(major=3)
     yield f'{{"openapi":"3.0.0","info":{_dumps(INFO)},"paths":{{'.encode()
     yield from _members(generate_paths(routes, definitions))
     yield f'}},"components":{{"securitySchemes":{_dumps(_SECURITY_SCHEMES)},"schemas":{{'.encode()
@@ -45,7 +47,7 @@ class V2JsonWriter:
 
     def definitions(self) -> Definitions:
         """Returns a new collector for the definitions that the paths of a part refer to."""
-        return Definitions(2)
+        return Definitions(major=2)
 
     def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
         """Yields a part with paths."""
@@ -59,7 +61,8 @@ class V2JsonWriter:
     def frame(self, paths_size: int, definitions_size: int) -> tuple[bytes, bytes, bytes]:
         """Returns the bytes before the paths, between the paths and the definitions, and at the end.
 
-        The arguments are the total bytes of the parts. Only the protobuf subclass needs them.
+        The arguments are the total bytes of the parts. Only the subclass that writes this document as
+        protobuf (`gnostic.py`) needs them.
         """
         head = {
             "swagger": "2.0",

@@ -2,8 +2,8 @@
 
 Source: https://letsencrypt.org/docs/rate-limits/. Each limit is a token bucket, as it is at the ACME server
 (the "authority"): it may be used up at once, and refills at a steady rate. ARI is the authority's way to
-suggest when to renew (RFC 9773). `plan.py` calls this module, which does no I/O, and `acme_state.py` stores
-the records. All times are Unix times, in seconds.
+suggest when to renew (RFC 9773). A "host" is a DNS name in a certificate. `plan.py` calls this module, which
+does no I/O, and `acme_state.py` stores the records. All times are Unix times, in seconds.
 """
 
 import hashlib
@@ -30,10 +30,12 @@ class StateRecord:
     The record's key determines its type, and thereby which fields it uses:
 
     - a rate limit: `RateLimit.key`;
-    - a wait, which is a back-off after a failure: "wait" and "wait/...";
+    - a wait, which is a back-off after a failure: "wait" for all orders, "wait/host/HOST" for one host, and
+      "wait/order/HASH" for one set of hosts;
     - an unfinished order: "order/NAMESPACE/SECRET";
-    - a certificate's renewal time: "renewal/ID";
-    - the owner of a host (see `requesters.py`): the host's name, or "issued/WILDCARD".
+    - a certificate's renewal time: "renewal/ID", with the certificate's ID for ARI;
+    - the owner of a host, which is the only namespace that may get certificates for it: the host's name, or
+      "issued/" and the name of a wildcard host that has been granted a certificate.
     """
 
     # When the record was written.

@@ -1,9 +1,9 @@
 """Checks that the schema of a CustomResourceDefinition is structural, with Kubernetes' messages.
 
 A structural schema declares every field and its type outside of allOf, anyOf, oneOf and not. The subschemas
-under those four keywords, called "alternatives" here, may only restrict values. `check_schemas` calls this
-first. Time is charged to a budget in "steps" of about a microsecond. `Props` is the message JSONSchemaProps,
-which holds one schema or subschema.
+under those four keywords, called "alternatives" here, may only restrict values. `check_schemas`, the entry
+point of this package, calls this module first. Time is charged to a budget in "steps" of about a microsecond.
+`Props` is the message JSONSchemaProps, which holds one schema or subschema.
 
 Source: https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/
 """
@@ -87,13 +87,14 @@ def check_structure(
     _StructureChecker(new_errors, budget).check_field(root, path, "at the root", depth=1)
     if not new_errors.violations:
         _check_completeness(new_errors, root, path, root, path)
+    # The empty string is the prefix for the errors' paths.
     errors.extend("", new_errors.violations)
     return not new_errors.violations
 
 
 @cache
 def is_installed(library: str) -> bool:
-    """Whether a Python package is installed. If not, the command line leaves some checks to the master."""
+    """Whether a Python package is installed. If not, the command line leaves some checks to the server."""
     return find_spec(library) is not None
 
 
@@ -211,6 +212,7 @@ class _StructureChecker:
         # Each enum value and each CEL rule costs 8 further steps.
         listed = len(keywords.get("enum", ())) + len(keywords.get("x-kubernetes-validations", ()))
         self._budget.spend(_STEPS_PER_SCHEMA + 8 * listed)
+        # This rejects unsupported keywords, and checks the values of the others.
         for keyword, value in keywords.items():
             check_keyword(self._errors, schema, path, keyword, value)
         if "pattern" in keywords and is_installed("re2"):
@@ -223,6 +225,7 @@ class _StructureChecker:
     def _pattern_problem(self, pattern: str) -> str:
         if pattern not in self._patterns:
             try:
+                # The callback charges the budget for the size of the compiled expression.
                 patterns.compile_pattern(pattern, self._budget.spend_on_pattern)
                 self._patterns[pattern] = ""
             except patterns.PatternError as problem:
@@ -248,6 +251,7 @@ def _alternatives(
             without_any_of.CopyFrom(items[0])
             without_any_of.ClearField("anyOf")
             items[0] = without_any_of
+        # This pairs each item with its path, such as `allOf[0]`.
         yield from with_paths(f"{path}.{keyword}", items)
     if "not" in keywords:
         yield f"{path}.not", keywords["not"]
@@ -308,6 +312,7 @@ def _check_completeness(
 
 def _check_embedded_resource(errors: FieldErrors, schema: Props, path: str) -> None:
     when = "x-kubernetes-embedded-resource is true"
+    # This reports an error unless the type is "object". `when` ends its message.
     require_value(errors, f"{path}.type", schema.type, "object", when)
     if schema.HasField("additionalProperties"):
         errors.forbidden(

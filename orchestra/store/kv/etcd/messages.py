@@ -1,6 +1,7 @@
-"""Converts between the `Store` protocol's requests and results and the protobuf messages of etcd's v3 API.
+"""Converts between Orchestra's key-value requests and results and the protobuf messages of etcd's v3 API.
 
-`EtcdStore` uses it to talk to an external etcd cluster.
+Orchestra's types, such as `Range` and `Txn`, mirror those messages. `EtcdStore` uses this module to keep the
+cluster's state in an external etcd cluster.
 """
 
 from collections.abc import Callable, Mapping, Sequence

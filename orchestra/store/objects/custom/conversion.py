@@ -1,10 +1,13 @@
 """Converts custom objects between the versions of their CustomResourceDefinition, by webhook if it has one.
 
 `reading.py` converts stored objects to the version that a client asks for, and `operations.py` converts
-written objects to the storage version. The parameter `form` is always the target `CustomVersion`.
+written objects to the storage version. The parameter `form` is always the target `CustomVersion`, which
+represents one version of a CustomResourceDefinition (its `definition`) with that version's schema.
 
 An object's `schemaHash` names the schema by which it was last pruned and defaulted. If that is the version's
 current schema, those steps are skipped.
+
+`run_pure(is_long, function)` calls a function in a thread if `is_long`, and otherwise on the event loop.
 """
 
 import asyncio
@@ -37,7 +40,7 @@ _GROWTH_BYTES: Final = 3 << 20
 
 
 class Converter:
-    """Converts the custom objects of one ObjectStore."""
+    """Converts the custom objects of one ObjectStore. `remote` sends the HTTP requests to the webhooks."""
 
     def __init__(self, remote: ExtensionClient, new_uid: Callable[[], str]) -> None:
         self._remote = remote
@@ -77,6 +80,7 @@ class Converter:
             return objects
         copies = await self.by_webhook(others, form) if form.definition.webhook else [*map(copy_of, others)]
         stale = [(form, obj) for obj in copies if obj.schemaHash != form.schema_hash]
+        # As in Kubernetes, `finish_conversion` prunes an object, but sets no defaults.
         finished = iter(await run_pure(_needs_thread(stale), lambda: [*map(form.finish_conversion, copies)]))
         return [obj if obj.apiVersion == form.api_version else next(finished) for obj in objects]
 
@@ -85,6 +89,7 @@ class Converter:
     ) -> "list[custom.CustomObject]":
         """Calls the conversion webhook to convert objects to the version `form`. Raises: InternalError."""
         webhook = form.definition.webhook
+        # Its `request` encodes the body to send, and its `converted` takes the objects out of the response.
         review = ConversionReview(
             webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version
         )
@@ -92,7 +97,8 @@ class Converter:
             body = await run_pure(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
-            # Signal that this write waits for a webhook, so that a worker pool can start another worker.
+            # `AUTHOR` describes who makes the current write. If that is a controller's worker task, `waiting`
+            # lets the controller start another one while this one waits for the webhook.
             with AUTHOR.get().waiting():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
@@ -121,13 +127,14 @@ def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequenc
 def _needs_thread(pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]") -> bool:
     """Returns whether pruning these objects, each by its version, is slow enough to need a thread."""
     size = sum(obj.ByteSize() for _, obj in pairs)
+    # A version is slow to load while its schema is large and has not been compiled yet.
     return size > OFFLOAD_THRESHOLD_BYTES or any(form.is_slow_to_load for form, _ in pairs)
 
 
 def _prune_and_default(
     pairs: "Sequence[tuple[CustomVersion, custom.CustomObject]]",
 ) -> "list[custom.CustomObject]":
-    """Prunes and defaults each object in its version. `adopt` only relabels an object with that version."""
+    """Prunes and defaults each object by its version's `read`. `adopt` only relabels it with that version."""
     return [
         stored_version.read(
             obj if obj.apiVersion == stored_version.api_version else stored_version.adopt(copy_of(obj))

@@ -1,12 +1,13 @@
 """The verbs of `ObjectStore` that only pods have: bind, evict, and fast paths for creates and status updates.
 
-As in Kubernetes, admission webhooks and policies see a binding as the CREATE of a Binding, and an eviction as
-the CREATE of an Eviction. They do not see the write of the pod that follows.
+As in Kubernetes, admission webhooks and admission policies see a binding as the CREATE of a Binding, and an
+eviction as the CREATE of an Eviction. They do not see the write of the pod that follows.
 
 `_retrier` reads the stored pod, passes it to a function `request` that returns the write, and repeats that
-after a conflict. `run_optimistically` first tries with this master's local, possibly stale, copy of the pod.
-`review_dispatcher` calls the webhooks and policies. The module `strict` has checks that Kubernetes makes, and
-`write_options.strict` asks for exactly Kubernetes' validation, as the REST API does.
+after a conflict. `run_optimistically` first tries with this server's local, possibly stale, copy of the pod.
+`review_dispatcher` calls the webhooks and policies; its configurations are empty if there are none. The
+module `strict` has checks that Kubernetes makes, and `write_options.strict` asks for exactly Kubernetes'
+validation, as the REST API does.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,12 +29,13 @@ from orchestra.store.objects.writes.operations import BindWrite, PhaseChangeWrit
 
 _BINDING: Final = ObjectType("v1", "Binding")
 _EVICTION: Final = ObjectType("policy/v1", "Eviction")
-# The legacy resource `bindings`, an alternative to `pods/binding`. No objects of this kind are stored.
+# The legacy resource `bindings`, an alternative to `pods/binding`. No objects of this kind are stored, so it
+# has 0 in place of a number in the gRPC API's enum of kinds.
 _BINDINGS: Final = Resource(Kind(0, "Binding", "bindings"))
 
 
 class PodWriter(ApplyingWriter):
-    """Adds the verbs for pods to the other write verbs."""
+    """Adds the verbs for pods to the write verbs of its base classes, such as `mutate` and `apply`."""
 
     def series(self, template: core.Pod) -> PodSeries:
         """Returns a factory that creates many pods from one template.
@@ -46,7 +48,7 @@ class PodWriter(ApplyingWriter):
     async def report_status(
         self, namespace: str, name: str, uid: str, status_after: Callable[[core.Pod], core.PodStatus | None]
     ) -> None:
-        """Replaces a pod's status. It is equivalent to `mutate` with the subresource "status", but faster.
+        """Replaces a pod's status, faster than the general read-modify-write verb `mutate` would.
 
         `status_after` gets the stored pod, which is shared. It returns the new status, or None to write
         nothing. Raises: Conflict when the pod has another uid; Invalid; NotFound.
@@ -58,6 +60,7 @@ class PodWriter(ApplyingWriter):
                 return None
             new = copy_of(old)
             new.status.CopyFrom(status)
+            # A PhaseChangeWrite is an UpdateWrite that skips comparing the pods, which are known to differ.
             request_type = PhaseChangeWrite if status.phase != old.status.phase else UpdateWrite
             return request_type(POD, new, old, "status")
 
@@ -74,6 +77,7 @@ class PodWriter(ApplyingWriter):
     ) -> tuple[core.Pod, bool]:
         """Deletes a pod if its disruption budgets allow that. Returns its last state, and whether it is gone.
 
+        `cause` has the reason for the pod's condition DisruptionTarget. The default is the Eviction API's.
         Raises: the errors of `delete`, and TooManyRequests if a budget forbids the eviction.
         """
         # With `is_delete`, webhooks see a DELETE of the pod instead of an Eviction.
@@ -155,11 +159,13 @@ class PodWriter(ApplyingWriter):
                 binding = await review_binding()
                 node = binding.target.name
                 added = binding.metadata.annotations
+            # Both checks raise Conflict for another uid. The first has Kubernetes' message.
             if write_options.strict:
                 strict.check_uid(POD, namespace, name, uid, old.metadata.uid)
             lifecycle.check_same_object(POD, old.metadata, uid, resource_version)
             bound = lifecycle.prepare_binding(old, node, now_ns=self.clock.wall_ns())
             if added:
+                # This leaves out the annotations that a write of a subresource may not set.
                 strict.annotate(bound.metadata, added)
             return BindWrite(POD, bound, old, "binding", dry_run, write_options, is_reviewed=True)
 

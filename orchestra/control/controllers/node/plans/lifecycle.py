@@ -1,6 +1,8 @@
 """Decides a node's Ready condition, its taints, and which of its pods to evict.
 
-These are pure functions, which the node lifecycle and taint eviction controllers call.
+These are pure functions, which the node lifecycle and taint eviction controllers call. The controllers run on
+the leading *master* (control plane server). Each node's *agent* (its daemon, like the kubelet) keeps a
+connection to that master open.
 
 A node is *lost* as soon as the connection of its agent closes. Its Ready condition becomes Unknown, it gets
 the `unreachable` taint, and its pods become unready. After a short grace period they are evicted, so that
@@ -16,9 +18,10 @@ While many nodes are lost, they are *cut off*: their pods are removed from all E
 to the pods. A pod that is about to be deleted is then not marked as unready first, which halves the writes
 before its replacement.
 
-Pods that must never run twice are fenced (`objects.pods.fencing`). A pod that *needs a lease* is stopped by
-its own agent when the agent's lease expires, and is evicted only after that. A *pinned* pod has its data on
-its node, and is never evicted from a lost node.
+Pods that must never run twice are fenced (`objects.pods.fencing`). An agent holds a *lease*, which is renewed
+by each of its heartbeats that the master confirms. A pod that *needs a lease* is stopped by its own agent
+when that lease expires, and is evicted only after that. A *pinned* pod has its data on its node, and is never
+evicted from a lost node.
 
 All times are monotonic, except for `wall_ns`.
 Source: Kubernetes' pkg/controller/nodelifecycle and tainteviction.
@@ -109,7 +112,8 @@ class NodeObserved:
     lease_ns: int = LEASE_MS * NS_PER_MS
     # When each NoExecute taint was first seen, by (key, value). tolerationSeconds count from that time.
     taints_seen_ns: Mapping[tuple[str, str], int] | None = None
-    # The deadlines in the state SHUTTING_DOWN. None if no other node can take the pods.
+    # In the state SHUTTING_DOWN: when the critical pods are evicted too, and when the machine will be down.
+    # None if no other node can take the pods.
     shutdown: ShutdownDeadlines | None = None
     # Whether the node's pods have already been removed from all EndpointSlices.
     is_cut_off: bool = False
@@ -290,6 +294,7 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         # Tolerations do not keep a pod that is being deleted.
         until_ns: int | None = 0
         if not is_deleting(pod):
+            # The effective tolerations omit the default one for unreachable nodes that admission has added.
             until_ns = tolerated_until_ns(
                 default_tolerations.effective_tolerations(pod), taints, seen, now_ns
             )
@@ -297,6 +302,7 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
             continue
         at_ns = max(until_ns, not_before_ns)
         if lost and needs_lease(pod):
+            # This waits for the lease's duration, plus margins for clock drift and for killing the pod.
             at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))
         if at_ns <= now_ns:
             # A pod that needs a lease is first deleted gracefully, and is removed by a later plan. So an
