@@ -1,7 +1,8 @@
 """Finds the node's IP address (its InternalIP), and follows changes of the machine's addresses and routes.
 
 Unless the user sets an address, it is the source address of the route to the masters (control plane servers).
-The agent creates one `NodeAddress`, which the network code and the Node's status read.
+The agent (the node's daemon, like the kubelet) creates one `NodeAddress`, which its network code and its
+reports of the Node's status read.
 
 Source: rtnetlink(7); ipv6(7) and RFC 5014 for the choice between stable and temporary IPv6 addresses.
 """
@@ -23,8 +24,8 @@ log = get_logger("agent.address")
 LOOPBACK: Final = "127.0.0.1"
 _IPV6_ADDR_PREFERENCES: Final = 72
 _IPV6_PREFER_SRC_PUBLIC: Final = 2
-# The interval of polling. It is needed in sandboxes without netlink notifications, and for masters whose DNS
-# entry changes.
+# The interval of polling. It is needed where the kernel sends no netlink notifications, and for masters whose
+# DNS entry changes.
 _POLL_S: Final = 30.0
 # How long a node that starts without an address waits before it falls back to 127.0.0.1.
 _LOOPBACK_AFTER_S: Final = 20.0
@@ -82,7 +83,8 @@ async def _address_changes() -> AsyncIterator[asyncio.Event]:
     changed = asyncio.Event()
 
     def notified(message: bytes) -> None:
-        # The masters' virtual IP moves between machines, and is never the node's address.
+        # The masters may share a virtual IP for the API, which one of them holds at a time and renews twice a
+        # second. It is never the node's address.
         if not is_about_virtual_ip(message):
             changed.set()
 

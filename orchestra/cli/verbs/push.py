@@ -2,8 +2,11 @@
 
 The masters (control plane servers) run that registry, and nodes pull from it any image whose name has no
 host. The source is a folder, a Python wheel, a single program, or a finished image as an archive or an OCI
-layout. `open_registry_access` opens the connections to the registries, and a temporary folder for the build.
-A "recipe" is the input of a build: the source, the command, the platforms and the base image.
+layout. A "recipe" is the input of a build: the source, the command, the platforms and the base image. An
+ImageTree is an OCI manifest with its blobs, or an index with its images.
+
+`open_registry_access` opens the connections to the registries, and a `workspace` with a temporary folder for
+the build. A Session has the parsed command line, the API client and the output streams of this command.
 """
 
 import re
@@ -22,6 +25,7 @@ if TYPE_CHECKING:
     from orchestra.cli.images.registry_access import RegistryAccess
     from orchestra.images.building.images import ImageTree
 
+# The flags --base, --builder, --include, --platform and --python, which apply only to a build.
 _BUILD_FLAGS = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
 
 
@@ -43,10 +47,13 @@ async def _push(session: Session) -> int:
 
     # With --quiet, `hint` prints nothing.
     print_line = session.hint if session.options.quiet else session.print_line
+    # `is_layout` recognizes a folder in the OCI image layout, and `is_program` a script or a binary.
     is_folder = source.is_dir() and not is_layout(source)
     async with open_registry_access(session, session.warn) as registries:
         if is_folder or (source.is_file() and (source.suffix == ".whl" or is_program(source))):
             recipe = await registries.recipe(source, parse_platforms(session.options.platform))
+            # `targets` are the kinds of nodes that the image is built for, and `warnings` are about the nodes
+            # that cannot run it.
             image, command, targets, base_description, warnings = await build_and_check(
                 recipe, registries.workspace
             )
@@ -56,8 +63,9 @@ async def _push(session: Session) -> int:
             print_line(f"{name} runs {quoted_command}on {nodes}, with {base}")
         else:
             image = await _read_image_from_archive(registries, source, name)
-            # Warns about each kind of node that cannot run the image.
+            # Warns about each kind of node in the cluster that cannot run the image.
             warnings = await warnings_of(image, (await registries.cluster()).nodes)
+        # `send` pushes the image, and returns a phrase that states how much data was sent.
         print_line(f"{name} pushed: {await registries.send(image, name)}")
     pinned_name = name._replace(digest=image.descriptor.digest)
     workload = workload_name(name.repository)
@@ -89,10 +97,12 @@ async def _read_image_from_archive(
         raise BuildError(
             f"{error}\npush takes a folder, a wheel, a program, or an archive of an image"
         ) from None
+    # The trailing arguments are the command after `--`.
     if registries.session.trailing_arguments or any(
         each.name in registries.session.given_flags for each in _BUILD_FLAGS
     ):
         raise UsageError(f"{source} is a finished image: it takes no command and no flags for building")
+    # The archive's names are compared without their hosts, as the masters' registry would store them.
     matching = [
         each for each in found if each.name and name_in_masters_registry(parse_reference(each.name)) == name
     ]
@@ -109,6 +119,7 @@ COMMANDS = (
         usage="SOURCE NAME[:TAG] [options] [-- COMMAND...]",
         flags=(
             *_BUILD_FLAGS,
+            # --registries names the file with the mirrors and credentials of registries.
             REGISTRIES,
             Flag("quiet", "Print only the name with its digest.", short="q", type="bool"),
         ),

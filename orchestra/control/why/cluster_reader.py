@@ -1,5 +1,8 @@
 """Reads the objects that the scheduling simulation of `orchestra why` needs, with the user's own permissions.
 
+That command explains where pods are placed, or why they cannot be, and advises changes. For that it runs the
+scheduler's logic on a copy of the cluster's objects, either in the CLI or in a master (control plane server).
+
 A user may lack the permission to list some kinds. That is not an error: the reader treats such a kind as
 empty, and records it, so that the answer can state what it could not see. The *manifests* are the objects of
 `orchestra why -f`, which are not applied yet. `query.py` and `subjects.py` use the reader.
@@ -20,7 +23,8 @@ from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.pb import core, meta
 from orchestra.pb import metrics_v1_pb2 as metrics
 
-# The timeout for usage queries. After four seconds a master stops waiting for an agent, and returns the rest.
+# The timeout for usage queries. After four seconds a master stops waiting for an agent (a node's daemon, like
+# the kubelet), and returns the usage from the other nodes.
 _MEASURING_SECONDS: Final = 6.0
 # If the user may not list one of these kinds, the simulation lacks data that the scheduler's filters use.
 _ESSENTIAL: Final = (
@@ -37,7 +41,7 @@ class TooManyObjects(OrchestraError):
 
 
 class ClusterClient(Lister, Protocol):
-    """The methods of `Client` that the reader needs. Each can raise ApiError."""
+    """The methods of `Client` that the reader needs. Lister adds `list`. Each can raise ApiError."""
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str, /) -> ObjectT: ...
 
@@ -78,7 +82,7 @@ class ClusterReader:
         self.manifests = manifests
         # The caveats to print with the answer, as an ordered set of sentences.
         self.notes: dict[str, None] = {}
-        # None until read_storage() is called.
+        # The simulation's model of claims, volumes and disk space. None until read_storage() is called.
         self.storage: ListedStorage | None = None
         self._limit = limit
         # By kind and namespace, where "" means all namespaces.
@@ -112,6 +116,7 @@ class ClusterReader:
     async def with_manifests(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
         """Lists the cluster's objects, and adds those of the manifests that the cluster does not have yet."""
         stored = await self.stored(kind, namespace)
+        # `name_of` includes the namespace.
         stored_names = set(map(name_of, stored))
         of_kind = (cast("ObjectT", each) for each in self.manifests if kind_of(each) is kind)
         new = (each for each in of_kind if name_of(each) not in stored_names)
@@ -144,6 +149,7 @@ class ClusterReader:
             except ApiError:
                 self.note("The free space of the nodes' disks could not be read, so only their sizes count.")
             for each in self.manifests:
+                # A kind's `message` is the protobuf class of its objects.
                 if isinstance(each, kinds.PERSISTENT_VOLUME_CLAIM.message):
                     self.storage.add_claim(each)
         return self.storage
@@ -157,8 +163,8 @@ class ClusterReader:
         pods = await self.stored(kinds.POD)
         if not self.may_list(kinds.POD):
             pods = [pod for namespace in namespaces for pod in await self.pods(namespace)]
-        # Namespace selectors can match the label with a namespace's name. So each namespace gets that label,
-        # even if the user may not read it, or it does not exist yet.
+        # Namespace selectors can match NAME_LABEL, which is kubernetes.io/metadata.name. So each namespace
+        # gets that label, even if the user may not read it, or it does not exist yet.
         labelled = {name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in namespaces}
         labelled |= {each.metadata.name: each for each in await self.with_manifests(kinds.NAMESPACE)}
         for name, namespace in labelled.items():

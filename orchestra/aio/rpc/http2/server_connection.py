@@ -2,7 +2,9 @@
 
 For each new stream it creates an object that becomes the stream's `owner` and receives its events: a
 `ServerCall` for a gRPC call, and for any other request an `Http2Request`, or a `RejectedRequest` if the port
-serves only gRPC. The base class does the I/O and the keep-alive.
+serves only gRPC. The base class does the I/O and the keep-alive. Its `http2` is the protocol's state machine,
+and its `sender` queues the frames of streams. ServerState is what all connections of a server share: the
+methods, the limits, the memory budget, and the open connections and calls.
 """
 
 import asyncio
@@ -51,6 +53,7 @@ class ServerConnection(BaseConnection):
 
     def go_away(self) -> None:
         """Sends GOAWAY, and refuses new calls once the client has read it. Open calls continue."""
+        # `control` handles the frames that concern the whole connection, such as PING and GOAWAY.
         self.http2.control.drain()
         self.flush_soon()
 
@@ -59,11 +62,14 @@ class ServerConnection(BaseConnection):
         self.server.connections.pop(self, None)
         # A stopping server need not wait for this client to read its GOAWAY any more.
         self.server.drained(self)
+        # Cancel in batches with pauses in between, so that many streams do not block the event loop.
         call_in_batches(self.http2.streams.values(), _cancel_owner)
 
     def _check_alive(self) -> None:
+        """Extends the periodic keep-alive check: it also searches for incomplete requests."""
         now = self.loop.time()
         if now >= self._next_search_at:
+            # The interval is the server's time limit for a unary call.
             self._next_search_at = now + UNARY_SECONDS_MAX
             self._end_unfinished()
         super()._check_alive()
@@ -71,7 +77,8 @@ class ServerConnection(BaseConnection):
     def _end_unfinished(self) -> None:
         """Expires the incomplete requests that were already open at the last search.
 
-        Otherwise a request that never ends would count against the limit of calls forever.
+        A request is incomplete while the client has not finished sending it. If it never did, the request
+        would count against the limit of calls forever.
         """
         streams = self.http2.streams
         for stream in tuple(streams.values()):
@@ -81,6 +88,7 @@ class ServerConnection(BaseConnection):
         self.flush_soon()
 
     def handle(self, event: Event) -> None:
+        """Handles an event of the state machine. `ended` means that the client has finished the stream."""
         kind, stream, value, ended = event
         call = None if stream is None else stream.owner
         try:
@@ -98,12 +106,14 @@ class ServerConnection(BaseConnection):
                 if call is not None:
                     call.on_cancelled()
             elif kind == http2.PING_DELAYED:
+                # The acknowledgment of a ping is due in `value` seconds.
                 if self._ping_ack_timer is None:
                     self._ping_ack_timer = self.loop.call_later(value, self._answer_ping)
             elif kind == http2.DRAINED:
                 # The client has read the GOAWAY, and will open no more streams.
                 self.server.drained(self)
             elif kind == http2.WRITABLE and call is not None:
+                # The stream's queued data has been sent, so its writer may continue.
                 call.on_writable()
         except StreamFailure as failure:
             self.sender.reset(stream, failure.code)
@@ -116,10 +126,10 @@ class ServerConnection(BaseConnection):
         self.flush()
 
     def _begin(self, stream: Http2Stream, headers: RequestHeaders, ended: bool) -> None:
-        """Creates the owner of a new stream. A request with a `rejection` is not a gRPC call."""
+        """Creates the owner of a new stream. `headers.rejection` is set if the request is not a gRPC call."""
         server = self.server
         if headers.rejection is not None and server.web is not None:
-            # `web` is the server's handler for plain HTTP requests.
+            # `web` is the server's handler for plain HTTP requests. Their keep-alive is more patient.
             self._keepalive = WEB_KEEPALIVE
             stream.owner = request = Http2Request(server, self, stream, headers)
             request.start(server.web, ended)

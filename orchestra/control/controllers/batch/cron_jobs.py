@@ -3,6 +3,10 @@
 `plans/cron_jobs.py` decides which Job is due. This module performs the writes, records the events, and sets a
 timer for the next scheduled time. A *notice* is an event that the plan asks for, such as a missed schedule.
 `unless_gone` awaits a write, and returns None if the object has been deleted or replaced meanwhile.
+
+A Key is a CronJob's (namespace, name), and a reconcile returns DONE if it asks for no requeue. OwnWrites
+makes the writes and remembers them by key, so that the next reconcile can wait until the informers show them.
+Its `mutate` applies a function to the newest version of an object, and writes the result.
 """
 
 from collections.abc import Sequence
@@ -42,6 +46,7 @@ class CronJobsReconciler:
         self._notices: dict[Key, cron_jobs.Notice] = {}
         # For each CronJob, the uids of the running Jobs for which UnexpectedJob was recorded.
         self._unexpected: dict[Key, set[str]] = {}
+        # `latest` is the new object, or the old one if it was deleted.
         self._crons.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         self._jobs.subscribe(self._job_changed)
 
@@ -63,6 +68,7 @@ class CronJobsReconciler:
             self._notices.pop(key, None)
             self._unexpected.pop(key, None)
             return DONE
+        # The index BY_CONTROLLER finds objects by the uid in their controller reference.
         owned = [
             job
             for job in self._jobs.by_index(BY_CONTROLLER, cron.metadata.uid)
@@ -72,9 +78,11 @@ class CronJobsReconciler:
         self._report_unexpected(cron, owned)
         plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
         # The timer is set before the writes, so that the next run is on time even if creating this Job fails.
+        # It fires at least once a minute, because the wall clock may be adjusted.
         wait_ns = requeue_at_unix_time(plan.next_time, self._clock.wall_ns()).requeue_after_ns
         if wait_ns is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
+        # `plan.replace` has the running Jobs that the concurrency policy Replace deletes.
         for job in (*cron_jobs.jobs_beyond_history_limits(cron, owned), *plan.replace):
             await self._delete(cron, job)
         if plan.notice is not None and plan.notice != self._notices.get(key):
@@ -86,6 +94,8 @@ class CronJobsReconciler:
 
     def _report_unexpected(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:
         """Records one event for each running Job that was not started by the schedule."""
+        # A Job is running until it has the condition Complete or Failed. `is_active` tells whether it belongs
+        # in status.active, which a manually started Job does not.
         unexpected = [
             job
             for job in owned

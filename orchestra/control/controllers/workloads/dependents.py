@@ -3,6 +3,9 @@
 A *dependent* is an object whose controller reference names a workload, its *owner*. An *orphan* has no
 controller reference, and is adopted by a workload whose selector matches it. Every workload controller and
 the Job controller have a `Dependents` for each kind of object that they own.
+
+A Key is a workload's (namespace, name). The informer index BY_CONTROLLER finds dependents by their owner's
+uid. `unless_gone` awaits a write, and ignores its failure if the object has been deleted or replaced.
 """
 
 from collections.abc import Callable, Iterable
@@ -42,7 +45,8 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         kind: the kind of the workloads.
         dependent_kind: the kind of the objects that they control.
         queue: the controller's work queue.
-        writes: makes the controller's writes, and records them under the owner's key.
+        writes: makes the controller's writes, and remembers them under the owner's key, so that its next
+            reconcile can wait until the informers show them.
         is_relevant_change: whether a change of a dependent, from old to new, needs a reconcile of its owner.
         may_adopt: whether a workload still needs a reconcile when a matching orphan appears.
 
@@ -109,6 +113,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
 
     def _dependent_changed(self, old: ObjectT_co | None, new: ObjectT_co | None) -> None:
         """Queues the old and the new owner. For an orphan, it queues every workload that could adopt it."""
+        # An informer is false while it has no objects.
         if not self.owners:
             return
         keys = []
@@ -133,6 +138,9 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
     async def adopt_and_release(self, owner: WorkloadObject, ownership: OwnershipPlan[ObjectT]) -> None:
         """Writes the owner references that adopt and release objects, as planned.
 
+        `ownership.adopt` has the orphans that the owner's selector matches, and `ownership.release` has the
+        owner's dependents that it no longer matches.
+
         Raises: Conflict if the owner is being deleted, or if another controller has adopted an object first.
         """
         key = key_of(owner)
@@ -142,6 +150,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
             if live.metadata.uid != owner.metadata.uid or live.metadata.HasField("deletionTimestamp"):
                 raise Conflict(f'{self.owners.kind.resource} "{key[1]}" has changed since it was read')
         for obj in ownership.adopt:
+            # `mutate` applies the function to the newest version of the object, and writes the result.
             written = await self._writes.mutate(key, obj, lambda live: add_controller(live.metadata, owner))
             controller = controller_of(written.metadata)
             if controller is None or controller.uid != owner.metadata.uid:

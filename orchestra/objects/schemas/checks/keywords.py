@@ -2,7 +2,8 @@
 
 These rules apply wherever in the schema a keyword occurs. `structure.py` walks the schema, and calls
 `check_keyword` for each keyword that is set. `Props` is the protobuf message of a schema, JSONSchemaProps.
-The keys of PYTHON_TYPES are the valid values of the keyword `type`.
+The keys of PYTHON_TYPES are the valid values of the keyword `type`. FieldErrors collects the errors, like
+Kubernetes' field.ErrorList.
 """
 
 import math
@@ -41,6 +42,7 @@ def check_keyword(errors: FieldErrors, schema: Props, path: str, keyword: str, v
 def _is_json(raw: bytes) -> bool:
     """Whether the bytes are JSON with finite numbers and at most DEPTH_MAX levels of nesting."""
     try:
+        # This is like `json.loads`, but a large document in a worker thread does not hold the GIL for long.
         level = [large_json.loads(raw or b"null")]
     except (ValueError, RecursionError):
         return False
@@ -149,6 +151,7 @@ def _check_map_list(errors: FieldErrors, schema: Props, path: str) -> None:
     required = set(item.required)
     for key in keys:
         field = item.properties[key]
+        # This is PATH.items.properties[KEY].
         key_path = property_path(f"{path}.items", key)
         prefix = "this property is in x-kubernetes-list-map-keys, so it"
         if field.type in ("array", "object"):
@@ -160,6 +163,7 @@ def _check_map_list(errors: FieldErrors, schema: Props, path: str) -> None:
 
 
 def _check_validations(errors: FieldErrors, schema: Props, path: str) -> None:
+    # `with_paths` pairs each item with its path, which ends with its index.
     for rule_path, rule in with_paths(f"{path}.x-kubernetes-validations", schema.xKubernetesValidations):
         check_not_empty(errors, f"{rule_path}.rule", rule.rule.strip(), "rule is not specified")
         if rule.message.isspace():

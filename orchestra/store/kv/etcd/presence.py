@@ -1,8 +1,9 @@
-"""Tracks which masters are running, when they share an external etcd cluster.
+"""Tracks which masters (control plane servers) are running, when they share an external etcd cluster.
 
 Like kube-apiserver's master leases: each master keeps a key with a lease, which expires when the master dies.
 Renewing a lease creates no revision. The key ends with the master's API address, and its value is the
-master's name. Masters of older versions, which have no image registry, leave the value empty.
+master's name, which the masters' built-in image registry needs. Masters of older versions, which have no such
+registry, leave the value empty.
 """
 
 import asyncio
@@ -67,6 +68,7 @@ class MasterPresence:
 
     async def load(self) -> int:
         """Reads `masters` from etcd, and returns the revision of that read. Raises: StoreUnavailable."""
+        # As in etcd, the range from a prefix to its `prefix_end` has all keys with that prefix.
         result = await self._store.range(Range(PREFIX, prefix_end(PREFIX)))
         self.masters = {}
         for kv in result.kvs:
@@ -85,7 +87,7 @@ class MasterPresence:
         self.masters[_address(kv)] = name
 
     async def leave(self) -> None:
-        """Removes this master's key, for which it waits at most RESIGN_SECONDS."""
+        """Removes this master's key. It gives up after the same time as a leader that tries to resign."""
         self._has_left = True
         try:
             async with asyncio.timeout(RESIGN_SECONDS):
