@@ -1,9 +1,11 @@
-"""The metadata of the masters' built-in image registry, as records in the replicated key-value store.
+"""The metadata of the built-in container image registry, as records in the replicated key-value store.
 
-Each tag, manifest and blob of a repository has one record: a JSON object under the key
-`PREFIX + "KIND/REPOSITORY@NAME"`. The contents of manifests and blobs are not in the store, but in files on
-the masters' disks. `images/registry` writes the records. Backups and the feed of image tags to the agents
-read them.
+The masters (control plane servers) run the registry and the store, which has etcd's API. Each tag, manifest
+and blob of a repository has one record: a JSON object under the key `PREFIX + "KIND/REPOSITORY@NAME"`. The
+contents of manifests and blobs are not in the store, but in files on the masters' disks.
+
+`images/registry` writes the records. Backups read them, and so does the code that tells the nodes about the
+tags of images.
 """
 
 import asyncio
@@ -92,7 +94,7 @@ async def follow(store: Store, kind: str = "") -> AsyncIterator[tuple[bytes, Ima
     It never ends. If the watch breaks, it lists all records again.
     """
     prefix = key_of(kind)
-    backoff = Backoff(100, 5000)
+    backoff = Backoff(initial_ms=100, limit_ms=5000)
     known: set[bytes] = set()
     while True:
         try:

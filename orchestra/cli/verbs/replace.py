@@ -1,7 +1,8 @@
 """Implements `orchestra replace`, which replaces whole objects with those of manifests, like kubectl's.
 
 `ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`.
+`is_server_dry_run`. A `Session` is one run of the command, with its parsed `options`, its connection
+`settings` and its API `client`.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
@@ -29,13 +30,17 @@ from orchestra.objects.kinds import ApiObject, kind_of
 
 
 async def _replace(session: Session) -> int:
+    # The command takes no positional arguments.
     session.reject_arguments()
     if not filenames(session):
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
+    # This reads the manifests, and looks custom kinds up on the server. `loaded.problems` has an error
+    # message for each mistake in them.
     loaded = await load_with_custom_kinds(session, filenames(session), validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to replace")
+    # Objects without a namespace get the current one. If that was given with -n, none may name another.
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
     session.warn_all(loaded.warnings)
     failures = [*loaded.problems]
@@ -46,6 +51,7 @@ async def _replace(session: Session) -> int:
             raise
         except (ApiError, Reported) as error:
             failures += format_error(error)
+    # Prints the replaced objects if -o asks for them.
     changes.finish()
     if failures:
         # This exception carries error messages that are already formatted, one for each failure.
@@ -66,10 +72,11 @@ async def _replace_object(
     if recreates:
         await _delete_existing(session, changes, obj)
     elif not obj.metadata.resourceVersion and not kind_of(obj).is_built_in:
-        # Custom resources allow no unconditional update: it must have a resourceVersion.
+        # Custom resources allow no unconditional update: it must have a resourceVersion. `target_of` returns
+        # the object's kind, namespace and name.
         obj.metadata.resourceVersion = (await session.client.get(*target_of(obj))).metadata.resourceVersion
     write = session.client.create if recreates else session.client.update
-    # The wrapper adds the file and the line to each of the server's validation errors.
+    # `write_manifest` calls the function, and adds the file and the line to the server's validation errors.
     return await write_manifest(
         session, loaded, obj, lambda dry_run: write(obj, dry_run=dry_run), dry_run=changes.is_server_dry_run
     )
@@ -80,6 +87,7 @@ async def _delete_existing(session: Session, changes: ChangePrinter, obj: ApiObj
     kind = kind_of(obj)
     name = obj.metadata.name
     try:
+        # `removed` is false if the object is only marked for deletion, as it is while it has finalizers.
         old, removed = await session.client.delete(
             kind, request_namespace(kind, obj.metadata.namespace), name, grace_seconds=0
         )

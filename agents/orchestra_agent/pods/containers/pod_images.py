@@ -1,8 +1,14 @@
 """Pulls the images of one pod's containers and image volumes, and holds them until the pod ends.
 
-The node's image store never garbage-collects an image that has a holder. This module also restarts a
-container whose image has changed in the manifest. `runner.py` calls `fetch` before each run (each start of a
-container), and the pod's worker calls `update` after each change.
+This is part of the agent, the daemon on each node, like the kubelet. Each use of an image registers a name,
+the "holder", with the node's image store, which never garbage-collects an image that has a holder. This
+module also restarts a container whose image has changed in the manifest.
+
+`runner.py` calls `fetch` before each run (each start of a container), which the number `run` identifies. The
+pod's worker (the task that manages the pod) calls `update` after each change. A `WorkerContext` has the
+objects that all workers share. The module `events` has the inputs of the pod's state machine, which are not
+Kubernetes Events. `PodState` is that machine's state: the pod is in a `Stage`, and each container is in a
+`Phase`. A container's `plan` has the settings from its spec, and its `image` is the one that it started with.
 
 Orchestra can run a container without an image, on the node's own files. A node without Linux namespaces has
 to do so, and `why_no_images` then gives the reason. The only images that such a node can use are pushed
@@ -78,6 +84,7 @@ class PodImages:
         self._pulls: dict[str, tuple[str, asyncio.Task[ContainerImages]]] = {}
         # After a restart of the agent, hold the images of the containers that are still running.
         for container in state.containers:
+            # An active container is starting, running or stopping.
             if container.is_active and context.images is not None:
                 for volume, image_id in container.image_ids:
                     context.images.hold(image_id, self._holder(container.plan.name, volume))
@@ -103,7 +110,8 @@ class PodImages:
             # The container's own image has the empty volume name.
             wanted[""] = (container.image, container.imagePullPolicy)
         if self._context.why_no_images:
-            # An image can be a pushed folder only if its name has no registry host.
+            # An image can be a pushed folder only if its name has no registry host. With the setting
+            # `ignores_images`, the node uses no images at all.
             may_be_pushed = (
                 container.image
                 and not self._context.settings.ignores_images
@@ -148,6 +156,8 @@ class PodImages:
                 if self._context.why_no_images and _may_run_without_image(container, error):
                     return ContainerImages()
                 state = self._state.container(container.name)
+                # The reason is ErrImagePull, and `pull_backoff_ns` is set if the previous pull has failed
+                # too.
                 if error.reason == PULL_ERROR and state is not None and state.pull_backoff_ns:
                     report.record_backoff()
                 raise ImageFailure(f'Failed to pull image "{reference}": {error}', error.reason) from None
@@ -163,10 +173,11 @@ class PodImages:
         own_image = fetched.pop("", None)
         signal = stop_signal(container, own_image.config) if own_image is not None else 0
         self._send(events.ImagesReady(container.name, run, container.image, ids, signal))
+        # `flatten` returns one directory in which all layers of an image are merged.
         volumes = {name: await images.flatten(image) for name, image in fetched.items()}
         if own_image is None:
             return ContainerImages(volumes=volumes)
-        # Without overlayfs, the runtime needs all layers merged into one directory.
+        # `stacks_layers` says whether the container runtime can combine layers with overlayfs.
         is_stacked = own_image.layers and self._context.runtime.stacks_layers
         return ContainerImages(
             own_image, own_image.layers if is_stacked else (await images.flatten(own_image),), volumes
@@ -177,7 +188,8 @@ class PodImages:
         lookup = self._context.configs.lookup(pod.metadata.namespace)
         docker_configs = []
         for reference in pod.spec.imagePullSecrets:
-            # As in Kubernetes, the pull is tried without a Secret that is missing.
+            # As in Kubernetes, the pull is tried without a Secret that is missing. NotKnownYet means that the
+            # masters have not yet sent the node its Secrets.
             with contextlib.suppress(NotKnownYet):
                 secret = lookup(SECRET, reference.name)
                 if isinstance(secret, core.Secret):

@@ -1,8 +1,10 @@
 """Validation rules that the workloads with long-running pods share.
 
-The strategies of ReplicationControllers, ReplicaSets, Deployments, StatefulSets and DaemonSets call them.
+Each kind has a strategy, the class with its rules for writes. The strategies of ReplicationControllers,
+ReplicaSets, Deployments, StatefulSets and DaemonSets call these functions.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`errors.lenient` is for rules that Orchestra 0.4.0 did not enforce. A write through the REST API is rejected
+for breaking them. Other writes, such as those through Orchestra's gRPC API, only get a warning.
 """
 
 from typing import Literal, Protocol
@@ -111,7 +113,9 @@ def validate_collision_count(errors: FieldErrors, status: object, old: object) -
 def validate_int_or_percent(errors: FieldErrors, int_or_percent: meta.IntOrString, path: str) -> int | None:
     """Checks a value such as maxSurge. Returns its number or its percentage, or None if it is invalid."""
     if not intstr.is_string(int_or_percent):
+        # `at_least` reports a number that is too small, and returns whether the number is valid.
         return int_or_percent.intVal if errors.at_least(path, int_or_percent.intVal, 0) else None
+    # This is 25 for "25%", and None for a string of any other form.
     percent = intstr.percent(int_or_percent)
     if percent is None:
         errors.invalid(

@@ -1,7 +1,9 @@
 """The `Gate`: the access control state that all calls to a master share, on all of its ports.
 
-`guard.py` takes each call through the checks, and uses the Gate to authenticate the caller, count the
-request, authorize it and audit it. A right is one permission, expressed as `Attributes`.
+A master is a control plane server. `guard.py` takes each call through the checks, and uses the Gate to
+authenticate the caller, count the request, authorize it and audit it. A `Context` is that of a gRPC call. A
+right is one permission, expressed as `Attributes`. A superuser is a user who has every right. A stored
+credential is one that has a record in the cluster's store, which a ServiceAccount token has not.
 
 The Gate also checks all open streams again whenever a credential or a right may have been removed. Each such
 change increments `Gate.epoch`, which invalidates the callers that are cached on connections.
@@ -84,7 +86,8 @@ class OpenStream(Protocol):
     def depends_on_objects(self) -> bool:
         """Whether a change to a role or a pod, or the passing of time, can end the stream.
 
-        It is false for an agent's session, which ends only if the agent's credential is revoked.
+        It is false for the stream that connects a node's agent (its daemon, like the kubelet) to the master.
+        That stream ends only if the agent's credential is revoked.
         """
         ...
 
@@ -96,8 +99,9 @@ class OpenStream(Protocol):
 class Gate:
     """Authenticates and authorizes the calls to a master.
 
-    `run` must be running as a background task. With `trusts_local`, root and the master's own Unix user need
-    no credentials on the master's machine.
+    `run` must be running as a background task. `keys` is this master's copy of the cluster's cryptographic
+    keys. With `trusts_local`, root and the master's own Unix user need no credentials on the master's
+    machine.
     """
 
     def __init__(
@@ -139,8 +143,10 @@ class Gate:
     def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
         """Connects the caches of credentials and roles, once the store is open."""
         self._authenticator.attach(credential_cache, authorizer)
+        # Flow control shares the authorizer's informers. `of` returns the informer of a kind.
         self.flows.attach(authorizer.informers.of)
-        # `on_session_end` is called when a browser's login session ends.
+        # These are called when a credential is removed, when a browser's login session ends, and when a user
+        # may have lost a right.
         credential_cache.on_removal = self._invalidate_all
         credential_cache.on_session_end = authorizer.on_permission_loss = self._invalidate_object_dependents
 
@@ -169,7 +175,7 @@ class Gate:
 
     def cached_caller(self, context: Context) -> AuthenticatedCaller | None:
         """Returns the caller that is cached on the call's connection, if it is valid for this call."""
-        # `origin` is the call's connection.
+        # `origin` is the call's connection, and its `state` is where `identify` has left the caller.
         caller: AuthenticatedCaller | None = context.origin().state
         if (
             caller is not None
@@ -208,8 +214,10 @@ class Gate:
             # The ServiceAccount token was signed before the cluster's certificate authority was rotated.
             raise Unavailable("the cluster's authority was replaced: call again with the new token") from None
         if caller.user != before.user and not caller.user.is_superuser:
-            # The stream began while the cluster enforced no access control, and `cluster secure` has run.
+            # The stream began while the cluster enforced no access control, which the command
+            # `orchestra cluster secure` has turned on since then.
             raise Unavailable("the cluster was closed: call again")
+        # `credential` is the id of a stored credential, and is empty for any other.
         if caller.identity.credential:
             self._authenticator.check_expiry(caller.identity)
         return caller
@@ -257,6 +265,7 @@ class Gate:
                 for cache in self._authenticator.caches:
                     await cache.catch_up()
         except (ApiError, StoreUnavailable, TimeoutError) as error:
+            # `not_done` tells the client that the call has had no effect, and so is safe to repeat.
             raise Unavailable(
                 "this master cannot check the caller: no majority of masters answers", not_done=True
             ) from error
@@ -311,6 +320,7 @@ class Gate:
             async with asyncio.TaskGroup() as checks:
                 for number, task in enumerate(tasks, 1):
                     checks.create_task(self._recheck(task))
+                    # Let other tasks run after each small batch, since there may be many streams.
                     if not number % BATCH_SIZE:
                         await asyncio.sleep(0)
             await asyncio.sleep(_RECHECK_SECONDS_MIN)

@@ -1,7 +1,9 @@
 """The messages between the members of the store's Raft group, and their transport, like etcd's `rafthttp`.
 
-Start at `transport.py`, the interface, which the simulation tests implement too. `grpc_transport.py`
-implements it with an outgoing stream to each peer (`peer_link.py`) and one server for all incoming streams
-(`server.py`). `hello.py` asks a peer for its view of the cluster. `busy_notifier.py` shows the peers that
-this member is alive while its event loop is too overloaded to send heartbeats.
+The store is the cluster's key-value store, and its members are the servers that replicate it with Raft.
+
+Start at `transport.py`, the interface, which the simulated network of the tests implements too.
+`grpc_transport.py` implements it with an outgoing stream to each peer (`peer_link.py`) and one server for all
+incoming streams (`server.py`). `hello.py` asks a peer for its view of the cluster. `busy_notifier.py` shows
+the peers that this member is alive while its event loop is too overloaded to send heartbeats.
 """

@@ -1,15 +1,20 @@
 """Renders the files from which the ingress proxy's HAProxy starts: its configuration, map and crt-lists.
 
+The agent (Orchestra's daemon on each node) runs this proxy to serve the routes, which are the rules of
+Ingresses and of the Gateway API. `ProxyState` is the agent's record of what the configuration contains.
 `folder.py` writes the result; this module does no I/O. All paths are relative to the folder of these files.
 
 There is one frontend for each front, which is a listening port of the routes. Routing is mostly done by
-look-ups in routes.map, which store their result in the variable txn.to. Hosts are searched in levels, from
-exact names through wildcards to the host that matches all names. A path with further conditions leads to a
-chain, a list of rules in the frontend. A request for a plain route passes only the first few rules of its
-frontend, up to an `allow`.
+look-ups in routes.map, which store their result in the variable txn.to. A path with further conditions, such
+as on headers, leads to a chain, a list of rules in the frontend. A request whose look-up leads straight to a
+backend passes only the first few rules of its frontend, up to an `allow`.
 
-The first characters of txn.to give its type: `b` for a backend, `/w` for a weighted choice, and `/c` for a
-chain. `hosts.py` explains the map's entries.
+Host names are searched in levels, which are ascending numbers: EXACT for exact names, ONE_LABEL for wildcards
+that match one label, then wildcards that match any number of labels, and ALL_NAMES for any name. The level of
+the third kind is ALL_NAMES minus the number of labels in its suffix, so that longer suffixes come first.
+
+The first characters of txn.to give its type: `b` for a backend, `/w` for a random choice among backends by
+their weights, and `/c` for a chain. `hosts.py` explains the map's entries.
 """
 
 from collections.abc import Iterator
@@ -79,6 +84,8 @@ def render_files(state: ProxyState, stamp: str, version: Version) -> dict[str, s
 
 def error_files() -> dict[str, str]:
     """Returns the error files for gRPC rules. Each is a trailers-only gRPC response."""
+    # ERRORS has, by HTTP status, the gRPC status code and the text of each error that the proxy itself
+    # returns. GRPC_ERRORS lists the HTTP statuses that need a gRPC form.
     return {
         f"grpc-{status}.http": "HTTP/1.1 200 OK\r\ncontent-type: application/grpc\r\ncontent-length: 0\r\n"
         f"grpc-status: {ERRORS[status][0]}\r\ngrpc-message: {ERRORS[status][1]}\r\n\r\n"
@@ -96,6 +103,7 @@ def global_sections(version: Version) -> str:
         # Otherwise a second proxy on the same port would silently get half of the connections.
         "noreuseport",
         "tune.bufsize 32768",
+        # ADDED_BYTES_MAX is how much a route's header filters may add to a request or a response.
         f"tune.maxrewrite {ADDED_BYTES_MAX + 1024}",
         "tune.pattern.cache-size 0",
         "ssl-load-extra-files none",
@@ -137,7 +145,7 @@ def global_sections(version: Version) -> str:
 
 def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
     yield global_sections(version)
-    # By frontend and level of hosts: the lines of the chains.
+    # By frontend and level of hosts: the lines of the chains, which `state` calls steps.
     steps: dict[str, dict[int, list[str]]] = {front: {} for front in state.frontends}
     for front, level, lines in sorted(state.steps):
         steps[front].setdefault(level, []).append(lines)
@@ -145,7 +153,8 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
         yield from _frontend(front, frontend, steps[front])
         yield from _newest_worker_backends(front)
     yield from _released_frontend()
-    # A slot is a backend that is in use. Spares are unused ones, because a running HAProxy cannot add any.
+    # A slot is a backend that is in use. Spares are unused backends, which are kept ready for new routes
+    # because a running HAProxy cannot add any.
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():
@@ -159,12 +168,16 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
 
 
 def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> Iterator[str]:
-    """Yields one frontend section. `steps` has the lines of its chains by level, and its ACL definitions."""
+    """Yields one frontend section.
+
+    `steps` has the lines of its chains by level, and its ACL definitions under the key DEFINITIONS.
+    """
     tls = f" ssl crt-list {front}.list alpn h2,http/1.1" if frontend.tls else ""
     tls += " strict-sni" if frontend.tls and not frontend.default else ""
     definitions = steps.pop(DEFINITIONS, [])
     moved_port_rules = []
-    # `moved` is the substitute port on which the node serves this front, or 0 if it uses the front's own.
+    # `moved` is the port on which the node serves this front in place of the front's own port, or else 0.
+    # Backends are told that port only if the request's Host header names it.
     if frontend.moved:
         moved_port_rules.append(
             f"http-request set-header x-forwarded-port {frontend.moved}{if_host_has_port(frontend.moved)}"
@@ -183,6 +196,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             "acl found var(txn.to) -m found",
             "acl decided var(txn.to) -m beg b",
             "acl weighted var(txn.to) -m beg /w",
+            # The ACL `unusual` matches the paths that may need normalization.
             paths.UNUSUAL_ACL,
             "tcp-request session set-var(sess.client) src,concat()",
             "http-request set-var(txn.host) req.fhdr(host)",
@@ -211,6 +225,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             *lookups.values(),
         ]
     )
+    # The random number is added to WEIGHT_RANGE so that it always has the same number of digits.
     weights = [
         f"http-request set-var(txn.random) rand({WEIGHT_RANGE}),add({WEIGHT_RANGE}) if weighted",
         "http-request set-var(txn.to) var(txn.to),concat(:,txn.random),map_beg(routes.map) if weighted",
@@ -223,11 +238,16 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
         # If no rule of a chain has matched, the search continues at the next level.
         if any(chains):
             yield section([f"http-request unset-var(txn.to) if {{ var(txn.to) -m beg /c{level}. }}"])
+    # A request without a route goes to NOT_FOUND, a backend that responds with 404.
     yield section([*weights, "use_backend %[var(txn.to),field(1,:)]", f"default_backend {NOT_FOUND.key}"])
 
 
 def _bind_options(address: str) -> str:
-    """Returns the options of a `bind` line. On a Unix socket, `relay.py` sends the PROXY protocol."""
+    """Returns the options of a `bind` line.
+
+    An address is a Unix socket if the agent is not root. A second HAProxy (see `relay.py`) then listens on
+    the machine's port, and forwards the connections to that socket with the PROXY protocol.
+    """
     if address.startswith("unix@"):
         return " accept-proxy"
     return " v6only" if "[" in address else ""
@@ -246,6 +266,7 @@ def _lookup(front: str, level: int) -> str:
         labels = ALL_NAMES - level
         name = f"{_HOST_NAME},field(-1,.,{labels})"
         condition += f" {{ {_HOST_NAME},field({labels + 1},.) -m len 1: }}"
+    # `level_mark` returns `:FRONT.LEVEL`, so the key is `HOST:FRONT.LEVEL/PATH?`.
     key = f"{name},concat({level_mark(front, level)},txn.path,?)"
     return f"http-request set-var(txn.to) {key},map_beg(routes.map) {condition}"
 
@@ -255,6 +276,8 @@ def _released_frontend() -> Iterator[str]:
 
     The agent holds requests while their Service is scaled to zero. See `request_holder.py`.
     """
+    # The agent sends the backend's key in the authority field of the PROXY protocol. The map has the
+    # backend's name under RELEASED_MARK followed by that key.
     name = f"str({RELEASED_MARK}),concat(,sess.key),map(routes.map)"
     yield f"frontend {RELEASED}\n" + section(
         [
