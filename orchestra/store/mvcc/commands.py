@@ -166,13 +166,20 @@ def check_decodable(data: bytes) -> None:
         raise ValueError("this version does not know the type of the command")
     if which == "txn":
         _check_txn(message.txn)
-    elif which in ("alarm_activate", "alarm_deactivate") and getattr(message, which).alarm >= len(_ALARMS):
+    elif which in ("alarm_activate", "alarm_deactivate") and not _is_known(
+        getattr(message, which).alarm, _ALARMS
+    ):
         raise ValueError("this version does not know the alarm of the command")
+
+
+def _is_known(number: int, values: tuple[object, ...]) -> bool:
+    """Whether an enum has a value with this number. The fields are int32, so a number may be negative."""
+    return 0 <= number < len(values)
 
 
 def _check_txn(txn: pb.Txn) -> None:
     for compare in txn.compare:
-        if compare.target >= len(_TARGETS) or compare.result >= len(_RESULTS):
+        if not (_is_known(compare.target, _TARGETS) and _is_known(compare.result, _RESULTS)):
             raise ValueError("this version does not know a comparison of the command")
     if txn.HasField("puts"):
         _decode_puts(txn.puts)
@@ -185,7 +192,9 @@ def _check_txn(txn: pb.Txn) -> None:
                 _check_txn(op.txn)
             elif which == "range":
                 read = op.range
-                if read.sort_order >= len(_SORT_ORDERS) or read.sort_target >= len(_SORT_TARGETS):
+                if not (
+                    _is_known(read.sort_order, _SORT_ORDERS) and _is_known(read.sort_target, _SORT_TARGETS)
+                ):
                     raise ValueError("this version does not know the sort option of an operation")
 
 

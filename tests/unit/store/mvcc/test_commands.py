@@ -41,6 +41,9 @@ def test_check_known_refuses_unknown_commands(data: bytes) -> None:
         pb.Command(txn={"failure": [{"range": {"sort_order": 99}}]}),
         pb.Command(txn={"success": [{"range": {"sort_target": 99}}]}),
         pb.Command(alarm_activate={"alarm": 99}),
+        pb.Command(txn={"compare": [{"target": -99}]}),
+        pb.Command(txn={"success": [{"range": {"sort_order": -1}}]}),
+        pb.Command(alarm_deactivate={"alarm": -99}),
     ],
 )
 def test_unknown_enum_values_are_refused(command: pb.Command) -> None:
