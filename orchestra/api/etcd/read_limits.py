@@ -40,7 +40,11 @@ def check_reads(txn: Txn, machine: KvStateMachine) -> None:
     keys = 0
     most_keys = 0
     for read in reads:
-        count = machine.range(Range(read.key, read.range_end, revision=read.revision, count_only=True)).count
+        # A read at an old revision also visits each key that has been created since.
+        count = max(
+            machine.range(Range(read.key, read.range_end, revision=revision, count_only=True)).count
+            for revision in {0, read.revision}
+        )
         keys += count
         most_keys = max(most_keys, count)
         if keys - most_keys > KEYS_MAX:

@@ -35,3 +35,11 @@ async def test_repeated_reads_of_deleted_keys_are_refused():
             check_reads(Txn(success=reads), store.machine)
     # The branch with a future revision may never run.
     check_reads(Txn(failure=[Range(b"k", revision=99)] * 2), store.machine)
+
+
+async def test_repeated_reads_from_before_the_keys_were_created_are_refused():
+    store = MemoryStore()
+    before = (await store.txn(Txn(success=[Put(b"a", b"")]))).revision
+    await store.txn(Txn(success=[Put(b"k%d" % number, b"") for number in range(100)]))
+    with pytest.raises(EtcdError, match="reads too much"):
+        check_reads(Txn(success=[Range(b"k", b"l", revision=before)] * 250), store.machine)
