@@ -12,7 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from orchestra.base.errors import TooManyRequests
+from orchestra.base.errors import OrchestraError, TooManyRequests
 from orchestra.base.live_settings import LiveSettings
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
@@ -20,6 +20,8 @@ from orchestra.hosts.local.addresses import free_ports
 from orchestra.hosts.local.process import descendants
 from orchestra.images.oci.digests import digest_of
 from orchestra.master.embedded_backend import open_embedded
+from orchestra.master.processes.link import ProcessLink
+from orchestra.master.processes.process import run_child
 from orchestra.master.run import serve
 from orchestra.objects.kinds import NODE, SERVICE
 from orchestra.pb import core
@@ -211,3 +213,13 @@ async def test_a_master_splits_while_it_runs_and_stops_its_processes(tmp_path):
     await serving
     assert len(others) == 2
     assert all(map(is_gone, others.values()))
+
+
+async def test_a_child_that_a_signal_without_a_name_ends_is_reported(tmp_path):
+    real_time_signal = signal.SIGRTMIN + 5
+    with (tmp_path / "revision").open("wb+") as revision:
+        revision.truncate(4096)
+        async with run_child("api-1", ProcessLink(), revision.fileno()) as child:
+            os.kill(child.pid, real_time_signal)
+            with pytest.raises(OrchestraError, match=f"was ended by signal {real_time_signal}"):
+                await child.until_ended()

@@ -158,6 +158,27 @@ async def test_closing_a_cluster_takes_its_secrets_out_of_files_and_backups(tmp_
     ]
 
 
+async def test_files_with_plain_secrets_are_replaced_after_a_restart(tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
+    monkeypatch.delenv("ORCHESTRA_RPC_ENGINE", raising=False)
+    data_dir = tmp_path / "m1"
+    marker = data_dir / "plain-secrets-remain"
+    async with secure_master(data_dir, "--insecure") as master:
+        await master.good("cluster secure --prepare")
+        await until(marker.exists)
+        await master.good("cluster secure")
+        await until(lambda: not marker.exists())
+        # Recreate what a crash in the last step leaves: the marker, and a compacted value in the log's files.
+        store = master.backend.store
+        await store.txn(Txn(success=[Put(b"secret", b"correct-horse")]))
+        await store.compact((await store.txn(Txn(success=[Put(b"secret", b"encrypted")]))).revision)
+    marker.touch()
+    assert files_with(data_dir, b"correct-horse")
+    async with secure_master(data_dir):
+        await until(lambda: not marker.exists())
+    assert not files_with(data_dir, b"correct-horse")
+
+
 async def test_closing_a_cluster_without_the_peer_rule_keeps_its_owner_in(tmp_path, monkeypatch):
     monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
     monkeypatch.delenv("ORCHESTRA_RPC_ENGINE", raising=False)

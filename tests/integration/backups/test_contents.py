@@ -8,7 +8,10 @@ from contextlib import closing
 
 import pytest
 
+from orchestra.aio.rpc.contract import CallError
+from orchestra.api.grpc.backups import BACKUPS
 from orchestra.base.errors import Forbidden
+from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.store.persistence.backup_archive import Annex
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError
@@ -119,3 +122,13 @@ async def test_a_lost_volume_comes_back_and_one_that_is_there_stays(tmp_path):
         assert "is restored on node n1" in await snapshot(f"restore-volumes {tmp_path}/whole")
         assert (data / "middle").read_bytes() == blob
         assert is_of_one_moment(data)
+
+
+async def test_a_malformed_message_for_a_volume_is_a_bad_request(tmp_path):
+    async with secure_master(tmp_path, "--insecure") as master:
+        put_volume = master.channel(NO_CREDENTIALS).stream_stream(f"/{BACKUPS.full_name}/PutVolume")
+        call = put_volume()
+        await call.write(b"\xff")
+        with pytest.raises(CallError) as caught:
+            await call.read()
+        assert "not a VolumeInput" in caught.value.details

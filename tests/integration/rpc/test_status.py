@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import grpc
 import grpc.aio
@@ -42,6 +41,7 @@ from tests.integration.rpc.services import service
 from tests.waiting import DEADLINE_SECONDS
 
 SERVICE = service("orchestra.test.T", unary="Call", download="Stream")
+UPLOADS = service("orchestra.test.U", upload="Upload")
 VIOLATIONS = (
     Violation("spec.replicas", "must be at least 0, not -1"),
     Violation("spec.selector", "is required", "FieldValueRequired"),
@@ -344,9 +344,22 @@ async def test_an_error_about_a_huge_name_arrives() -> None:
 
 
 async def test_a_successful_client_streaming_call_is_counted() -> None:
+    class Uploads:
+        async def Upload(self, requests: AsyncIterator[StringValue], context: Any) -> StringValue:
+            return StringValue(value="".join([each.value async for each in requests]))
+
     server = RpcServer()
-    await server._wrapper._client_streaming("/T/Upload", AsyncMock())(Mock(), Mock())
-    assert server.handled == {("T", "Upload", "OK"): 1}
+    server.add(UPLOADS, Uploads())
+    port = await server.start("127.0.0.1:0")
+    try:
+        async with open_channel(f"127.0.0.1:{port}") as channel:
+            call = stub(channel, UPLOADS).Upload()
+            await call.write(StringValue(value="a"))
+            await call.done_writing()
+            assert (await call).value == "a"
+    finally:
+        await server.stop(0)
+    assert server.handled == {("orchestra.test.U", "Upload", "OK"): 1}
 
 
 async def test_a_closed_channel_does_not_connect() -> None:

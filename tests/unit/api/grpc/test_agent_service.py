@@ -2,14 +2,11 @@
 
 from collections.abc import AsyncIterator
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from orchestra.api.grpc import agent_service as service
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.backups import BackupsService
-from orchestra.base.errors import BadRequest
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.contract import StoreUnavailable
 
@@ -36,11 +33,3 @@ async def test_an_agent_is_refused_when_the_leader_cannot_be_watched(monkeypatch
     (answer,) = [each async for each in gate.Session(_register(), context)]
     assert answer.refused.retry_after_ms == service.RETRY_MS
     assert len(asked) == 1
-
-
-async def test_a_malformed_message_for_a_volume_is_a_bad_request():
-    async def requests():
-        yield b"\xff"
-
-    with pytest.raises(BadRequest, match="not a VolumeInput"):
-        await anext(BackupsService(Mock(), Mock(), Mock(), None).PutVolume(requests(), Mock()))

@@ -74,11 +74,11 @@ def decide(hosts, url):
 class Agent:
     """orders: all that it has got about routes, as (what, removed). report: replaces the true one."""
 
-    def __init__(self, name, address, version=REPORTED_VERSION):
+    def __init__(self, name, address, version=REPORTED_VERSION, is_silent=False):
         self.register = wire.Register(name=name, instance=name, node_info={"kubeletVersion": version})
         self.register.addresses.add(type="InternalIP", address=address)
         self.fronts, self.hosts, self.certificates, self.orders = {}, {}, {}, []
-        self.report, self.is_silent, self.is_synced = None, False, False
+        self.report, self.is_silent, self.is_synced = None, is_silent, False
         self._task = None
         # The ADDRESS:PORT of each listening socket, by the pod's uid.
         self.sockets = {}

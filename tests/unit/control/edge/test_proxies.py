@@ -1,11 +1,9 @@
 """Which fronts a node's report concerns. Each Gateway of a named front is reconciled."""
 
 import asyncio
-from unittest.mock import Mock
 
-from orchestra.base.versions import REPORTED_VERSION
-from orchestra.control.edge.proxies import REPORT_SECONDS, Proxies
-from orchestra.pb import core
+from orchestra.control.edge.proxies import REPORT_SECONDS
+from orchestra.objects.kinds import NODE
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.leader import ingress, leading
 from tests.waiting import until
@@ -31,17 +29,16 @@ async def test_a_report_concerns_only_the_fronts_in_which_it_differs():
 
 
 async def test_a_new_node_with_an_old_name_gets_time_to_report():
-    status = {
-        "nodeInfo": {"kubeletVersion": REPORTED_VERSION},
-        "conditions": [{"type": "Ready", "status": "True"}],
-    }
-    node = core.Node(metadata={"name": "n1"}, status=status)
-    nodes = Mock(list=lambda: [node])
-    proxies = Proxies(nodes, Mock(reports={}), Mock(), Mock(), Mock())
-    (node_changed,) = nodes.subscribe.call_args.args
-    assert not proxies.front_status("nodes/80").is_known
-    await asyncio.sleep(REPORT_SECONDS + 1)
-    assert proxies.front_status("nodes/80").is_known
-    node_changed(node, None)
-    node_changed(None, node)
-    assert not proxies.front_status("nodes/80").is_known
+    async with leading() as leader:
+        await leader.create(ingress("web", "a.org/ web"))
+        for _ in range(2):
+            agent = await leader.join("n1", is_silent=True)
+            await asyncio.sleep(1)
+            proxies = leader.runner.control_plane.edge_loader.edge.proxies
+            assert proxies.selected_nodes == ["n1"]
+            assert not proxies.front_status("nodes/80").is_known
+            await asyncio.sleep(REPORT_SECONDS + 1)
+            assert proxies.front_status("nodes/80").is_known
+            await agent.disconnect()
+            await leader.objects.delete(NODE, "", "n1")
+            await asyncio.sleep(1)

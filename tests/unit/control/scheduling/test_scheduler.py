@@ -311,23 +311,35 @@ async def test_a_binding_with_an_unknown_outcome_keeps_its_room() -> None:
         assert [pod.spec.nodeName for pod in (await objects.list(POD)).items] == ["late-node", ""]
 
 
-async def test_a_pod_that_is_resized_while_it_is_being_bound_counts_with_its_new_requests(
-    monkeypatch,
-) -> None:
+class SlowBinding(MemoryStore):
+    """Holds back each binding to the node `slow-node` until `resume` is set."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.is_binding = asyncio.Event()
+        self.resume = asyncio.Event()
+
+    async def txn(self, request):
+        if all(word in repr(request) for word in ("/pods/", "slow-node")):
+            self.is_binding.set()
+            await self.resume.wait()
+        return await super().txn(request)
+
+
+async def test_a_pod_that_is_resized_while_it_is_being_bound_counts_with_its_new_requests() -> None:
     def grow(pod: core.Pod) -> None:
         pod.spec.containers[0].resources.requests["cpu"].string = "900m"
 
-    async with scheduling() as (objects, _):
-        bind = objects.bind
-
-        async def resize_then_bind(namespace, name, uid, node):
-            await objects.mutate(POD, namespace, name, grow, subresource="resize")
-            return await bind(namespace, name, uid, node)
-
-        monkeypatch.setattr(objects, "bind", resize_then_bind)
-        await add_node(objects, "a")
+    store = SlowBinding()
+    async with scheduling(store) as (objects, _):
+        await add_node(objects, "slow-node")
         await add_pod(objects, "grown", "100m")
+        await store.is_binding.wait()
+        # Another master resizes the pod.
+        await ObjectStore(store, clock=SystemClock()).mutate(
+            POD, "default", "grown", grow, subresource="resize"
+        )
+        store.resume.set()
         await bound(objects, "grown")
-        monkeypatch.undo()
         await add_pod(objects, "next", "600m")
         await refused(objects, "next")

@@ -2,18 +2,25 @@
 
 import asyncio
 from ipaddress import ip_network
-from types import SimpleNamespace
 
 import pytest
 
+from orchestra.base.clock import SystemClock
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.cli.daemons import master_flags
 from orchestra.cli.daemons.network_flags import FLAGS, master_arguments, requested_ranges
 from orchestra.cli.flags import parse
+from orchestra.master.embedded_backend import EmbeddedBackend
 from orchestra.master.leader.api_endpoints import MasterEndpoints
+from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.networking.machine_networks import KernelRoute
 from orchestra.master.networking.range_choice import choose
 from orchestra.objects.network.node_ranges import TakenRanges
 from orchestra.objects.network.ranges import joined
+from orchestra.pb import trust_v1_pb2
+from orchestra.security.access.keyring.master_keys import MasterKeys
+from orchestra.store.objects import ObjectStore
+from tests.unit.store.replication.group import Group
 
 
 def asked(line):
@@ -109,15 +116,19 @@ def test_the_next_range_of_a_node(cluster, taken, last, chosen):
     assert str(ranges.next_free(ip_network(cluster), map(ip_network, last.split()))) == chosen
 
 
-async def test_the_service_kubernetes_lists_a_master_whose_name_begins_with_unix(monkeypatch):
+async def test_the_service_kubernetes_lists_a_master_whose_name_begins_with_unix(tmp_path, monkeypatch):
     async def resolve(host, *_, **__):
         return [(0, 0, 0, "", ({"unix1": "10.0.0.1"}[host], 0))]
 
-    async def live_addresses():
-        return ["unix1:7000"]
-
     monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", resolve)
-    backend = SimpleNamespace(live_addresses=live_addresses)
-    network = SimpleNamespace(ranges=asked(""))
-    endpoints = MasterEndpoints(backend, network, lambda: "unix:0", is_advertised=False)
-    assert await endpoints() == [("10.0.0.1", 7000)]
+    parsed = parse(master_flags.FLAGS, ["--data-dir", str(tmp_path)])
+    settings = master_flags.settings_of(parsed.options, parsed.given_flags)
+    async with Group(tmp_path, 1) as group:
+        member = await group.leader()
+        await member.publish_addresses("unix1:7000", "")
+        keys = MasterKeys("m1", None, [], trust_v1_pb2.MasterKeys())
+        network = MasterNetwork(ObjectStore(member.store, clock=SystemClock()), settings, keys)
+        network.ranges = asked("")
+        backend = EmbeddedBackend(settings, member, None)
+        endpoints = MasterEndpoints(backend, network, lambda: "unix:0", is_advertised=False)
+        assert await endpoints() == [("10.0.0.1", 7000)]

@@ -2,12 +2,10 @@
 
 import asyncio
 import errno
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from orchestra.base.errors import InternalError, OrchestraError, TooManyRequests
-from orchestra.master.processes.process import ChildProcess
+from orchestra.base.errors import InternalError, TooManyRequests
 from orchestra.store.kv.contract import StoreUnavailable
 from tests.unit.master.processes.linking import linked
 from tests.waiting import until
@@ -76,11 +74,3 @@ async def test_a_lost_link_fails_calls_and_streams_and_ends_their_methods():
             with pytest.raises(StoreUnavailable):
                 await waiting
         await until(lambda: sorted(service.ended) == ["count", "hang"])
-
-
-@pytest.mark.parametrize(("code", "how"), [(-9, "by SIGKILL"), (-40, "by signal 40"), (1, "with code 1")])
-async def test_the_end_of_a_child_is_described(code, how):
-    child = ChildProcess("api", AsyncMock(), Mock(), Mock())
-    child._reap = AsyncMock(return_value=code)
-    with pytest.raises(OrchestraError, match=how):
-        await child.until_ended()

@@ -178,11 +178,15 @@ def test_a_sealed_snapshot_can_be_read_before_its_commit(tmp_path: Path) -> None
     assert snapshots.indices() == [4]
 
 
-def test_each_new_level_of_the_directory_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    disk = FaultyDisk()
+def test_each_new_level_of_the_directory_is_synced(tmp_path: Path) -> None:
     synced: list[Path] = []
-    monkeypatch.setattr(disk, "sync_directory", synced.append)
-    opened(tmp_path / "a" / "b", disk)
+
+    class RecordingDisk(FaultyDisk):
+        def sync_directory(self, path: Path) -> None:
+            super().sync_directory(path)
+            synced.append(path)
+
+    opened(tmp_path / "a" / "b", RecordingDisk())
     assert synced == [tmp_path, tmp_path / "a"]
 
 
