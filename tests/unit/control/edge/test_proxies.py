@@ -28,7 +28,7 @@ async def test_a_report_concerns_only_the_fronts_in_which_it_differs():
             told.clear()
 
 
-async def test_a_new_node_with_an_old_name_gets_time_to_report():
+async def test_the_report_deadlines_of_a_deleted_node_are_forgotten():
     async with leading() as leader:
         await leader.create(ingress("web", "a.org/ web"))
         for _ in range(2):
@@ -39,6 +39,8 @@ async def test_a_new_node_with_an_old_name_gets_time_to_report():
             assert not proxies.front_status("nodes/80").is_known
             await asyncio.sleep(REPORT_SECONDS + 1)
             assert proxies.front_status("nodes/80").is_known
-            await agent.disconnect()
+            # Delete the node while it is ready, because a node that is not ready has no deadline.
             await leader.objects.delete(NODE, "", "n1")
             await asyncio.sleep(1)
+            assert not proxies._is_overdue
+            await agent.disconnect()
