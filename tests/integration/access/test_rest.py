@@ -11,15 +11,20 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from orchestra.aio.rpc.web import CannotUpgrade
 from orchestra.api.rest import assembly
 from orchestra.client import Credentials
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import KINDS
+from orchestra.security.access.filters.guard import WebContext
+from orchestra.security.auth.model import Attributes
 from orchestra.security.auth.tokens import parse_join_string
+from orchestra.store.kv.contract import StoreUnavailable
 from tests.integration.access.secure_master import secure_master
 from tests.integration.access.test_certificates import APPROVED, answer, grant
 from tests.integration.access.test_rights import ALL, NODE_ELSEWHERE, TABLE, caller_of
 from tests.signing_requests import KEY, signing_request
+from tests.unit.api.rest.asking import Exchange
 from tests.unit.store import samples
 from tests.variants import exhaustive_except
 from tests.waiting import DEADLINE_SECONDS, until
@@ -378,3 +383,31 @@ async def test_a_certificate_counts_in_a_resumed_session_of_tls_1_2(master, tmp_
     await asyncio.to_thread(ask, "kubernetes.default.svc", session)
     # A node without a pod network serves the Service at such an address.
     await asyncio.to_thread(ask, "127.200.0.1")
+
+
+async def test_a_failed_request_is_audited_with_its_code(tmp_path):
+    errors = {
+        "INTERNAL": KeyError(),
+        "DEADLINE_EXCEEDED": TimeoutError(),
+        "UNAVAILABLE": StoreUnavailable("down"),
+        "INVALID_ARGUMENT": CannotUpgrade("not a WebSocket"),
+    }
+
+    class RemoteExchange(Exchange):
+        def peer(self):
+            return "192.0.2.1:5"
+
+        def peer_certificate(self):
+            return None
+
+    async def fail(error, context):
+        raise error
+
+    async with secure_master(tmp_path, "--insecure") as master:
+        for error in errors.values():
+            context = WebContext(RemoteExchange("POST", "/failing", b"", {}))
+            with pytest.raises(type(error)):
+                await context.run_guarded(master.backend.gate, lambda _: [Attributes("create")], fail, error)
+    lines = [line for line in (tmp_path / "audit.log").read_text().splitlines() if "/failing" in line]
+    for code, line in zip(errors, lines, strict=True):
+        assert f'"{code}"' in line

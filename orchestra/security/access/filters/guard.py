@@ -20,7 +20,7 @@ from typing import Any, Final, NoReturn, cast
 from orchestra.aio.rpc.contract import Aborted, Context, Metadata, Method, RequestOrigin, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION, WARNING
 from orchestra.aio.rpc.status import abort, code_of
-from orchestra.aio.rpc.web import HttpRequest, HttpResponse
+from orchestra.aio.rpc.web import CannotUpgrade, HttpRequest, HttpResponse
 from orchestra.base.errors import ApiError, TooManyRequests, Unauthorized, UsageError
 from orchestra.base.log import get_logger
 from orchestra.pb import trust_v1_pb2 as pb
@@ -193,6 +193,8 @@ def _audited_code(error: Exception) -> str:
         return "UNAVAILABLE"
     if isinstance(error, TimeoutError):
         return "DEADLINE_EXCEEDED"
+    if isinstance(error, (CannotUpgrade, RecursionError)):
+        return "INVALID_ARGUMENT"
     # A ConnectionError means that the client has gone.
     return "CANCELLED" if isinstance(error, ConnectionError) else "INTERNAL"
 

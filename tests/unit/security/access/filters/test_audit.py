@@ -1,13 +1,10 @@
 import asyncio
 import json
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from orchestra.security.access.filters.audit import AuditLog, AuditSettings
-from orchestra.security.access.filters.guard import run_guarded
 from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes, User
-from orchestra.store.kv.contract import StoreUnavailable
 
 
 async def write(settings, name):
@@ -45,21 +42,3 @@ def test_levels(tmp_path, level, wanted):
     )
     audit = AuditLog(AuditSettings(tmp_path, level))
     assert "".join("-x"[audit.wants(Attributes(*each))] for each in asked) == wanted
-
-
-@pytest.mark.parametrize(
-    ("error", "code"),
-    [
-        (KeyError(), "INTERNAL"),
-        (TimeoutError(), "DEADLINE_EXCEEDED"),
-        (StoreUnavailable("down"), "UNAVAILABLE"),
-    ],
-)
-async def test_a_failed_request_is_audited_with_its_code(error, code):
-    gate = Mock()
-    handler = AsyncMock(side_effect=error)
-    with pytest.raises(type(error)):
-        await run_guarded(
-            gate, Mock(), "POST /", lambda _: [Attributes("create")], None, handler, False, None, Mock()
-        )
-    assert code in gate.audit.record.call_args.args
