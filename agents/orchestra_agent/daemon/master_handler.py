@@ -1,8 +1,19 @@
 """Dispatches each message from the leading master to the component of the agent that handles it.
 
-The session (`masters/session`, the agent's gRPC stream to the master) calls `MasterHandler`. The messages are
-defined in `agent_v1.proto`, where an `Order` is one changed object and `Orders` is a batch of them. The
-components are the attributes of `AgentParts`.
+The agent is the daemon on each node, like the kubelet. The leading master (or "leader") is the control-plane
+process that runs the controllers. The session (`masters/session`, the agent's gRPC stream to that master)
+calls `MasterHandler`. The messages are defined in `agent_v1.proto`, where an `Order` is one changed object
+and `Orders` is a batch of them.
+
+The components are the attributes of `AgentParts`. These are the main ones:
+
+- `registry` has a *worker* for each of the node's pods, which starts and stops that pod's containers.
+- `updates` starts and stops pods, and passes Services on to the node's network.
+- `ingress` configures the node's HTTP proxy for Ingresses and Gateways.
+- `scale_to_zero` handles the Services whose workloads are scaled to zero replicas while they are unused.
+- `status` builds the node's registration message and its heartbeats.
+- `supervisor` runs the agent's background tasks.
+- `context` has the dependencies that all workers share.
 """
 
 import asyncio
@@ -25,6 +36,7 @@ class MasterHandler:
 
     def __init__(self, parts: AgentParts) -> None:
         self._parts = parts
+        # Decompresses the changes of Services, EndpointSlices and address ranges, which all agents get alike.
         self._shared = SharedUpdateDecoder()
 
     def register(self) -> wire.Register:
@@ -33,9 +45,10 @@ class MasterHandler:
         parts.updates.start_session()
         parts.ingress.start_session()
         parts.scale_to_zero.start_session()
-        # `instance` identifies this run of the agent, and `registry` has the workers of the node's pods.
+        # `instance` identifies this run of the agent, and `reports()` has the current status of each pod.
         register = parts.status.register(parts.instance, parts.registry.reports())
-        # The bookmark lets the master skip the Services and EndpointSlices that this node already has.
+        # The bookmark identifies the state of the Services and EndpointSlices that this node already has, so
+        # that the master can skip them.
         register.bookmark = self._shared.start_session()
         return register
 
@@ -50,10 +63,11 @@ class MasterHandler:
         None if they already have.
         """
         parts = self._parts
+        # Applying a batch allocates memory, so the free part is returned to the operating system later.
         parts.memory_trimmer.schedule()
         received = orders
         orders = self._shared.unpack(received)
-        # The image tags that now point to another image in the masters' registry.
+        # The image tags that now point to another image in the image registry that the masters serve.
         retagged = parts.images.apply_tag_updates(orders)
         if retagged:
             # Containers that are waiting for one of these images retry at once.
@@ -62,6 +76,7 @@ class MasterHandler:
                     worker.retry_blocked_starts()
         for order in orders.orders:
             if order.object.HasField("node_resources"):
+                # `extended` has the extended resources that users or controllers set in the Node's status.
                 parts.allocatable.set_extended(order.object.node_resources.extended)
                 # The node measures the disk space of these folders, which belong to StorageClasses.
                 parts.disks.set_folders(order.object.node_resources.folders)
@@ -71,6 +86,7 @@ class MasterHandler:
             # `store` is the on-disk copy of the node's objects. It keeps only the pods that have a worker.
             parts.store.delete_other_pods(parts.registry.uids())
         catching_up = parts.ingress.handle(orders, catching_up)
+        # The batch is applied completely, so its bookmark is now the one for the next session.
         self._shared.end(received)
         return catching_up
 
@@ -81,7 +97,7 @@ class MasterHandler:
             worker.drained()
 
     def reboot(self, order: wire.Reboot) -> None:
-        """Reboots the machine, if the agent's settings allow it."""
+        """Passes on the master's request to reboot the machine. The agent's settings may not allow it."""
         self._parts.rebooter.take(order)
 
     def follow_loads(self, uids: Sequence[str]) -> None:
@@ -111,7 +127,10 @@ class MasterHandler:
         self._parts.scale_to_zero.handle_idle_query(query)
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Opens or closes a stream for logs, exec, attach or port forwarding, or sends the pods' usage."""
+        """Opens or closes a stream for logs, exec, attach or port forwarding, or sends the pods' usage.
+
+        The message's field `measure` asks for that usage. `stub` is the gRPC client for calls to the master.
+        """
         parts = self._parts
         if order.HasField("measure"):
             parts.pod_meter.answer(order.measure, stub, parts.context, parts.registry)

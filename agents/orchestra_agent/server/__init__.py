@@ -1,5 +1,6 @@
 """Serves requests about this node and its running pods, as the kubelet's server does.
 
-The requests arrive in the agent's session with a master. `streams` has logs, exec, attach and port
-forwarding, `monitoring` has usage and metrics, and `autoscaling` reports the load of autoscaled pods.
+This package is part of the agent, the daemon on each node. The requests arrive on the gRPC stream that the
+agent keeps open to the control plane. `streams` has logs, exec, attach and port forwarding, `monitoring` has
+resource usage and metrics, and `autoscaling` reports the CPU and memory usage of autoscaled pods.
 """

@@ -1,9 +1,11 @@
 """Saves, restores and describes the images and volumes in a cluster's backup file.
 
-`orchestra snapshot` and `orchestra fleet up --restore` use this module. A backup file begins with a snapshot
-of the cluster's key-value store. The "annex" is a ZIP archive that follows the snapshot. It holds the data of
-persistent volumes, and the "pieces" (blobs and manifests) of the images that users have pushed to the
-registry on the masters (the control plane servers).
+`orchestra snapshot` uses this module, and so does `orchestra fleet up --restore`, which sets up a cluster's
+machines from a backup. A backup file begins with a snapshot of the cluster's key-value store. The "annex" is
+a ZIP archive that follows the snapshot. It holds the data of persistent volumes, and the "pieces" (blobs and
+manifests) of the images that users have pushed to the registry on the masters (the control plane servers).
+
+A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """
 
 from contextlib import aclosing, closing
@@ -28,6 +30,8 @@ async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
     try:
         async with aclosing(session.client.backup_items(images=images, volumes=volumes)) as parts:
             async for part in parts:
+                # A part is a chunk of the blob, manifest or volume that `item` names. Its `problem` says why
+                # that item cannot be read, or is "".
                 await in_thread(annex.write, part.item, part.data, part.problem)
     except NotSupported:
         # Older masters cannot send either. Missing images are no error: `print_contents` reports them.
@@ -74,5 +78,6 @@ def print_contents(session: Session, file: Path) -> Contents:
         if count.held:
             session.print_line(f"It holds {count.held} of {count.known} {noun} ({size_text(count.bytes)})")
         elif count.known and not contents.problems:
+            # A hint goes to standard error, unless --quiet is given.
             session.hint(f"It holds no {noun}: {advice}")
     return contents

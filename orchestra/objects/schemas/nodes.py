@@ -64,7 +64,7 @@ class Constraints:
     maxProperties: int | None = None
     minProperties: int | None = None
     enum: tuple[Any, ...] = ()
-    # The `hashable_key` of each non-null value of the enum, for fast lookup.
+    # For fast lookup, each non-null value of the enum in a hashable form that is equal for equal JSON.
     enum_keys: frozenset[Any] = frozenset()
     allOf: tuple["SchemaNode", ...] = ()
     anyOf: tuple["SchemaNode", ...] = ()
@@ -132,7 +132,7 @@ class SchemaNode:
         self.map_type = "granular"
         # None if it has no default. Copy it before adding it to an object.
         self.default: Any = None
-        # The size of the default, as `values.weight` measures it.
+        # The size of the default (see `values.weight`), which is about the number of JSON values in it.
         self.default_weight = 0
         # The name and node of each property that has a default, or has a descendant with one.
         self.properties_with_defaults: tuple[tuple[str, SchemaNode], ...] = ()
@@ -189,6 +189,7 @@ def _build(props: Props) -> SchemaNode:
                 node.map_values = compile_node(value.schema) if value.HasField("schema") else None
                 node.allows_additional = value.allows or node.map_values is not None
             case "default":
+                # `value_of` parses the JSON text, and `normalized` turns numbers such as 1.0 into integers.
                 node.default = normalized(value_of(value))
                 node.default_weight = weight(node.default)
             case "nullable":

@@ -1,8 +1,13 @@
 """Evaluates the CEL validation rules (`x-kubernetes-validations`) of a schema on a custom object.
 
 `CustomSchema.validate` calls it after the other checks of the schema. A `node` is the compiled schema of a
-value, a `link` is the value's path, `old` is its value before the update (or ABSENT), and a "fault" is an
-error that is not formatted yet.
+value, and its `map_values` is the schema in `additionalProperties`. A `link` is the value's path, as a pair
+of the parent's link and the last key or index; the root's link is None. `old` is the value before the update
+(or ABSENT). A "fault" is an error that is not formatted yet. It consists of a link, Kubernetes' cause type
+(such as INVALID), the value to show (here the name of the schema's type), and a message.
+
+CEL has two limits on cost. CostLimitExceeded means that one expression has cost too much, and OutOfBudget
+that all expressions together have.
 
 Failures are "ratcheted" as in Kubernetes: if a value has not changed in an update, a failed rule is only a
 warning, unless the rule uses `oldSelf`. The messages are Kubernetes'.
@@ -70,9 +75,11 @@ class RuleRunner:
             for key, item in value.items():
                 child = properties.get(key, map_values)
                 if child is not None and child.has_rules:
+                    # A MapKey is printed as `labels[app]`, and a plain string as `labels.app`.
                     child_link = (link, key if properties else MapKey(key))
                     self._walk(child, item, child_link, old_field(old, key), correlated)
         elif type(value) is list and node.items is not None and node.items.has_rules:
+            # Only the items of a list with `x-kubernetes-list-type: map` have old values.
             for index, old_item in enumerate(old_items(node, value, old)):
                 self._walk(node.items, value[index], (link, index), old_item, correlated)
 
@@ -87,6 +94,7 @@ class RuleRunner:
     ) -> None:
         rule = compiled.rule
         program = compiled.program
+        # For a rule that does not compile, `program` is the error message.
         if isinstance(program, str):
             self._add(SchemaFault(link, INVALID, node.type, f"rule compile error: {program}"))
             return
@@ -107,6 +115,7 @@ class RuleRunner:
         # As in Kubernetes, a messageExpression gets oldSelf if any rule of the node uses it.
         if has_old and any(each.uses_old_self for each in compiled_rules(node, link is None, self._budget)):
             values.setdefault("oldSelf", old)
+        # The failure is reported at the rule's `fieldPath`, which is relative to this value.
         for step in compiled.field_path_steps:
             link = (link, step)
         reason = rule.reason if rule.reason in (DUPLICATE, FORBIDDEN, REQUIRED) else INVALID
@@ -163,7 +172,10 @@ class RuleRunner:
             raise _StopEvaluation
 
     def _report_and_stop(self, node: SchemaNode, link: PathLink, detail: str) -> None:
-        """Reports an exceeded cost limit and stops. On the event loop, it requests a retry in a thread."""
+        """Reports an exceeded cost limit and stops.
+
+        On the event loop, `raise_if_inline` raises instead, so that the validation is repeated in a thread.
+        """
         self._budget.raise_if_inline()
         self._add(SchemaFault(link, INVALID, node.type, detail))
         raise _StopEvaluation

@@ -1,7 +1,8 @@
 """The token controller: fills Secrets of the type `kubernetes.io/service-account-token`.
 
-Each such Secret names a ServiceAccount in an annotation. It gets a token that is valid as long as both the
-Secret and the ServiceAccount exist, and the cluster's CA certificates. A Secret stays unchanged if it holds a
+Each such Secret names a ServiceAccount in the annotation `kubernetes.io/service-account.name` (ACCOUNT_NAME).
+It gets a token that is valid as long as both the Secret and the ServiceAccount exist, the ServiceAccount's
+uid in the annotation ACCOUNT_UID, and the cluster's CA certificates. A Secret stays unchanged if it holds a
 token that Orchestra has not issued, or if its ServiceAccount does not exist yet.
 """
 
@@ -44,6 +45,8 @@ class TokenSecretsReconciler:
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._authority = authority
+        # Writes objects and remembers their revisions, so that `wait_until_cached` can wait until the
+        # informer's cache shows this controller's earlier writes for a key.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._secrets = context.informers.of(SECRET)
         self._accounts = context.informers.of(SERVICE_ACCOUNT)
@@ -64,6 +67,7 @@ class TokenSecretsReconciler:
             self.queue.add(key)
 
     def _secret_changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
+        # `latest` returns `new`, or `old` after a deletion.
         secret = latest(old, new)
         if secret.type == TOKEN_TYPE:
             self.queue.add((secret.metadata.namespace, secret.metadata.name))
@@ -92,7 +96,8 @@ class TokenSecretsReconciler:
         account = self._accounts.get(key[0], annotations.get(ACCOUNT_NAME, ""))
         is_issued_for_secret = claimed is not None and claimed[1] == metadata.uid
         if is_issued_for_secret and (account is None or account.metadata.uid != annotations.get(ACCOUNT_UID)):
-            # `unchanged` deletes the Secret only if it has not been modified since it was read.
+            # `unchanged` deletes the Secret only if it has not been modified since it was read. `unless_gone`
+            # ignores NotFound and a failed precondition.
             await unless_gone(self._writes.delete(key, secret, unchanged=True))
         elif account is not None and not secret.immutable:
             filled = await self._filled(secret, account, ca_pem)
@@ -109,6 +114,7 @@ class TokenSecretsReconciler:
         # This is the key `ca.crt`.
         data[service_account_files.AUTHORITIES] = ca_pem
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
+        # The id of the key that signs new tokens. A token that another key has signed is replaced.
         key_id = await self._authority.token_key()
         annotations.pop(_FORMER_ANNOTATION, None)
         binding = unverified_secret_binding(data.get(service_account_files.TOKEN, b""))

@@ -1,12 +1,13 @@
 """The basic write verbs of `ObjectStore`: create, update, patch, scale and delete.
 
-Each verb defines a function that builds a write request from the stored object. `Retrier` calls it, passes
-the request through the write chain (defaulting, admission, validation and commit; see `writes/chain.py`), and
-calls it again after a conflict.
+`ObjectStore` keeps the API objects in the etcd-like key-value store. Each verb defines a function that builds
+a write request from the stored object. `Retrier` calls it, passes the request through the write chain
+(defaulting, admission, validation and commit; see `writes/chain.py`), and calls it again after a conflict.
+"Plugins" are admission plugins, and a "review" is admission by webhooks and admission policies.
 
-`write_options.view` is the API version of the request. A "strict" write is validated exactly as in
-Kubernetes. The `size` or "weight" of data is an estimate of the work on it, in bytes; work above
-OFFLOAD_THRESHOLD_BYTES runs in a thread.
+`write_options.view` is the API version of the request. If `write_options.strict` is set, the write is
+validated exactly as in Kubernetes, which adds the checks of the module `strict`. The `size` or "weight" of
+data is an estimate of the work on it, in bytes; work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
 """
 
 import asyncio
@@ -85,7 +86,7 @@ class Writer:
     All verbs except the deletes return the object in that version.
     """
 
-    # ObjectStore sets these three.
+    # ObjectStore sets these three. The first has all known kinds, built-in and custom.
     kinds: Registry
     # The client for calls to webhooks, which custom kinds need for their conversions.
     remote: ExtensionClient
@@ -103,21 +104,31 @@ class Writer:
         make_review_dispatcher: Callable[[LookupCache], ReviewDispatcher],
         defined: DefinedKinds,
     ) -> None:
+        """Creates the parts of the write chain.
+
+        store: the key-value store, wrapped to add deadlines and to reject the writes of a deposed leader.
+        make_review_dispatcher: creates the object that finds the webhooks and policies for each request.
+        defined: the cache of the CustomResourceDefinitions.
+        """
         self.clock = clock
         self.rng = rng
         self.decoder = decoder
         self._guarded_store = store
         self._lister = ObjectLister(store, decoder)
+        # The cache of the other objects that admission reads, such as namespaces.
         self._lookups = LookupCache(store, decoder)
         self._cluster_ips = ClusterIpAllocator(store, decoder, rng, self._prepare_create)
         self._committer = Committer(store, decoder, clock, rng)
+        # Returns a random suffix for a `generateName`.
         self._suffix = partial(lifecycle.random_suffix, rng.choices)
         built_in = admission.built_in_plugins(
             self._lookups, NodePortAllocator(store, rng), self._cluster_ips, self._suffix
         )
+        # Records metadata.managedFields.
         self._managers = FieldManagers(kinds, clock)
         self.review_dispatcher = make_review_dispatcher(self._lookups)
         self._chain = WriteChain(
+            # ClusterLimits caps the number of some objects in the cluster, such as CustomResourceDefinitions.
             (*built_in, ClusterLimits(store, decoder), *plugins),
             self._managers,
             self._lookups,
@@ -127,6 +138,7 @@ class Writer:
             self.review_dispatcher,
             defined,
         )
+        # `pipeline` tracks the uncommitted writes on which a patch of the same object may build.
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
         self._evictor = Evictor(store, decoder, clock, kinds)
 
@@ -203,6 +215,8 @@ class Writer:
             if write_options.strict:
                 if wanted.metadata.resourceVersion == "0":
                     wanted.metadata.ClearField("resourceVersion")
+                # These reject a uid other than the stored one, and a missing resourceVersion if the kind
+                # requires one.
                 strict.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
                 strict.check_version_given(wanted)
             return wanted
@@ -330,6 +344,7 @@ class Writer:
         """
         write_options = self._with_custom_version(kind, write_options)
         read = partial(patching.read_patch, patch, patch_type)
+        # `parse_problems` has a message for each duplicate field, and each unknown field of an operation.
         body, parse_problems = await self._run_pure(kind, write_options, estimate_work_bytes(patch), read)
         # A short JSON patch with "copy" operations can make an object large. An escape could hide that word.
         may_copy = patch_type == "json" and (b"copy" in patch or b"\\u" in patch)
@@ -402,6 +417,7 @@ class Writer:
         dry_run = deleting.is_dry_run(options)
 
         async def request(old: ObjectT) -> DeleteWrite:
+            # Without a requested version, a custom object is deleted in its stored one, to save a conversion.
             attempt_options = (
                 write_options
                 if kind.is_built_in
@@ -412,6 +428,7 @@ class Writer:
         try:
             written = await self._retrier.run(kind, namespace, name, request)
         except UnreadableObject:
+            # The stored bytes cannot be decoded, so the key is removed without the write chain.
             if dry_run or (options is not None and options.HasField("preconditions")):
                 raise
             kv = await self._retrier.read(kind, namespace, name)
@@ -459,11 +476,13 @@ class Writer:
     ) -> ObjectT:
         """Like `mutate`, but without validation, for allocating cluster IPs and pod CIDRs.
 
-        `plan` changes the object, and returns the reservations that are committed in the same transaction.
+        `plan` changes the object, and returns the reservations: the keys that record in the store which
+        addresses are taken. They are committed in the same transaction.
         """
 
         async def request(old: ObjectT) -> AllocateWrite:
             new = copy_of(old)
+            # `is_reviewed` skips the webhooks and admission policies.
             return AllocateWrite(kind, new, old, "allocation", reservations=await plan(new), is_reviewed=True)
 
         return (await self._retrier.run(kind, namespace, name, request)).obj
@@ -485,6 +504,8 @@ class Writer:
             EVENT.key(namespace, each.metadata.name).encode(): encode_for_storage(each) for each in events
         }
         for _ in range(CREATE_TRIES):
+            # The namespace is checked with a stand-in for the first Event. The check reads from the cache, so
+            # it records `precondition_comparisons`, which hold in the store while the cached data is current.
             first = CreateWrite(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
             try:
                 await NamespaceLifecycle(self._lookups).mutate(first)
@@ -495,6 +516,7 @@ class Writer:
                 commit = await self._committer.put_new(EVENT, values, first.precondition_comparisons)
                 if commit.succeeded:
                     return commit.revision
+            # The cached namespace was out of date, so the next attempt reads it again.
             self._lookups.forget(first)
         raise conflict_error(EVENT, name)
 
