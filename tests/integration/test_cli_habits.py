@@ -1,18 +1,20 @@
 """Command lines that kubectl users type, and the hints where Orchestra differs."""
 
 import asyncio
-from unittest.mock import AsyncMock
+import io
 
 import pytest
 import yaml
 
-from orchestra.base.errors import BadRequest, InternalError
-from orchestra.cli.session import Session
-from orchestra.client import Client
+from orchestra.cli.main import run
 from orchestra.objects.kinds import DEPLOYMENT
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER
 from orchestra.pb import apps, core
+from orchestra.store.mvcc.model import Put, Txn
+from tests.integration import test_agent
+from tests.integration.clusters import PATIENT_COMMAND
 from tests.integration.shell import Shell
+from tests.waiting import until
 
 
 async def test_drain(shell: Shell) -> None:
@@ -222,11 +224,11 @@ async def test_a_table_with_a_sleeping_workload_gets_a_hint(shell: Shell) -> Non
     await shell.good("get deployments --no-headers")
 
 
-async def test_delete_by_file_removes_a_damaged_object(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
-    await shell.good("create configmap one")
+async def test_delete_by_file_removes_a_damaged_object(shell: Shell) -> None:
+    await shell.master.store.txn(Txn((), (Put(b"/registry/configmaps/default/one", b"damaged"),)))
     file = shell.file("one.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: one}}")
-    monkeypatch.setattr(Client, "get", AsyncMock(side_effect=InternalError("damaged", name="one")))
-    assert await shell.good(f"delete -f {file} --wait=false") == 'configmap "one" deleted\n'
+    assert "is damaged" in (await shell(f"get -f {file}"))[2]
+    assert await shell.good(f"delete -f {file}") == 'configmap "one" deleted\n'
 
 
 async def test_wait_for_create_takes_files_and_selectors(shell: Shell) -> None:
@@ -239,25 +241,23 @@ async def test_wait_for_create_takes_files_and_selectors(shell: Shell) -> None:
     assert await asyncio.gather(*waits) == [(0, "configmap/one condition met\n", "")] * 2
 
 
-@pytest.mark.parametrize(("flag", "code"), [("", 1), ("--ignore-errors", 0)])
-async def test_a_failed_log_is_reported_while_others_are_followed(
-    shell: Shell, monkeypatch: pytest.MonkeyPatch, flag: str, code: int
-) -> None:
-    containers = [{"name": name, "command": ["true"]} for name in ("bad", "good")]
-    await shell.master.client.create(
-        core.Pod(metadata={"namespace": "default", "name": "web"}, spec={"containers": containers})
-    )
-    warnings: list[str] = []
-
-    async def logs(_client, _namespace, _pod, container, **_options):
-        if container == "bad":
-            raise BadRequest("no such log")
-        await asyncio.sleep(0)
-        yield f"{len(warnings)} reported\n".encode()
-
-    monkeypatch.setattr(Client, "logs", logs)
-    monkeypatch.setattr(Session, "warn_all", lambda _, lines: warnings.extend(lines))
-    assert (await shell(f"logs web -f --all-containers {flag}"))[:2] == (code, "1 reported\n")
+@pytest.mark.parametrize(("flag", "code"), [("--ignore-errors=false", 1), ("--ignore-errors", 0)])
+async def test_a_failed_log_is_reported_while_others_are_followed(shell: Shell, flag: str, code: int) -> None:
+    done = shell.folder / "done"
+    script = f'until [ -e "{done}" ]; do sleep 0.05; done; echo done'
+    pods = [test_agent.pod(name, ["sh", "-c", script], "Never") for name in ("good", "bad")]
+    pods[1].spec.nodeName = "missing"
+    async with test_agent.running(test_agent.settings(shell.master, shell.folder)):
+        for each in pods:
+            each.metadata.labels["app"] = "web"
+            await shell.master.client.create(each)
+        await test_agent.seen(shell.master, "good", test_agent.is_running)
+        out, err = io.StringIO(), io.StringIO()
+        words = [PATIENT_COMMAND, "logs", "-f", "-l", "app=web", flag, "--server", shell.master.address]
+        following = asyncio.create_task(run(words, out=out, err=err))
+        await until(err.getvalue, bool)
+        done.touch()
+        assert (await following, out.getvalue()) == (code, "done\n")
 
 
 async def test_a_client_side_dry_run_of_rollout_prints_the_changed_object(shell: Shell) -> None:

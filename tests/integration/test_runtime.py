@@ -25,7 +25,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import defaults
 from orchestra_agent.runtime.spawner.containers.forker import Forker
 from orchestra_agent.runtime.spawner.linux import process_tags
-from tests.integration.machine import PATH, SLEEP, Machine, exists, open_files
+from tests.integration.machine import PATH, SLEEP, Machine, exists, groups_named, open_files
 from tests.needs import needs_root
 from tests.waiting import until
 
@@ -498,15 +498,31 @@ async def test_a_reply_whose_descriptors_the_agent_has_no_room_for_fails_alone(t
         await runtime.close(stop=True)
 
 
-async def test_a_failed_fork_leaks_no_descriptor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refused() -> int:
+@needs_root
+async def test_a_sandbox_that_is_refused_for_lack_of_descriptors_leaves_no_cgroup(isolated: Machine) -> None:
+    accepted, refused = f"accepted-{os.getpid()}", f"refused-{os.getpid()}"
+    await isolated.pod(accepted)
+    spawner = isolated.runtime.spawner_pid
+    limit = len(os.listdir(f"/proc/{spawner}/fd")) + 10
+    resource.prlimit(spawner, resource.RLIMIT_NOFILE, (limit, limit))
+    with pytest.raises(RuntimeFailure, match="too many open files"):
+        await isolated.pod(refused)
+    assert groups_named(accepted)
+    assert not groups_named(refused)
+
+
+@pytest.mark.parametrize("call", ["fork", "pipe2"])
+async def test_a_failed_system_call_of_a_start_leaks_no_descriptor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
+    def refused(*_: int) -> int:
         raise BlockingIOError(11, "Resource temporarily unavailable")
 
     forker = Forker(process_tags.new_node_tag(), None).open()
     sandbox = forker.open_sandbox(defaults.completed_request({"pod": "p"}, "open"))
     log = str(tmp_path / "log")
     request = {"container": "p/c/1", "log": log, "log_bytes_max": 1000, "log_files_max": 2}
-    monkeypatch.setattr(os, "fork", refused)
+    monkeypatch.setattr(os, call, refused)
     before = open_files()
     with pytest.raises(BlockingIOError):
         forker.start(sandbox, {**defaults.blank_config(), **request})

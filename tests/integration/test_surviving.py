@@ -6,7 +6,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from orchestra.base.units import NS_PER_SECOND
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.agents.health.crash_detection import ATTEND_SECONDS
 from orchestra.control.controllers.framework.liveness import NodeState
 from orchestra.hosts.local.addresses import free_port
@@ -14,11 +14,15 @@ from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
 from orchestra.pb import core
 from orchestra_agent.agent import Agent
 from orchestra_agent.daemon.cleanup import stop_leftovers
+from orchestra_agent.masters.session.registration import boot_time_ns
+from orchestra_agent.pods.worker_factory import new_worker
 from tests.integration.api_master import serving
 from tests.integration.cuttable import Cuttable
 from tests.integration.machine import exists
 from tests.integration.test_agent import is_running, killed, main_of, pod, running, said, seen, settings
 from tests.waiting import until
+
+HOUR_MS = 3_600_000
 
 
 async def rebooted(data_dir: Path) -> None:
@@ -224,3 +228,22 @@ async def test_an_agent_that_is_restarted_is_awaited_for_as_long_as_its_pods_run
         async with running(replace(given, stop_pods_on_exit=True)):
             await until(lambda: master.liveness.nodes()[given.name].connected)
             assert main_of(await seen(master, "stays", is_running)).restartCount == 0
+
+
+async def test_a_pod_that_starts_after_the_last_renewal_is_stopped_before_the_expiry(tmp_path: Path) -> None:
+    async with serving(port=free_port()) as master:
+        given = settings(master, tmp_path, master_wait_seconds=0.1)
+    async with running(given) as agent:
+        # The agent's clock stands still, 50 ms before the last third of a lease of three hours.
+        now = boot_time_ns()
+        registration = agent.parts.session.registration
+        registration.now = lambda: now
+        registration.on_welcome(master.address, lease_ms=3 * HOUR_MS)
+        registration.renew_lease(now - (2 * HOUR_MS - 50) * NS_PER_MS)
+        wanted = pod("one", ["sleep", "1000"])
+        wanted.metadata.uid = "one"
+        wanted.metadata.annotations[AT_MOST_ONE] = "true"
+        worker = agent.parts.registry.add(new_worker(wanted, agent.parts.context, None))
+        await until(lambda: worker.pod_report().status.phase == "Running")
+        now += 50 * NS_PER_MS
+        await until(lambda: worker.pod_report().status.reason == "LeaseLost")

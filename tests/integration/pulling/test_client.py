@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import subprocess
 from dataclasses import replace
 
@@ -16,10 +17,12 @@ from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import media_types
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import parse_descriptor
+from orchestra.images.oci.platforms import platform_of
 from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.images.contract import ImageFailure
 from tests.faulty_registry import refusal
+from tests.images import ARCHITECTURE
 from tests.integration.pulling.node import BASE, HALF, TEXT, files, secret
 from tests.needs import require
 from tests.waiting import until
@@ -167,3 +170,16 @@ async def test_a_private_image_goes_only_to_pods_with_credentials(node, registry
     own = {"tls": {"insecure_skip_verify": True}, "auth": {"username": "ali", "password": "sesame"}}
     node.mirror(private, configs={private: own})
     assert await node.ensure(name, "Always") == image
+
+
+async def test_four_nested_indexes_are_followed(registry):
+    inner = registry.push("a:0", [BASE])
+    for depth in range(1, 6):
+        entry = {**inner, "platform": {"os": "linux", "architecture": ARCHITECTURE}}
+        inner = registry.tag(f"a:{depth}", media_types.INDEXES[0], manifests=[entry])
+    platform = platform_of(os.uname().machine)
+    async with RegistryClient([RegistryEndpoint(f"http://{registry.address}/v2")]) as client:
+        _, manifest = await client.resolve("a", "4", platform)
+        assert manifest == (await client.manifest("a", "0")).parsed
+        with pytest.raises(FormatError, match="nested too deeply"):
+            await client.resolve("a", "5", platform)

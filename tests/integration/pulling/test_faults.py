@@ -1,6 +1,7 @@
 """Whatever breaks a pull, nothing half unpacked is used, and the next pull goes on from there."""
 
 import asyncio
+import errno
 import os
 import signal
 import subprocess
@@ -12,7 +13,7 @@ import pytest
 from orchestra.hosts.local.addresses import free_port
 from orchestra.images.oci.digests import digest_of
 from orchestra_agent.images.contract import ImageFailure
-from tests.faulty_registry import FaultyRegistry
+from tests.faulty_registry import FaultyRegistry, refusal
 from tests.images import layer
 from tests.integration.pulling.node import BASE, HALF, TEXT, files
 from tests.needs import needs_root
@@ -159,3 +160,35 @@ async def test_after_a_reboot_only_synced_layers_count(node, registry):
     await node.restart()
     assert [each.id for each in node.images.list_images()] == [old.id]
     assert files(await node.ensure("r.test/b:1")) == {"base": TEXT, "b": "b"}
+
+
+@needs_root
+async def test_a_retry_does_not_fall_back_to_an_image_that_was_pruned(small_disk, node, other):
+    async def down_after_the_pruning(request):
+        return None if node.images.list_images() else refusal(503, "no leader")
+
+    disk = os.statvfs(small_disk)
+    size = disk.f_blocks * disk.f_frsize * 6 // 10
+    node.masters = [other.address]
+    other.push("web:1", [layer({"old": "o" * size})])
+    await node.ensure("web:1")
+    await node.restart()
+    other.push("web:1", [layer({"new": "n" * size})])
+    other.guard = down_after_the_pruning
+    node.images.mark_tag_outdated("web:1")
+    with pytest.raises(ImageFailure, match="no leader"):
+        await node.ensure("web:1")
+
+
+async def test_a_pull_that_cannot_measure_the_disk_fails_alone(node, stalling, monkeypatch):
+    def broken(path):
+        raise OSError(errno.EIO, "Input/output error")
+
+    first = asyncio.create_task(node.ensure(NAME))
+    await node.until_half()
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "statvfs", broken)
+        with pytest.raises(ImageFailure, match="Input/output error"):
+            await node.ensure("r.test/b:1")
+    stalling.go_on.set()
+    assert files(await first) == {"base": TEXT}

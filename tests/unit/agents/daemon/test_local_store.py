@@ -113,18 +113,15 @@ def test_damaged_file_loses_only_its_pod(tmp_path: Path) -> None:
     assert set(NodeStateStore(tmp_path / "kept").load("boot").pods) == {"b"}
 
 
-def test_a_pod_is_deleted_during_its_first_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_pod_is_deleted_during_its_first_write(tmp_path: Path) -> None:
     store = NodeStateStore(tmp_path / "kept")
     store.load("boot")
     store.save_pod(pod("a"), pod("a").status)
-    write = store._write
-
-    def write_late(contents: dict[str, bytes | None]) -> None:
-        store.delete_other_pods(set())
-        write(contents)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(store, "_write", write_late)
-        asyncio.run(store.flush())
-    asyncio.run(store.flush())
+    writing = asyncio.create_task(store.flush())
+    await asyncio.sleep(0)
+    assert not (tmp_path / "kept" / "pod-a").exists()
+    store.delete_other_pods(set())
+    await writing
+    assert (tmp_path / "kept" / "pod-a").exists()
+    await store.flush()
     assert not NodeStateStore(tmp_path / "kept").load("boot").pods

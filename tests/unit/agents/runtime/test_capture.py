@@ -2,13 +2,8 @@
 
 import os
 from pathlib import Path
-from unittest.mock import Mock
-
-import pytest
 
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.runtime.spawner.containers import stdio
-from orchestra_agent.runtime.spawner.containers.forker import Forker
 from orchestra_agent.runtime.spawner.containers.log_capture import RotatingLogFile
 from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
 
@@ -69,22 +64,3 @@ def test_a_commands_long_output_is_read_in_several_steps(tmp_path: Path) -> None
         steps = sum(1 for _ in iter(process.read_output, False))
     assert steps > 1
     assert process.output == b"y" * (10 << 10)
-
-
-def test_a_lack_of_descriptors_leaks_no_log_or_cgroup(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    refuse = Mock(side_effect=OSError("too many open files"))
-    forker = Forker(0, Mock())
-    forker.cgroups = Mock()
-    monkeypatch.setattr(forker, "_check_descriptors", Mock())
-    monkeypatch.setattr(stdio, "for_container", refuse)
-    log = str(tmp_path / "1.log")
-    config = {"container": "u/c/1", "log": log, "log_bytes_max": 1000, "log_files_max": 2, "base": ""}
-    with pytest.raises(OSError, match="too many"):
-        forker.start(Mock(), config)
-    assert log not in [_file_of(int(fd)) for fd in os.listdir("/proc/self/fd")]
-    monkeypatch.setattr(forker, "_check_descriptors", refuse)
-    with pytest.raises(OSError, match="too many"):
-        forker.open_sandbox({"pod": "u", "leased": False, "limits": {}})
-    forker.cgroups.remove.assert_called_once_with("u", wait=True)

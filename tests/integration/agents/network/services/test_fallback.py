@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from unittest.mock import Mock
 
 import pytest
 
@@ -19,6 +18,8 @@ from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, ProxyPort
 from orchestra_agent.network.userspace_proxy.datagrams import FLOWS_MAX
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
+from orchestra_agent.runtime.local import LocalRuntime
+from orchestra_agent.settings import AgentSettings
 from tests.waiting import until
 
 HOST = "127.0.0.5"
@@ -185,7 +186,7 @@ async def test_udp_flows_are_bounded(node: Node) -> None:
 
 async def test_services_keep_their_places_when_the_fallback_is_turned_on_again(tmp_path) -> None:
     proxy = NodePortProxy("n1", HOST)
-    fallback = Fallback(Mock(data_dir=tmp_path), proxy, list, Mock(), Mock())
+    fallback = Fallback(AgentSettings("n1", [], tmp_path), proxy, list, print, lambda dump: None)
     ports = [{"port": free_port(), "protocol": "TCP"}]
     # Both Services prefer the same loopback address, so their order decides which one gets it.
     services = [
@@ -193,9 +194,14 @@ async def test_services_keep_their_places_when_the_fallback_is_turned_on_again(t
         for ip in ("10.96.3.7", "10.97.3.7")
     ]
     places = []
-    for order in (services, services[::-1]):
-        fallback.turn_on(Mock(), (), "cluster.local")
-        places.append({each.metadata.name: fallback.places(each) for each in order})
-        fallback.turn_off()
-    await proxy.close()
+    runtime = await LocalRuntime.open(tmp_path, "host")
+    try:
+        for order in (services, services[::-1]):
+            fallback.turn_on(runtime, (), "cluster.local")
+            places.append({each.metadata.name: fallback.places(each) for each in order})
+            fallback.turn_off()
+    finally:
+        await runtime.close(stop=True)
+        await proxy.close()
+    assert all(places[0].values())
     assert places[0] == places[1]

@@ -6,7 +6,6 @@ import os
 import random
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from types import SimpleNamespace
 
 import pytest
 
@@ -20,7 +19,7 @@ from orchestra_agent.network.services.endpoints import (
     routes_of,
 )
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
-from orchestra_agent.network.userspace_proxy.connection import ProxySide
+from orchestra_agent.network.userspace_proxy.connection import ProxiedConnection, ProxySide
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.runtime.listening_sockets import OwnSockets
 from tests.waiting import DEADLINE_SECONDS, until
@@ -302,9 +301,10 @@ async def test_a_slow_reader_stops_the_sender(proxy: NodePortProxy, backends: Ba
     await until(lambda: not proxy.in_flight()[ProxyPort(port)])
 
 
-async def test_early_data_that_fills_the_endpoints_buffer_stops_the_client() -> None:
+async def test_early_data_that_fills_the_endpoints_buffer_stops_the_client(proxy: NodePortProxy) -> None:
     loop = asyncio.get_running_loop()
-    owner = SimpleNamespace(sender=None, lost=lambda side: None)
+    route = ProxyRoute(ProxyPort(80), ("default", "web"), frozenset())
+    owner = ProxiedConnection(proxy, PortBalancer(route, random.Random(1)))
     client_side = ProxySide(owner)
     backend_side = ProxySide(owner)
     client, from_client = socket.socketpair()

@@ -1,11 +1,8 @@
 """An agent's registration: its name and its lease."""
 
 import asyncio
-from types import SimpleNamespace
-from unittest.mock import AsyncMock, MagicMock
 
 from orchestra_agent.masters.session.registration import Registration
-from orchestra_agent.pods.managers.lease import NodeLease
 
 MS = 1_000_000
 
@@ -54,21 +51,3 @@ async def test_wait_for_change_misses_no_change() -> None:
     assert not waits.done()
     registration.notify()
     await waits
-
-
-async def test_a_pod_that_starts_after_the_last_renewal_is_stopped_before_the_expiry() -> None:
-    loop = asyncio.get_running_loop()
-    registration = Registration(lambda: round(loop.time() * 1000) * MS)
-    registration.on_welcome("m1:7070", lease_ms=6000)
-    worker = SimpleNamespace(leased=False, title="default/db")
-    registry = MagicMock(tell=AsyncMock())
-    registry.__iter__.return_value = [worker]
-    session = MagicMock(registration=registration)
-    lease = NodeLease(session, AsyncMock(), registry, registration.now() + 6000 * MS)
-    running = asyncio.create_task(lease.run())
-    await asyncio.sleep(1)
-    worker.leased = True
-    await asyncio.sleep(4)
-    running.cancel()
-    await asyncio.wait([running])
-    registry.tell.assert_awaited_once()
