@@ -247,3 +247,9 @@ async def test_a_pod_that_starts_after_the_last_renewal_is_stopped_before_the_ex
         await until(lambda: worker.pod_report().status.phase == "Running")
         now += 50 * NS_PER_MS
         await until(lambda: worker.pod_report().status.reason == "LeaseLost")
+        # From now on, a pod could not be stopped gracefully, so it has to wait for a renewal.
+        waiting = asyncio.ensure_future(agent.parts.context.wait_for_lease())
+        await asyncio.sleep(0)
+        assert not waiting.done()
+        registration.renew_lease(now)
+        await until(waiting.done)

@@ -43,12 +43,16 @@ class NodeLease:
         self._enforced_ns = self._registration.lease_until_ns = until_ns
 
     async def wait_until_held(self) -> None:
-        """Waits until the node holds a lease that the spawner enforces. Leased pods start only then."""
+        """Waits until the node holds a lease that the spawner enforces. Leased pods start only then.
+
+        A lease in its last third does not count: `run` has stopped the leased pods by then, and would miss a
+        new one.
+        """
         if not self._registration.lease_wanted:
             self._session.request_lease()
         while True:
             seen_version = self._registration.version
-            if self._enforced_ns > self._registration.now():
+            if self._registration.stop_at_ns(self._enforced_ns) > self._registration.now():
                 return
             await self._registration.wait_for_change(seen_version)
 
