@@ -1,7 +1,8 @@
 """The working files of a build: a scratch folder that is removed afterwards, and a cache for later builds.
 
-Image builds (`images/building`) use it, and so does `orchestra/hosts` for the software that it downloads and
-packs. The cache has one subfolder for each kind of entry, and evicts the least recently used entries.
+Builds of container images (`images/building`) use it. So does `orchestra/hosts`, which installs Orchestra on
+machines, for the software that it downloads and packs. The cache has one subfolder for each kind of entry,
+and evicts the least recently used entries.
 """
 
 import contextlib
@@ -32,6 +33,7 @@ class BuildWorkspace:
 
     def cache_path(self, kind: str, key: object) -> Path:
         """Returns the path of a key's entry in the cache, and marks the entry as used if it exists."""
+        # The digest has the form `sha256:HEX`, and HEX is the entry's name.
         path = self._cache / kind / digest_of(ascii(key).encode()).partition(":")[2]
         with contextlib.suppress(FileNotFoundError):
             os.utime(path)

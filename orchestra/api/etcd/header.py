@@ -1,4 +1,8 @@
-"""Builds the header of the responses of etcd's API: the cluster's and member's IDs, revision and term."""
+"""Builds the header of the responses of etcd's API: the cluster's and member's IDs, revision and term.
+
+Orchestra's built-in key-value store is replicated with Raft, and serves etcd's gRPC API. The `Backend` is the
+local member of that Raft group.
+"""
 
 from orchestra.api.etcd.backend import Backend
 from orchestra.pb import etcd_rpc_pb2 as pb
@@ -41,7 +45,7 @@ class HeaderFactory:
         return self.at_revision(self._store.revision)
 
     def without_revision(self) -> pb.ResponseHeader:
-        """Returns a header with revision 0, as etcd sends it about members and compacted watches."""
+        """Returns a header with revision 0, as etcd sends for membership calls and for compacted watches."""
         return self.at_revision(0)
 
     def encoded(self, revision: int) -> bytes:

@@ -1,8 +1,12 @@
-"""The HTTP layer of the registry client: TLS, proxies, retries, redirects and authentication for one server.
+"""The HTTP layer of the client for container image registries: TLS, proxies, retries, redirects and logins.
 
 `client.py` builds the requests of the OCI distribution protocol on it. A scope is the access that a request
-needs, in the syntax of the registry token protocol, such as "repository:library/nginx:pull". An endpoint that
-is `in_cluster` is served by the cluster itself, such as the registry that is built into the masters.
+needs, in the syntax of the registry token protocol, such as "repository:library/nginx:pull".
+
+An endpoint is one server of a registry. If it is a mirror, its `namespace` is the registry that it stands in
+for. Its `socket` is the path of a Unix socket to use instead of the URL's host, and `redirects` says whether
+its redirects are followed. An endpoint that is `in_cluster` is served by the cluster itself, such as the
+registry that is built into the masters (the control plane servers).
 """
 
 import asyncio
@@ -115,6 +119,7 @@ class RegistrySession:
             try:
                 response = await self._send(method, url, {**headers, **secret}, body)
             except aiohttp.ClientConnectionError as error:
+                # HUNG_UP takes the place of an HTTP status. A pause of None means that there is no retry.
                 pause_s = retries.pause_s(HUNG_UP) if _has_hung_up(error) else None
                 if pause_s is None:
                     raise
@@ -221,16 +226,19 @@ class RegistrySession:
         if _is_within(response.url, self._root) and self.endpoint.login is not None:
             login = self.endpoint.login
         if login.registry_token:
+            # The user has configured a bearer token for the registry itself, so no token server is needed.
             return f"Bearer {login.registry_token}"
         if not (challenge := tokens.bearer_challenge(response.headers.getall("WWW-Authenticate", []))):
             return login.basic() if login.username or login.password else ""
         realm = URL(challenge["realm"])
+        # `login` is a tuple of strings, so `any` tells whether it has any credentials.
         if any(login) and (response.url.scheme, realm.scheme) == ("https", "http"):
             raise RegistryError(f"{self.name} asks for credentials over plain HTTP, at {realm}", 401)
         with as_registry_errors(f"the token server {realm.host}"):
             return f"Bearer {await self._token(tokens.token_requests(challenge, scope, login))}"
 
     async def _token(self, requests: Sequence[tokens.TokenRequest]) -> str:
+        """Gets a token. `requests` are alternatives, since a server may support only GET or only POST."""
         refusals = []
         for request in requests:
             response = await self._follow(*request, scope=None)
@@ -316,7 +324,8 @@ def as_registry_errors(server: str) -> Iterator[None]:
 
 @lru_cache(maxsize=16)
 def _context(tls: Tls, verifies: bool) -> ssl.SSLContext:
-    # This bypasses the cache: the context is changed below, and gRPC's channels share the cached one.
+    # `__wrapped__` bypasses the cache of `client_context`: the context is changed below, and gRPC's channels
+    # share the cached one.
     context = client_context.__wrapped__(tls)
     context.set_alpn_protocols(["http/1.1"])
     if tls.authorities and not tls.server_name:

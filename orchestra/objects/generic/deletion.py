@@ -58,6 +58,7 @@ def is_ready_for_removal(obj: ApiObject) -> bool:
         or metadata.deletionGracePeriodSeconds
     ):
         return False
+    # A Namespace, for example, also waits for its spec.finalizers.
     return not strategy_of(kind_of(obj)).is_removal_blocked(obj)
 
 
@@ -117,4 +118,5 @@ def _mark_as_deleted(kind: Kind, obj: ApiObject, options: meta.DeleteOptions, no
     metadata.deletionGracePeriodSeconds = grace
     if metadata.generation:
         metadata.generation += 1
+    # The kind may make further changes. A Namespace, for example, enters the phase Terminating.
     strategy_of(kind).prepare_delete(obj)

@@ -1,7 +1,8 @@
 """The RBAC controller: maintains the default roles and bindings, and the rules of aggregated ClusterRoles.
 
 It combines Kubernetes' reconciliation of the bootstrap policy with its ClusterRole aggregation controller.
-`plans.roles` computes the objects to write.
+`plans.roles` computes the objects to write: its `plan` the ClusterRoles and ClusterRoleBindings, and its
+`plan_in_namespace` the default Roles in kube-system (SYSTEM_NAMESPACE).
 """
 
 import contextlib
@@ -28,6 +29,7 @@ class RolesReconciler:
     """Reconciles all ClusterRoles and ClusterRoleBindings together, and the default Roles."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `context.objects` is the API's object store. Its random generator adds jitter to the retry delays.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self.informers = (
@@ -39,6 +41,7 @@ class RolesReconciler:
             informer.subscribe(self._changed)
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        # `latest` returns the new object, or the old one if it was deleted.
         if latest(old, new).metadata.namespace in ("", SYSTEM_NAMESPACE):
             self.queue.add(_ALL)
 

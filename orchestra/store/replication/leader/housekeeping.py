@@ -1,8 +1,12 @@
 """The writes that only the Raft leader proposes: the expiry of leases, and the compaction of old revisions.
 
-`Member` calls `RoleTracker`, which starts a `Housekeeping` when this member begins to lead, and stops it when
-it no longer leads. As in etcd, the "lessor" tracks the deadlines of leases. The "machine" is the key-value
-state machine, and the "core" is the Raft algorithm.
+This is part of the built-in key-value store, which works like etcd. Its leases are etcd's, not Kubernetes'
+Lease objects, and the "lessor" tracks their deadlines. The "machine" is the key-value state machine, to which
+the "applier" applies the committed log entries. The "core" is the Raft algorithm, and the "Raft loop" is the
+task that drives it. `Retention` says how many old revisions a compaction keeps.
+
+`Member`, the class for one server of the Raft group, calls `RoleTracker`. That starts a `Housekeeping` when
+this member begins to lead, and stops it when it no longer leads.
 """
 
 import asyncio
@@ -130,7 +134,11 @@ class Housekeeping:
 
 
 class RoleTracker:
-    """Notices changes of this member's role, and starts and stops its Housekeeping."""
+    """Notices changes of this member's role, and starts and stops its Housekeeping.
+
+    `requests` has this member's queues of waiting requests: `proposals` for writes, and `leader` for requests
+    that are sent to the leader. `tasks` reports the failure of a background task.
+    """
 
     def __init__(
         self,

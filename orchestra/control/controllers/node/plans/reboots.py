@@ -1,7 +1,12 @@
 """Plans the reboots of nodes, one at a time: which node is next, and the next step of the current reboot.
 
-These are pure functions, which the reboot controller (`node.reboots`) calls. A `Reboot` is a record in an
-annotation of the Node. It passes through these stages:
+These are pure functions, which the reboot controller (`node.reboots`) calls. The agent is the daemon on each
+node, like the kubelet, and the masters are the control plane servers. A pod is "healthy" if it is ready and
+counts as available for a PodDisruptionBudget.
+
+A `Reboot` is a record in an annotation of the Node. `since` is when its current stage began, `message` says
+what it waits for or why it ended, and `force` allows it to evict pods that have no controller. `at` returns a
+copy that has entered another stage. It passes through these stages, of which the middle three are UNDER_WAY:
 
 - Waiting: requested, but another reboot or an obstacle delays it.
 - Draining: the node is cordoned, and its pods are evicted.
@@ -29,8 +34,9 @@ from orchestra.pb import core, storage
 
 # A reboot fails if one of its stages takes longer than this.
 STAGE_SECONDS: Final = 30 * 60
-# After its pods have stopped, a replicated volume is copied to its replica one last time. A drain waits for
-# that until this long after its start. Without that copy, the volume's pods wait until their node is back.
+# A replicated volume is a PersistentVolume on one node of which Orchestra keeps a copy on another node. After
+# its pods have stopped, it is copied one last time. A drain waits for that until this long after its start.
+# Without that copy, the volume's pods wait until their node is back.
 LAST_COPY_SECONDS: Final = 20 * 60
 # The shortest duration of the stage Returning. Until the agent's first reports after the boot are written,
 # pod statuses from before the boot may still show Ready.
@@ -57,7 +63,8 @@ class RebootObserved:
     masters: int
     # The addresses of the masters that are not running.
     masters_away: Sequence[str] = ()
-    # Whether nodes that need a reboot may get one at this time without a user's request.
+    # Whether the time window for automatic reboots is open. In it, nodes whose package manager asks for a
+    # reboot (`needs_reboot`) get one without a user's request.
     allows_automatic_reboots: bool = False
     # Returns all PersistentVolumes.
     volumes: Callable[[], Sequence[storage.PersistentVolume]] = tuple
@@ -133,6 +140,7 @@ def _obstacle(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
         for pod in _pods_to_drain(cluster, node):
             if not _controller_uid(pod) and not is_deleting(pod):
                 return f"pod {name_of(pod)} has no controller, and would be lost (use --force to override)"
+    # `why_cannot_reboot` gives a reason if the node's agent has no means to reboot its machine.
     return why_cannot_reboot(node) or _why_unavailable(cluster, node, reboot)
 
 
@@ -145,12 +153,14 @@ def _ready_daemons(cluster: RebootObserved, node: core.Node) -> set[str]:
 
 def _begin(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
     """Starts the drain, and records the numbers of ready pods and masters that have to return afterwards."""
+    # The number of ready pods by the uid of their workload. Of a DaemonSet, only this node's pod counts.
     ready = dict.fromkeys(sorted(_ready_daemons(cluster, node)), 1)
     for pod in _pods_to_drain(cluster, node):
         if workload := cluster.workload(_controller_uid(pod)):
             ready[_controller_uid(pod)] = len(workload.ready)
     begun = replace(
         reboot.at(stages.DRAINING, cluster.now),
+        # Whether the cordon is the reboot's own, and not one that a user has set.
         cordoned=not node.spec.unschedulable,
         boot_id=node.status.nodeInfo.bootID,
         masters=cluster.masters,
@@ -190,7 +200,7 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         p for p in _pods_to_drain(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1
     ]
     evict, wait_reasons = choose_evictions(cluster.workload, pods)
-    # `pending_message` is "" unless the workload has pods that are worth waiting for.
+    # `pending_message` is "" unless the workload has a pod that is starting or yet to be created.
     wait_reasons += [
         workload.pending_message
         for workload in _degraded_workloads(cluster, reboot)
@@ -200,6 +210,7 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         return RebootStep(
             node, replace(reboot, message=wait_reasons[0] if wait_reasons else "its pods are stopping"), evict
         )
+    # These are the replicated volumes whose last copy is due and can succeed.
     uncopied = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
     if uncopied and cluster.now - reboot.since < LAST_COPY_SECONDS:
         return RebootStep(
@@ -221,6 +232,7 @@ def choose_evictions(
     wait_reasons = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
         workload = workload_of(_controller_uid(pod))
+        # A workload's last ready pod has to wait while another of its pods is on the way.
         why = workload.why_not_to_evict(pod) if workload else ""
         if why:
             wait_reasons.append(f"pod {name_of(pod)} has to wait: {why}")
@@ -234,6 +246,7 @@ def _plan_rebooting(cluster: RebootObserved, node: core.Node, reboot: Reboot) ->
         if is_ready(node):
             return RebootStep(node, reboot.at(stages.RETURNING, cluster.now))
     elif why := reboot_failure(node, reboot.id) or why_cannot_reboot(node):
+        # The agent has reported that its reboot command has failed, or that it has no means to reboot.
         return RebootStep(node, reboot.at(stages.FAILED, cluster.now, why))
     waiting = replace(reboot, message="the machine is not back yet")
     return RebootStep(node, waiting, send_command=not _why_unavailable(cluster, node, reboot))
@@ -245,7 +258,8 @@ def _plan_returning(cluster: RebootObserved, node: core.Node, reboot: Reboot) ->
         if workload.pending_message:
             wait_reasons.append(workload.pending_message)
         elif not node.spec.unschedulable:
-            # Otherwise a user has cordoned the node, and pods that can run only there are not waited for.
+            # This waits for a pod that cannot be scheduled, if there is one. But if a user has cordoned the
+            # node, pods that can run only there are not waited for.
             wait_reasons.append(workload.unschedulable_message)
     if any(map(cluster.is_daemon_set, reboot.ready.keys() - _ready_daemons(cluster, node))):
         wait_reasons.append("the pod of a DaemonSet is not ready yet")

@@ -5,8 +5,20 @@ and applies the limit of a rolling update (maxUnavailable or maxSurge) across no
 a change on one node needs no pass over the others. The DaemonSet controller marks nodes as *stale* when they
 or their pods change, and then plans them again.
 
-A `name` is a node's name. Times are monotonic, except for `wall_ns`. In a node's back-off state, `round`
-counts the waits that have begun, and `held` the replacements that are waiting now.
+A `name` is a node's name, and `daemon.owner` is the DaemonSet object. Times are monotonic, except for
+`wall_ns`. When a node's pods fail or end soon after their creation, their replacements have to wait for
+longer and longer (a back-off). In a node's back-off state, `round` counts the waits that have begun, `held`
+counts the replacements that are waiting now, and `until_ns` is when the current wait ends.
+
+A node's plan (`DaemonNodePlan`) has:
+- its actions: whether to `create` a pod, the active pods to `delete` gracefully, the finished pods to
+  `remove`, the pods to `release` because the selector no longer matches them, and in `reset_ready` the pods
+  whose Ready condition gets a new time because clock skew has put it in the future;
+- `outdated`, the available old pod that a rolling update replaces when it is this node's turn;
+- `in_update`, whether the node counts against maxUnavailable or maxSurge;
+- `status_counters`, the names of the status fields that count the node, and `revisions`, the template hashes
+  of its pods;
+- `available_at_ns`, the wall time at which its ready pod becomes available.
 """
 
 from bisect import bisect_left, insort
@@ -68,7 +80,10 @@ class DaemonRollout:
         self._stale.add(name)
 
     def count_early_end(self, name: str, cause: str, now_ns: int) -> bool:
-        """Counts a young pod that was deleted or has succeeded. Returns whether a back-off wait begins."""
+        """Counts a pod that was deleted or has succeeded soon after its creation.
+
+        Returns whether a back-off wait begins.
+        """
         before = self._backoffs.get(name, backoff.NO_BACKOFF)
         after = self._backoffs[name] = backoff.after_early_end(before, 1, cause, now_ns)
         self.mark_stale(name)
@@ -96,6 +111,7 @@ class DaemonRollout:
         self, name: str, node: core.Node | None, pods: Sequence[core.Pod], now_ns: int, wall_ns: int
     ) -> None:
         """Computes the plan of one node, and updates the sums and the node's timer."""
+        # `state_at` brings the back-off up to date, since its wait may have ended.
         state = (
             backoff.NO_BACKOFF
             if node is None
@@ -185,7 +201,9 @@ class DaemonRollout:
         for name, count in self._counts.items():
             setattr(new, name, count)
         if failure is None and self._causes:
+            # A back-off is reported as a failure with the reason BackOff.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(next(iter(self._causes.values()))))
+        # This keeps the old conditions, and sets or drops the condition ReplicaFailure.
         copy_conditions(new, old, failure, wall_ns)
         return new
 
