@@ -4,11 +4,15 @@ The volumes that Orchestra provisions are folders on one node, and the commands 
 PersistentVolumeClaim ("claim"). An annotation of each PersistentVolume holds a `Copies` record, with:
 
 - the volume's snapshots, and its "replica", a regularly updated copy on another node;
-- the "task" that is in progress, such as a move;
-- "chores": data that nodes still have to clean up.
+- the "task" that is in progress, such as a move. Its `verb` is its type, and its `title` is a phrase such as
+  "move to n2";
+- "chores": data that nodes still have to clean up;
+- the `problem`: why the last attempt to update the replica failed, or "".
 
 A command only writes a task into that record and watches it. A controller in the leading master (control
 plane server) does the work.
+
+A Session has the parsed command line, the API client and the output streams of one run of a command.
 """
 
 import time
@@ -58,10 +62,12 @@ def _parse_arguments(session: Session, *wanted: str) -> list[str]:
 async def _run_task(session: Session, name: str, verb: str, node: str = "", snapshot: str = "") -> int:
     """Requests a task and waits for its end. If the same task is already under way, it waits for that one."""
     claim = ClaimedVolume(session, session.namespace, name)
+    # `volume` is the PersistentVolume's name.
     volume, task = await claim.request_task(verb, node, snapshot)
     if not session.options.wait:
         session.print_line(f"persistentvolumeclaim/{name}: {title(task)} requested")
         return 0
+    # This prints the task's stages until it ends, and returns its outcome.
     ended = await claim.follow(volume, task)
     if ended.failed:
         raise OrchestraError(ended.message)
@@ -126,6 +132,7 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
     copies = read_copies(volume)
     spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
+    # This annotation says why the volume does not switch to its replica, or would not if its node were lost.
     if reason := volume.metadata.annotations.get(NO_FAILOVER):
         status += f", no failover: {reason}"
     if copies.chores:

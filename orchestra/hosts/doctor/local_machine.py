@@ -1,8 +1,12 @@
 """Examines and repairs the machine that this process runs on, for `orchestra doctor` and `orchestra up`.
 
-This module does the I/O: it runs the fact-collecting script, looks for masters and agents, and runs fixes.
-Checks return findings: a problem with its remedy, and sometimes a shell script that fixes it. A "role" is
-"master" or "agent", and a MachinePurpose has the roles that the machine is checked for, with their flags.
+`doctor` looks for faults, and `up` starts a cluster on this machine. This module does their I/O: it runs the
+script that collects the "facts" (a description of the machine), looks for running roles, and runs fixes.
+Checks return findings: a problem with its remedy, and sometimes a shell script that fixes it.
+
+A "role" is "master" (the control plane server) or "agent" (the node's daemon, like the kubelet). A
+MachinePurpose has the roles that the machine is checked for, with their flags. `ServiceLayout(role).config`
+is the configuration file of a role that is installed as a system service.
 """
 
 import os
@@ -52,7 +56,8 @@ def _sh(script: str, *args: str, seconds: int) -> str:
 def local_facts(purpose: MachinePurpose) -> MachineFacts:
     """Returns the facts of this machine. Raises: OrchestraError."""
     started_at = time.time()
-    # The script's first argument is SSH_CONNECTION, which does not apply here.
+    # The script's first argument is the value of $SSH_CONNECTION when it runs over SSH. The others are the
+    # folders whose disks it measures: Orchestra's installation and its data directories.
     output = _sh(FACTS_SCRIPT, "", *purpose.folders, seconds=120)
     return parse_facts(output, started_at, time.time())
 
@@ -67,6 +72,8 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
     findings = []
     # Each reason has the form "PROBLEM: REMEDY", or is empty. "ids" are the user's subordinate uids and gids.
     why_no_ids = rootless.why_no_ids()
+    # These check what a rootless pod network needs (nft, slirp4netns, /dev/net/tun), and below, whether
+    # AppArmor restricts user namespaces.
     why_no_network = rootless.why_no_network()
     if "install" in why_no_ids and "install" in why_no_network:
         # The first remedy already names all the packages to install.
@@ -93,6 +100,8 @@ def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: 
         has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
     ):
         return []
+    # HAProxy serves the routes. Check that clients can reach ports 80 and 443, unless --proxy-ports moves
+    # the routes to other ports.
     findings = [] if purpose.flag(AGENT, "proxy-ports") else list(web_port_findings(facts))
     try:
         find_haproxy()

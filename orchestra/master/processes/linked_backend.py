@@ -1,9 +1,12 @@
-"""The `StoreBackend` of a child process, in a master that runs as several processes.
+"""Gives a child process access to the store, in a master (control plane server) with several processes.
 
 Only the parent process has the store, the leader election, the Raft membership, the audit log and the table
 of image uploads. Each `Linked...` class here stands in for one of them in a child. It calls the parent's
-`child_services.ParentService` over the link (`link.py`), or reads the `MasterState` that the parent sends
-regularly. `child.py` creates these objects.
+`child_services.ParentService`, or reads the `MasterState` that the parent sends regularly. `child.py` creates
+these objects.
+
+The *link* is the connection to the parent. Its `call` awaits a method's result, `notify` does not wait, and
+`open_stream` and `items` read from a generator.
 """
 
 import asyncio
@@ -76,7 +79,7 @@ class LinkedElection:
             self._changed = asyncio.Event()
 
     async def won(self) -> LinkedTerm:
-        """Waits until this master leads, in a term that no other control plane has used."""
+        """Waits until this master leads, in a term in which no process has run the controllers yet."""
         guards, self._is_after_planned_stop = await self._link.call("wait_for_term")
         return LinkedTerm(self._link, guards, self.leadership_uncertain)
 
@@ -149,6 +152,7 @@ class LinkedAudit(AuditLog):
         extra_fields: Mapping[str, Any],
     ) -> None:
         """Records a call, unless another process of this master has recorded and then forwarded it."""
+        # A forwarded call comes from the master's own user, and impersonates the caller (`effective_user`).
         if user.name != self._master_user or effective_user == user:
             super().record(method, source, user, effective_user, attributes, code, extra_fields)
 
@@ -163,6 +167,7 @@ class LinkedUploads(Uploads):
     def __init__(self, disk: RegistryDisk, link: ProcessLink) -> None:
         super().__init__(disk)
         self._link = link
+        # The partial files of recent uploads, each with its running SHA-256.
         self._drafts: dict[Path, PartialFile] = {}
 
     async def begin(self, repository: str) -> str:
@@ -201,7 +206,10 @@ class LinkedUploads(Uploads):
 
 
 class LinkedBackend:
-    """A StoreBackend that forwards to the parent, which also runs the store's background tasks."""
+    """Implements `StoreBackend`, a master's interface to its store, by forwarding to the parent.
+
+    The parent also runs the store's background tasks. `gate` is the master's access control.
+    """
 
     def __init__(self, link: ProcessLink, store: Store, gate: Gate, state: MasterState) -> None:
         self.store = store
@@ -217,6 +225,7 @@ class LinkedBackend:
         """Applies the master's current state, as sent by the parent."""
         self.state = state
         self.election.update(state.leader)
+        # The problem is the reason why the master cannot serve requests, or "".
         self.contact.set_problem(state.problem)
 
     @property
@@ -241,7 +250,7 @@ class LinkedBackend:
         return self.state.names
 
     def image_replica_count(self) -> int:
-        """Returns the number of masters."""
+        """Returns how many masters store the images of the built-in registry, which is all of them."""
         return len(self.state.names)
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:

@@ -2,6 +2,9 @@
 
 A NetworkPolicy restricts the connections that the selected pods may accept and open. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
+
+`with_paths` pairs each item of a list with its field path. Syntax checks, such as `cidr_problem`, return an
+error message or None; `errors.check` runs one, adds any error, and returns whether the value is valid.
 """
 
 from collections.abc import Iterator, Sequence
@@ -42,6 +45,7 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
     """The strategy for NetworkPolicies."""
 
     columns = ("NAME", "POD-SELECTOR", "AGE")
+    # The descriptions of the fields, for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
     # The maximum number of JSON values in a write. A policy may have 10,000 ipBlocks, of three values each.
     values_max = 40_000
@@ -86,6 +90,7 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
                         )
 
     def describe(self, out: Description, obj: networking.NetworkPolicy, related: Sequence[ApiObject]) -> None:
+        """Writes the text of the `describe` command to `out`. A policy shows no other objects (`related`)."""
         out.name_and_namespace(obj.metadata)
         out.field("Created on", timestamp_text(obj.metadata.creationTimestamp))
         out.labels("Labels", obj.metadata.labels)
@@ -135,6 +140,7 @@ def _count_selector_entries(selector: meta.LabelSelector) -> int:
 
 def _validate_port(errors: FieldErrors, port: networking.NetworkPolicyPort, path: str) -> None:
     errors.one_of_if_set(path, port, "protocol", PROTOCOLS)
+    # The port is an IntOrString: a number or a name.
     first = intstr.value_of(port.port) if port.HasField("port") else None
     if isinstance(first, str):
         errors.check(f"{path}.port", first, names.port_name)

@@ -1,8 +1,11 @@
 """The HorizontalPodAutoscaler controller: gathers the inputs of a scaling decision, and applies the decision.
 
-An autoscaler's *target* is the workload that it scales. CPU and memory usage comes from the nodes' agents
-(`framework.pod_loads`), and all other metrics from metrics adapters (`adapters`). The pure function
-`plans.decision.plan` computes the new replicas and status. `loader` creates this controller on demand.
+An autoscaler's *target* is the workload that it scales, and a Key is an autoscaler's (namespace, name). CPU
+and memory usage comes from the nodes' agents (Orchestra's kubelets), through `context.loads`. All other
+metrics come from metrics adapters, the aggregated API servers of custom and external metrics.
+
+The pure function `plans.decision.plan` computes the new replicas and status. `loader.py` creates this
+controller when the cluster gets its first autoscaler.
 """
 
 import asyncio
@@ -66,11 +69,12 @@ def _target_of(autoscaler: v2.HorizontalPodAutoscaler) -> tuple[str]:
 
 @dataclass(slots=True)
 class _AutoscalerState:
-    """The state of one autoscaler that is only in the leader's memory."""
+    """The state of one autoscaler that is only in the memory of the server that runs the controllers."""
 
     # The spec at the last reconcile.
     spec: v2.HorizontalPodAutoscalerSpec
     uid: str
+    # The recent recommendations and changes of the replicas.
     history: AutoscalerHistory = field(default_factory=AutoscalerHistory)
     # The warnings of the last decision, without their numbers. A lasting warning is recorded only once.
     warned: frozenset[ReasonAndMessage] = frozenset()
@@ -84,20 +88,25 @@ class AutoscalersReconciler:
         self.controller = Controller("horizontal-pod-autoscaler", self, context.settings.workers)
         self._context = context
         self._recorder = context.recorder("horizontal-pod-autoscaler")
+        # Makes the writes and remembers them, so that a reconcile can wait until the informer shows them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._states: dict[Key, _AutoscalerState] = {}
+        # Reads and writes the targets' scales. `apis` gives access to the kinds of aggregated API servers.
         self._targets = ScaleTargets(context.objects, apis)
         self._adapters = AdapterPoller(context, self._targets, self.queue.add)
         self._autoscalers = context.informers.of(HORIZONTAL_POD_AUTOSCALER)
         self._autoscalers.add_index(_BY_TARGET, _target_of)
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
+        # Has each autoscaler's pod selector in a shared index, and calls the handler for the matching pods.
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
+        # The informers, by kind, of all kinds that may be targets.
         self._caches = context.informers.subscribe_all(
             lambda kind: kind.scalable or not kind.is_built_in, self._target_changed
         )
         # The handler gets an autoscaler's key when one of its pods is first measured, or its usage spikes.
         context.loads.subscribe(lambda key: self.queue.add(cast("Key", key)))
+        # The adapters' `services` is the informer of APIServices.
         self.informers = (self._autoscalers, pods, self._adapters.services)
 
     async def run(self) -> None:
@@ -117,6 +126,7 @@ class AutoscalersReconciler:
             self.queue.add(key_of(latest(old, new)))
 
     def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
+        # A change is relevant if it can affect what the pod's workload does or reports.
         if is_relevant_pod_change(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
             self.queue.add(key)
 
@@ -134,7 +144,7 @@ class AutoscalersReconciler:
         if autoscaler is None:
             self._states.pop(key, None)
             self._follow(key, metrics=(), selector="")
-            return DONE
+            return DONE  # This asks for no requeue.
         spec = autoscaler.spec
         state = self._states.get(key)
         if state is None or (state.uid, state.spec.scaleTargetRef) != (
@@ -155,6 +165,8 @@ class AutoscalersReconciler:
             report = AutoscalerReport(autoscaler, self._context.clock.wall_ns())
             report.scale_unreadable(str(error))
             await self._publish(autoscaler, state, report)
+            # The result has the time until the next reconcile, and optionally a cooldown, during which even
+            # changes cause no reconcile.
             return ReconcileResult(SYNC_SECONDS * NS_PER_SECOND)
         observed = self._observe(autoscaler, scale)
         plan = decision.plan(observed, state.history)
@@ -168,13 +180,18 @@ class AutoscalersReconciler:
     def _is_store_outage(self, error: ApiError, spec: v2.HorizontalPodAutoscalerSpec) -> bool:
         """Whether an error means that the cluster's store is unavailable, rather than the target."""
         target = spec.scaleTargetRef
+        # The kinds of aggregated API servers are not in the store, so this lookup does not find them.
         is_stored = self._context.objects.kinds.in_group(group_of(target), target.kind) is not None
         return is_stored and isinstance(error, Unavailable | DeadlineExceeded)
 
     def _follow(
         self, key: Key, metrics: Sequence[v2.MetricSpec], selector: str
     ) -> tuple[list[core.Pod], dict[int, MetricReading]]:
-        """Registers what to measure for an autoscaler. Returns its active pods and the latest readings."""
+        """Registers what to measure for an autoscaler.
+
+        Returns its active pods (neither finished nor being deleted), and the adapters' latest readings by the
+        metric's index.
+        """
         pod_selector = NOTHING
         # A selector that is empty or invalid selects no pods here. The plan reports it.
         with suppress(BadRequest):
@@ -213,7 +230,7 @@ class AutoscalersReconciler:
         overlapping_names = {name for _, name in self._selectors.overlapping_keys(key, is_active)}
         kind = context.objects.kinds.in_group(group_of(target), target.kind)
         cached = self._caches[kind].get(key[0], target.name) if kind and kind in self._caches else None
-        # Scale to zero annotates a workload that it has scaled down because its Services are unused.
+        # A workload has the annotation ASLEEP while it is scaled to zero because its Services are unused.
         is_asleep = cached is not None and ASLEEP in cached.metadata.annotations
         return AutoscalerObserved(
             autoscaler, scale, now_ns, wall_ns, pods, loads, readings, sorted(overlapping_names), is_asleep

@@ -1,6 +1,9 @@
 """Creates the built-in StorageClasses `local` and `replicated`, and recreates them if they are deleted.
 
-A class that exists is never changed, so a user's edits stay.
+Both use Orchestra's built-in provisioner, which keeps a volume in a folder on one node. With `replicated` the
+volume is also copied to another node at intervals, and fails over to that copy if its node is lost.
+
+A class that exists is never changed, so a user's edits stay. A reconcile returns DONE to ask for no requeue.
 """
 
 import contextlib
@@ -34,7 +37,7 @@ class StorageClassesReconciler:
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:
-        """Returns the names of the built-in classes."""
+        """Returns the keys to reconcile when the controller starts: the names of the built-in classes."""
         return list(BUILT_IN)
 
     def _changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
@@ -53,6 +56,7 @@ class StorageClassesReconciler:
             allowVolumeExpansion=True,
         )
         if key == volumes.LOCAL_CLASS and not default_class(self._classes.list()):
+            # This is the annotation storageclass.kubernetes.io/is-default-class.
             storage_class.metadata.annotations[volumes.DEFAULT_CLASS] = "true"
         with contextlib.suppress(AlreadyExists):
             await self._objects.create(storage_class)

@@ -1,12 +1,18 @@
-"""Extends the explanations of `chain.py` to routes: from a URL through its rules and Services to pods.
+"""Explains why requests do or do not arrive: from a URL through its routing rules and Services to pods.
 
-`service.py` creates one RouteChain for each question of the dashboard, `orchestra why` and `orchestra
-doctor`. The checks are those of `route_checks/`, which the dashboard's overview runs too.
+It extends CauseChain (`chain.py`), which explains workloads and pods. `service.py` creates one RouteChain for
+each question of the web dashboard and of the diagnostic commands `orchestra why` and `orchestra doctor`. The
+checks are those of `route_checks/`, which the dashboard's overview runs too.
 
-An "entry" is an Ingress, a Gateway or a route. It `is_ours` if Orchestra's proxy serves it, and not another
-controller. An "observation" is the result of one check. An explanation is a tree, stored as a list of "steps"
-with their depth. The states of a step are WELL (healthy), BUSY (making progress, or a warning), BAD (needs
-attention) and IDLE (only a note).
+An "entry" is an Ingress, a Gateway or a Gateway API route, such as an HTTPRoute. It `is_ours` if Orchestra's
+proxy serves it, and not another controller. An "observation" is the result of one check. It `is_problem` if
+it is BAD, or BUSY and not minor.
+
+An explanation is a tree, stored as a list of "steps" with their depth. A step's `ref` names its object. The
+states of a step are WELL (healthy), BUSY (making progress, or a warning), BAD (needs attention) and IDLE
+(only a note). The base class has the list, `_steps`, and `_find`, which gets an object from an informer.
+
+`yield_if_due` lets other tasks run if this iteration of the event loop has used up its time.
 """
 
 import difflib
@@ -61,6 +67,11 @@ class RouteChain(CauseChain):
         permissions: CallerPermissions,
         advise: SchedulingAdvisor,
     ) -> None:
+        """`sources` are the parts of the control plane that the checks read.
+
+        Their `hub` has the informers, and the connections to the nodes. `advise` returns the scheduler's
+        reasons and advice for a pod without a node.
+        """
         super().__init__(objects, sources.hub.informers, permissions, advise)
         self._sockets = SocketCache(sources.hub, objects.clock)
         self._services = ServiceChecks(sources, self._sockets, self._now_ns)
@@ -125,6 +136,7 @@ class RouteChain(CauseChain):
         for service in services:
             await yield_if_due(for_response=True)
             pods.update(await self._services.pods_to_probe(service))
+        # ANSWER_SECONDS is the timeout of a query to a node.
         await self._sockets.refresh(pods, max_age_seconds=_SOCKETS_SECONDS, wait_seconds=ANSWER_SECONDS)
 
     async def _add_observations(
@@ -163,6 +175,7 @@ class RouteChain(CauseChain):
             (rule, backend, await self._services.check_backend(backend, is_proxied=entry.is_ours))
             for backend, rule in first_rules.items()
         ]
+        # An observation's rank is lowest for the worst one.
         return sorted(checked, key=lambda each: each[2].rank)
 
     async def _explain_entry(self, entry: EntryPoint, rules: Sequence[RouteRule], depth: int) -> None:
@@ -218,6 +231,7 @@ class RouteChain(CauseChain):
 
     def _add_closed_port(self, service: core.Service, found: Observation, depth: int) -> None:
         """Adds the container that fails to listen on a targetPort. Its log often shows the port it uses."""
+        # `found.pod` is set only for that fault, to the name of a pod that has it.
         pod = self._find(kinds.POD, service.metadata.namespace, found.pod) if found.pod else None
         if pod is not None:
             container = next((each for each in pod.spec.containers if each.ports), pod.spec.containers[0])
@@ -283,9 +297,12 @@ async def _matching_rules(entry: EntryPoint, url: QueriedUrl) -> list[tuple[Rout
     one_label = entry.name.kind == kinds.INGRESS.kind
 
     def rank_of(names: Iterable[str]) -> int | None:
+        """Returns how specifically the best of these host names matches the URL, or None if none does."""
         ranks = (host_rank(name, url.host, one_label=one_label) for name in names)
         return max((each for each in ranks if each is not None), default=None)
 
+    # Only a Gateway API route has `hosts`: those for which its listeners pass it requests. They replace the
+    # hosts of its rules.
     route_rank = None if entry.hosts is None else rank_of(entry.hosts)
     matches: list[tuple[RouteRule, RuleMatch]] | None = None
     for rule in entry.rules:
