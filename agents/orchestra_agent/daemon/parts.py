@@ -1,8 +1,11 @@
-"""Creates the components of a node's agent, and connects them to each other. `agent.py` runs them.
+"""Creates the components of the agent (the node daemon, like the kubelet), and connects them to each other.
 
-This module has no logic of its own. Each component is explained in the module that it is imported from. A
-"loader" imports and starts its feature only when that is first needed. `reporter.record` sends an Event about
-its first argument, or about the node if that is None.
+This module has no logic of its own, and `agent.py` runs the components. A "master" is a control plane
+process, and the leading master is the one that runs the controllers. A "loader" imports and starts its
+feature only when that is first needed.
+
+`reporter.record` sends an Event about its first argument, or about the node if that is None.
+`reporter.node_changed` announces that the Node's status has to be sent to the master again.
 """
 
 import os
@@ -65,11 +68,17 @@ class AgentParts:
         self.reporter = NodeReporter(self)
         # Identifies this run of the agent, by which a master detects two machines with the same node name.
         self.instance = os.urandom(8).hex()
+        # Runs the background tasks, and restarts those that crash.
         self.supervisor = Supervisor(f"agent/{settings.name}")
+        # Holds the pod workers, each of which runs one pod.
         self.registry = PodRegistry(self.supervisor)
+        # The host's ports that pods use.
         self.ports = PortReservations(settings.port_range)
+        # A userspace proxy for Services. Its `catalog` is the node's copy of all Services and EndpointSlices.
         self.node_port_proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
+        # The node's credentials, with which it connects to the masters.
         self.identity = identity = NodeIdentity(settings)
+        # The pods' ServiceAccount tokens.
         self.tokens = NodeTokens(identity)
         # The gRPC stream to the leading master. Its `outbox` queues everything that the agent reports.
         self.session = MasterSession(
@@ -81,9 +90,12 @@ class AgentParts:
             wait_until_silent=lambda stub: channel_of(stub).wait_until_unresponsive(),
             has_streams=lambda: self.streams.is_busy,
         )
+        # Its `waker` asks the master to start a workload that is scaled to zero when traffic arrives for it.
         self.scale_to_zero = ScaleToZeroLoader(self.node_port_proxy.catalog, self.session.outbox)
         self.node_port_proxy.enable_scale_to_zero(lambda: self.scale_to_zero.waker)
+        # The node's image store, which also shares images with other nodes.
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
+        # Serves logs, exec, attach, port-forward, image commands and volume copies.
         self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
         self.events = EventCorrelator(settings.name, self.clock)
         # The on-disk copy of the node's objects, from which it starts without a master.
@@ -96,20 +108,24 @@ class AgentParts:
             self.reporter.record,
             self.store.save_loopback,
         )
+        # Returns this process's free memory to the operating system.
         self.memory_trimmer = memory.MemoryTrimmer()
+        # Reboots the machine on the master's request.
         self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
 
     def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
         """Creates the components that need the container runtime and the node's address.
 
-        lease_ns: the end of the previous agent's lease, until which pods that must never run twice may keep
-        running.
+        The node's lease is the masters' promise not to start its pods elsewhere until a certain time. Pods
+        that must never run twice run only while it lasts. `lease_ns` is the end of the lease that the node
+        held before this agent process started.
         """
         settings = self.settings
         self.runtime = runtime
         self.address = address
         capacity = facts.capacity(settings.capacity, settings.data_dir)
         self.allocatable = Allocatable(capacity, settings.reserved, self.registry)
+        # The values from which the environment variables of containers are computed.
         node_facts = NodeFacts(
             settings.name,
             self.address.value,
@@ -119,6 +135,7 @@ class AgentParts:
             storage_bytes=self.allocatable.amounts["ephemeral-storage"],
             memory_capacity_bytes=amount_of("memory", capacity["memory"]),
         )
+        # Callbacks with which the network reports changes, and saves its topology and the NetworkPolicies.
         listener = NetworkListener(
             self.reporter.node_changed,
             self.store.save_network,
@@ -132,6 +149,7 @@ class AgentParts:
         )
         # The agent does not answer load balancers' health checks on a port that a pod has as a host port.
         self.ports.on_host_ports_changed = self.network.health_ports.yield_to
+        # The packet holder delays the packets to a Service that is scaled to zero until it has a pod again.
         self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, lease_ns)
         backoff = BackoffPlan(
@@ -139,6 +157,8 @@ class AgentParts:
             settings.backoff_max_ms * NS_PER_MS,
             settings.backoff_reset_ms * NS_PER_MS,
         )
+        # What all pod workers share. It creates `configs`, the pods' ConfigMaps and Secrets, and `volumes`,
+        # their PersistentVolumes.
         self.context: WorkerContext = WorkerContext(
             settings,
             runtime,
@@ -167,11 +187,13 @@ class AgentParts:
         self.provisioner = VolumeProvisioner(
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
         )
+        # Reports the size and the free space of the disks that hold PersistentVolumes.
         self.disks = DiskMeter(self.session.outbox.report_disks)
         # Remembers the node's volumes, to correct a cluster store that was restored from an old backup.
         self.known_volumes = KnownVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
+        # Starts and stops pods as the master's updates demand, and passes Services on to the network.
         self.updates = UpdateHandler(self.context, self.registry, self.network, self.session.outbox.report)
         self.ingress = IngressLoader(
             self.context,
@@ -181,6 +203,7 @@ class AgentParts:
             self.session.outbox,
             self.scale_to_zero,
         )
+        # This callback writes the ingress proxy's configuration before each start of its container.
         self.context.prepare_proxy = self.ingress.prepare
         # `updates.stored` looks up a pod that was loaded from the node's disk and is not started yet.
         self.static_pods = StaticPodManager(
@@ -191,6 +214,7 @@ class AgentParts:
             self.updates.start_static,
             partial(self.reporter.record, None),
         )
+        # Measures the pods' resource usage.
         self.pod_meter = PodMeter(runtime, self.clock)
         self.evictions = EvictionManager(self.context, self.registry, self.reporter.node_changed)
         self.context.pressure_conditions = self.evictions.current
@@ -205,6 +229,7 @@ class AgentParts:
             lambda: [*self.evictions.conditions(), *self.rebooter.conditions(self.clock.wall_ns())],
             self.images.report,
         )
+        # Saves the state of these components in `store`, and loads it when the agent starts.
         self.persistence = Persistence(
             self.store,
             self.updates,

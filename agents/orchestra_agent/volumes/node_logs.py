@@ -3,9 +3,10 @@
     pods/<namespace>_<pod>_<uid>/<container>/<restarts>.log
     containers/<pod>_<namespace>_<container>-<id>.log        a symlink to that file
 
-A log shipper mounts only this folder, so the files themselves must be in it. The entry `logs` in the pod's
-own directory (`directory.py`) is then a symlink to them, which is the parameter `link` below. That symlink
-also records which folders this agent may remove: other agents or a kubelet may use the same log folder.
+A log shipper mounts only this folder, so the files themselves must be in it. The agent (the node daemon, like
+the kubelet) also keeps a directory for each pod, whose entry `logs` is then a symlink to the pod's log
+folder. That symlink is the parameter `link` below. It also records which folders this agent may remove, since
+other agents or a kubelet on the same machine may use the same log folder.
 """
 
 import contextlib
@@ -108,8 +109,9 @@ def remove_container_links(folder: Path, *, all_of_them: bool = False) -> None:
 def unpublish(link: Path) -> None:
     """Removes a pod's logs and their symlinks from the node's folder."""
     folder = published_folder(link)
-    # Remove only a folder that was created for this pod, because a pod without Linux namespaces can redirect
-    # the link. The names of that folder and of the pod's own directory both end with the pod's uid.
+    # Remove only a folder that was created for this pod: a pod that runs without Linux namespaces can reach
+    # the link, and point it elsewhere. The names of that folder and of the pod's own directory both end with
+    # the pod's uid.
     if (
         folder
         and folder.parent.name == _PODS

@@ -1,9 +1,9 @@
 """The scheduler's mutable state: its view of nodes and pods, and its queue, kept current from informers.
 
-The Scheduler and its Binder share one SchedulerCache. Informer handlers only mark objects as dirty, and the
-scheduler applies the changes at the start of a round. A pod's "key" is its namespace/name, and its "shape"
-has the fields that affect scheduling. As in kube-scheduler, a pod is "assumed" to be on its node while its
-binding is being written.
+The Scheduler chooses nodes, and its Binder writes the decisions to the API. They share one SchedulerCache.
+Informer handlers only mark objects as dirty, and the scheduler applies the changes before each batch of pods.
+A pod's "key" is its namespace/name, and its "shape" has the fields that affect scheduling. As in
+kube-scheduler, a pod is "assumed" to be on its node while its binding is being written.
 """
 
 import sys
@@ -37,9 +37,10 @@ class SchedulerCache:
         self._namespaces = informers.of(NAMESPACE)
         self._clock = clock
         self._wake = wake
-        # The objects with changes to apply, oldest first, as (number of the kind, namespace, name).
+        # The objects with changes to apply, oldest first, as (numeric id of the kind, namespace, name).
         self.dirty: OrderedDict[tuple[int, str, str], None] = OrderedDict()
         self.view = ClusterView()
+        # The algorithm that chooses a node for a pod. The seed varies how it breaks ties.
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
         self.queue = SchedulingQueue()
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
@@ -50,10 +51,11 @@ class SchedulerCache:
         self.reserved: dict[str, str] = {}
         # The uids of the pods whose binding is being written, or has not reached the informer yet.
         self.assumed: set[str] = set()
-        # The uids of the pods for which `Binder.prepare` is making writes, because they cannot be bound yet.
+        # The uids of the pods that cannot be bound yet, and for which the Binder is making other writes: it
+        # evicts their victims, requests their volumes, or reports them as unschedulable.
         self.preparing: set[str] = set()
-        # By uid, the node on which a pod was reserved before a scheduling attempt that has paused to yield to
-        # the event loop.
+        # By uid, the node on which a pod was reserved before its current scheduling attempt. An attempt that
+        # pauses to yield to the event loop finds that node here again, and keeps it if the pod still fits.
         self.previous_nodes: dict[str, str] = {}
         self._has_node_changed = False
 
@@ -84,6 +86,8 @@ class SchedulerCache:
             if fits:
                 self.queue.retry(key)
             else:
+                # This retry waits for the pod's back-off. It serves, for example, to update the explanation
+                # of why the pod is unschedulable.
                 self.queue.retry_soon(key, now_ns)
 
     def dequeue(self, key: str) -> None:
@@ -94,7 +98,8 @@ class SchedulerCache:
     def release(self, uid: str) -> None:
         """Frees the resources of a pod, and retries the unschedulable pods that may need them."""
         self.reserved.pop(uid, None)
-        if self.view.release(uid):
+        has_freed_resources = self.view.release(uid)
+        if has_freed_resources:
             self.queue.retry_unschedulable(self._clock.monotonic_ns())
 
     def _update_node(self, name: str) -> None:
@@ -121,6 +126,7 @@ class SchedulerCache:
         elif node := pod.spec.nodeName:
             self.dequeue(key)
             if not self._is_as_assumed(pod):
+                # `as_placed` drops the node affinity from the shape, since the pod already has its node.
                 has_freed_resources = self.view.place(uid, sys.intern(node), as_placed(shape_of(pod)))
                 if has_freed_resources:
                     self.queue.retry_unschedulable(self._clock.monotonic_ns())
@@ -150,6 +156,7 @@ class SchedulerCache:
             # It was evicted through the API, as in a drain. That must not keep pods off the node afterwards.
             return
         controller = next((o.uid for o in pod.metadata.ownerReferences if o.controller), None)
+        # For how much longer the node's score is lowered. It is 0 for a pod that has succeeded.
         penalty_ns = failure_penalty_ns(pod, self._clock.wall_ns()) if controller else 0
         if controller and penalty_ns:
             self.view.record_failure(pod.spec.nodeName, controller, self._clock.monotonic_ns() + penalty_ns)

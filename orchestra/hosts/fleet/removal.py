@@ -1,6 +1,8 @@
 """Implements `orchestra fleet remove` and `fleet reset`: removes hosts from a cluster, and uninstalls them.
 
 All work is done over SSH. A host's "roles" are its services: "master" (control plane) and "agent" (node).
+`remote.installed` describes what is installed on a host. `cluster.run` runs an `orchestra` command on the
+host of a running master.
 """
 
 from posixpath import dirname
@@ -25,7 +27,11 @@ _DELETE_CONTENT: Final = '[ ! -d "$1" ] || find "$1/" -xdev -mindepth 1 -delete'
 
 
 async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, force: bool) -> None:
-    """Raises OrchestraError if removing a host would cost the cluster its majority, or a pod its data."""
+    """Raises OrchestraError if removing a host would cost the masters their Raft quorum, or a pod its data.
+
+    That is the case for the only master, for a master while another one is down, and, without `force`, for a
+    node that stores a bound PersistentVolume.
+    """
     if set(await cluster.get_members()) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
     await cluster.check_may_stop(remote.name)
@@ -83,11 +89,14 @@ async def uninstall(remote: RemoteHost, *, delete_data: bool) -> None:
         elif folder == DATA_DIRS[MASTER]:
             # Only the default data directory is emptied. One that the user has chosen may hold other files.
             await shell.run(_DELETE_CONTENT, folder)
+        # The file ending in .new is left over if a write of the settings was interrupted.
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
+    # An unfinished restore from a backup leaves its copy of the backup in this folder.
     await shell.run('rm -rf "$1"', restoring.RESTORE_FOLDER)
     # Clear the host's record of the release to roll back to.
     await remote.set_fallback("")
+    # Delete all installed versions of Orchestra, and note that the host now has nothing installed.
     await releases.remove_all(shell)
     remote.installed = Installation()
     for folder in (*folders, dirname(settings_path(AGENT))):

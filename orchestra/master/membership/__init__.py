@@ -1,6 +1,8 @@
-"""A master's membership in the Raft group of the embedded store. A master that runs on etcd does not need it.
+"""The membership of a master (a control plane process) in the Raft group of Orchestra's built-in store.
 
 `bootstrap` decides how a master starts for the first time, and `join` adds it to a running cluster. `hello`
 answers other masters that ask for the cluster's identity and members. `own_member` keeps this master's entry
-in the member list current, and `health` evaluates all members at the leader.
+in the member list current, and `health` lets the Raft leader check whether the other members respond.
+
+A master that keeps its data in an external etcd does not need this package.
 """

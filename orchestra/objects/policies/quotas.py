@@ -2,6 +2,9 @@
 
 Admission calls this module to check writes, and the quota controller to keep the quota's status current.
 
+`Amounts` maps resource names to quantities. `kind.resource` is a kind's plural with its API group, such as
+`deployments.apps`. Times are nanoseconds since the epoch.
+
 Source: Kubernetes, "Resource Quotas".
 """
 
@@ -66,11 +69,11 @@ def kind_using(resource: str) -> Kind | None:
     return _KINDS.get(resource)
 
 
-def kinds_counted(quota: core.ResourceQuota, stored: Iterable[Kind] = ()) -> list[Kind]:
-    """Returns the kinds that the quota limits: built-in kinds, and the custom kinds among `stored`."""
+def kinds_counted(quota: core.ResourceQuota, known_kinds: Iterable[Kind] = ()) -> list[Kind]:
+    """Returns the kinds that the quota limits: built-in kinds, and the custom kinds among `known_kinds`."""
     custom_kinds = (
         kind
-        for kind in stored
+        for kind in known_kinds
         if not kind.is_built_in and kind.namespaced and _count_resource_name(kind) in quota.spec.hard
     )
     return [*dict.fromkeys(filter(None, map(kind_using, sorted(quota.spec.hard)))), *custom_kinds]
@@ -92,6 +95,7 @@ def _pod_usage(pod: core.Pod, now_ns: int) -> Amounts:
     until_ns = counts_until_ns(pod)
     if pod.status.phase in FINISHED or (until_ns is not None and now_ns >= until_ns):
         return {"pods": ZERO}
+    # `pod_amounts` returns the whole pod's effective limits or, by default, its requests, as integers.
     used = {f"limits.{name}": each for name, each in from_integers(pod_amounts(pod.spec, "limits")).items()}
     for name, amount in from_integers(pod_amounts(pod.spec)).items():
         used[f"requests.{name}"] = amount

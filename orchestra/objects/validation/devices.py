@@ -1,9 +1,12 @@
-"""Validation rules for dynamic resource allocation (DRA), which the strategies of resource.k8s.io share.
+"""Validation rules for dynamic resource allocation (DRA), which the kinds of resource.k8s.io share.
 
 They cover ResourceClaims and their templates, DeviceClasses, ResourceSlices and DeviceTaintRules.
 Source: Kubernetes' pkg/apis/resource/validation.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+Each rule adds its findings to `errors`. `errors.check` runs a syntax check, which returns a message or None
+like the functions of `names`, and returns whether the value has passed. An error added to `errors.lenient`
+rejects only writes with strict validation, such as REST requests. Other writes succeed with a warning, so
+that manifests which older releases accepted keep working.
 """
 
 import re

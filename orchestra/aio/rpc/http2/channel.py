@@ -1,7 +1,11 @@
 """The client channel of Orchestra's own gRPC implementation. It implements `rpc.contract.Channel`.
 
 `open_channel` creates it. The channel connects and reconnects, with back-off, and starts a `ClientCall` on
-its current `ClientConnection` for each call.
+its current `ClientConnection` for each call. Its methods from `unary_unary` to `stream_stream` have the
+signatures of grpcio's channel, so that generated stubs can use it.
+
+A CallError with `sent=False` tells the caller that the server has not processed the request, so that a retry
+is safe. The module `causes` has the standard messages for failures in which no server answered.
 """
 
 import asyncio
@@ -179,6 +183,7 @@ class Http2Channel:
                 else:
                     dialled = await dial(*host_and_port(self.target))
                     transport, _ = await loop.create_connection(lambda: protocol, sock=dialled)
+                # This future resolves when the server's first HTTP/2 SETTINGS frame has arrived.
                 await connection.ready
         except (OSError, *_BAD_ADDRESS_ERRORS) as error:
             _abandon(connection, transport)
@@ -275,6 +280,7 @@ def _cause(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return causes.TIMED_OUT
     if isinstance(error, ExplainedConnectionError):
+        # Its message is already written for users.
         return str(error)
     if isinstance(error, socket.gaierror):
         return f"{causes.UNKNOWN_HOST}: {str(error.strerror).lower()}"

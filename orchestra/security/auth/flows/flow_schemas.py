@@ -2,6 +2,8 @@
 
 `FlowControl` in `security/access/filters` builds a new `FlowClassifier` whenever a FlowSchema or a
 PriorityLevelConfiguration changes. Source: k8s.io/apiserver/pkg/util/flowcontrol.
+
+`Attributes` are a request's authorization attributes. Their `path` is set only for a non-resource URL.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -147,8 +149,9 @@ class FlowClassifier:
 
         @lru_cache(_CACHED_USERS_MAX)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
-            # A caller with a join token is not in system:authenticated, because that group has permissions.
-            # It is classified as if it were, so that many joining machines are queued and not rejected.
+            # A machine that joins the cluster authenticates with a join token (like a bootstrap token). It is
+            # left out of system:authenticated, so that it does not get that group's permissions. It is
+            # classified as a member anyway, so that many joining machines are queued and not rejected.
             groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 

@@ -27,11 +27,12 @@ _SUBORDINATE_ID_FILES = ("/etc/subuid", "/etc/subgid")
 def reserve(pod: str, record: str) -> tuple[int, int]:
     """Reserves a free range. Returns its first id, and a descriptor that holds it until it is closed.
 
-    The range is written to the file `record`, so that the pod gets the same range after a restart of the
-    runtime. Raises: OSError.
+    `pod` is the pod's metadata.uid. The range is written to the file `record`, so that the pod gets the same
+    range after a restart of the container runtime. Raises: OSError.
     """
     recorded = _read(record).strip()
-    # Each new pod starts its search elsewhere, so it seldom takes the range of a pod that is yet to resume.
+    # After such a restart, a recorded range is unlocked until its pod reserves it again. Each new pod starts
+    # its search at a different index, so that it seldom takes one of those ranges.
     start = (int(recorded) - FIRST) // SIZE if recorded.isdigit() else int.from_bytes(pod.encode(), "big")
     taken = taken_ranges(
         b"\n".join(map(_read, _ACCOUNT_FILES)), b"\n".join(map(_read, _SUBORDINATE_ID_FILES))
