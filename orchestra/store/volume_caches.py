@@ -30,7 +30,9 @@ class VolumeCaches:
         self.volumes = informers.of(PERSISTENT_VOLUME)
         self.classes = informers.of(STORAGE_CLASS)
         self.informers = (self.pods, self.claims, self.volumes, self.classes)
+        # A sparse index is one in which most objects have no entry, so that most updates can skip it.
         self.pods.add_index(_BY_CLAIM, matching.claim_keys, sparse=True)
+        # `reservation_key` returns the key of the claim in a volume's spec.claimRef, or UNBOUND.
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])
         self.volumes.add_index(
             _FREE_BY_CLASS,

@@ -5,7 +5,7 @@ process, and the leading master is the one that runs the controllers. A "loader"
 feature only when that is first needed.
 
 `reporter.record` sends an Event about its first argument, or about the node if that is None.
-`reporter.node_changed` announces that the Node's status has to be sent to the master again.
+`reporter.node_changed` sends the Node's current status to the master.
 """
 
 import os

@@ -1,6 +1,11 @@
-"""The request handling that a master's gRPC, REST and etcd APIs share, independent of the protocol.
+"""The request handling that the APIs of a master (a control plane process) share, whatever their protocol.
+
+A master serves a gRPC API, Kubernetes' REST API, and an API that is compatible with etcd's.
 
 `rights.py` computes the permissions that a request needs, and `objects.py` has the limits of lists and
-watches. `forwarding.py` forwards calls to the leading master, which `pod_streams.py`, `usage.py` and
-`insight.py` use. `outbound/` makes the master's own calls to webhooks and aggregated API servers.
+watches. `outbound/` makes the master's own calls to webhooks and aggregated API servers.
+
+`forwarding.py` forwards calls to the leading master, the one to which all nodes are connected. It is used by
+`pod_streams.py` (logs, exec, attach and port forwarding), `usage.py` (the resource usage of nodes and pods)
+and `insight.py` (the dashboard's data).
 """

@@ -1,6 +1,8 @@
 """The methods of `Client` that list, pull and remove the container images on a node.
 
-A master (API server) relays each call to the node's agent, which is Orchestra's kubelet.
+A master (API server) relays each call to the node's agent, which is Orchestra's kubelet. An `Endpoint` is the
+gRPC channel to one master. `Connection.unary` makes a call with retries, but does not repeat a call with
+`write=True` if it may already have been executed.
 """
 
 from collections.abc import Callable, Sequence
@@ -69,10 +71,12 @@ class ImageCalls:
         have arrived and the total, which is 0 at first.
         """
         request = pb.PullRequest(node=node, image=image, secrets=secrets)
+        # Tracks the deadline, and the pauses between retries.
         attempts = self._connection.attempts(timeout)
         while True:
             endpoint = await self._connection.endpoint(attempts)
             call = _images(endpoint).Pull(request, timeout=attempts.seconds_left())
+            # The endpoint counts its calls in flight.
             endpoint.call_began()
             try:
                 while True:
@@ -88,6 +92,7 @@ class ImageCalls:
                 # A retry is safe only if the request was not sent, or certainly had no effect (`not_done`).
                 if error.sent and not failed.not_done:
                     raise failed from None
+                # Try the next master. `answered` says whether this one was reached.
                 self._connection.fail_over(endpoint)
                 if not await attempts.wait_for_retry(answered=error.sent):
                     raise failed from None

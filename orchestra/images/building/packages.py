@@ -1,7 +1,8 @@
 """Installs a program's Python dependencies with pip into a cached folder, which `build.py` packs as a layer.
 
 The packages are installed for a `NodeTarget`: the platform, Python version and C library of a kind of node,
-which may differ from this machine's.
+which may differ from this machine's. A `BuildWorkspace` has the scratch folder and the cache of one image
+build: `new_path` returns an unused scratch path, and `report` shows a message to the user.
 """
 
 import os
@@ -61,7 +62,8 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     """
     source = source.absolute()
     is_wheel = source.suffix == ".whl"
-    # What the result depends on, for the cache's key. For a wheel, that is the file's fingerprint.
+    # What the result depends on, for the cache's key: a wheel's fingerprint, or else the requirements file
+    # and the local files that it names. `executable_entry` only wraps the path in the type that is expected.
     inputs = (
         fingerprint([executable_entry("", source)])
         if is_wheel
@@ -75,8 +77,11 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     workspace.report(f"pip installs {source.name} for {target}")
     target_folder = workspace.new_path()
     target_folder.mkdir()
+    # `for_pip` returns the requirements file, or a UTF-8 copy if it has another encoding.
     requirements = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, workspace))]
     arguments = ["install", "--no-compile", f"--target={target_folder}", *options, *requirements]
+    # The result is "" on success, and otherwise pip's last output. If pip is missing, the error names
+    # `needed_by`.
     failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
     if options and "No matching distribution" in failure:
         # Some packages are published only as source. A wheel that is built here often fits the target too.
@@ -94,7 +99,7 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
         raise PipInstallError(f"pip cannot install {source} for {target}:\n{failure}")
     _replace_launchers(target_folder)
     _remove_local_paths(target_folder)
-    # The cache keeps as many installations as one image may have kinds of nodes.
+    # One image can be built for up to TARGETS_MAX kinds of nodes, so the cache keeps that many installations.
     workspace.add_to_cache(target_folder, cached, TARGETS_MAX)
     return cached
 
@@ -149,6 +154,7 @@ def _options_for(target: NodeTarget) -> tuple[list[str], dict[str, str]]:
     """
     platform = target.platform
     own = NodeTarget(platform_of(cpu_architecture()), LOCAL_PYTHON, local_libc())
+    # No options are needed if the target's Python and C library can run what is built for this machine.
     if sys.platform == "linux" and platform == own.platform and target.satisfies(own):
         return [], {}
     machine = _MACHINES.get(platform.architecture, platform.architecture)

@@ -16,6 +16,10 @@ adds:
 
 With externalTrafficPolicy Local, a frontend has a twin with `from_outside` set, for clients outside the
 cluster. The twin uses separate maps and chains, whose names begin with `outside_`.
+
+A `NetworkLayout` has the node's network settings: its own `address`, the pod and Service CIDRs of each IP
+family (`families`), and `names`. The latter, a `KernelNames`, has the names of the node's network devices and
+of its nftables table, which differ between nodes that share a kernel.
 """
 
 import hashlib
@@ -106,7 +110,8 @@ class Ruleset:
         # The elements of the set `nodes`.
         self._nodes: set[Ip] = set()
         self._has_holding_chains = False
-        # The changes since the last call of `take_transaction`.
+        # The changes since the last call of `take_transaction`. `tunnel_guard` returns the rules that let
+        # only nodes send packets into the VXLAN tunnel.
         self._pending = Transaction(
             [*table_removal_commands(layout.names, self.versions), tunnel_guard(layout)]
         )
@@ -201,8 +206,9 @@ class Ruleset:
             if after.get((name, key)) != value:
                 self._emit("delete element", version, f"{name} {{ {key} }}")
         for (name, key), value in after.items():
-            # An element of USED_SET is always added again, because it may have expired while its Service was
-            # scaled to zero. Adding an element that still exists does not reset its timeout.
+            # An element of USED_SET, which records when a frontend was last used, is always added again,
+            # because it may have expired while its Service was scaled to zero. Adding an element that still
+            # exists does not reset its timeout.
             if before.get((name, key)) != value or name == USED_SET:
                 self._emit("add element", version, f"{name} {{ {key}{value} }}")
         if _needs_dedicated_chain(old) and not _needs_dedicated_chain(new):
@@ -212,8 +218,9 @@ class Ruleset:
             self._emit("delete set", version, name)
         was_load_balancer = old is not None and old.rank is Rank.LOAD_BALANCER
         is_load_balancer = new is not None and new.rank is Rank.LOAD_BALANCER
-        # The rules reject the unused ports of an address in `load_balancers`. An address from outside the
-        # pool may be the ordinary address of a machine, whose other ports have to stay reachable.
+        # The rules reject the unused ports of an address in `load_balancers`. That is safe only within the
+        # pool from which Orchestra assigns LoadBalancer addresses. Any other address may be the ordinary
+        # address of a machine, whose other ports have to stay reachable.
         if was_load_balancer != is_load_balancer and self.layout.in_pool(frontend.ip):
             self._count_load_balancer(frontend.ip, 1 if is_load_balancer else -1)
         return True
@@ -232,12 +239,15 @@ class Ruleset:
             return {("host_ports", protocol_and_port): values[0]}
         key = f"{frontend.ip} . {protocol_and_port}"
         if target.rank is Rank.MASTER:
-            # An API server of this cluster is never translated, and pods may reach it even on loopback.
+            # The address of one of the cluster's API servers gets no NAT, and pods may reach it even on
+            # loopback.
             return {("services", key): " : accept", ("masters", key): ""}
         if target.rank is Rank.EXEMPT:
+            # Other addresses that get no NAT, such as the cluster IP of a Service that another proxy serves.
             return {("services", key): " : accept"}
         endpoint_map = _endpoint_map(frontend)
         destination = f"{frontend.ip} . {frontend.port}"
+        # `endpoint_key` writes an index in the notation that the map's keys use.
         elements = {
             (endpoint_map, f"{destination} . {endpoint_key(index)}"): value
             for index, value in enumerate(values)
@@ -265,6 +275,7 @@ class Ruleset:
         if target.scales_to_zero and not self._has_holding_chains:
             self._has_holding_chains = True
             self._pending.adds_holding_chains = True
+            # `sleep_table` declares the chains that hold the packets to Services that are scaled to zero.
             for family in self.layout.families:
                 self._append(sleep_table(self.layout.names, family.version))
         if target.endpoints and (version, chain) not in self._balancing_chains:
@@ -327,7 +338,10 @@ def _balancing_chain(frontend: NatFrontend, target: NatTarget) -> str:
 
 
 def _hashed_name(prefix: str, *parts: object) -> str:
-    """Returns a name for a chain or a set. It may differ between releases, as agents replace the table."""
+    """Returns a name for a chain or a set.
+
+    It may differ between releases of Orchestra, because each new Ruleset replaces the whole table.
+    """
     return f"{prefix}_{hashlib.blake2s(repr(parts).encode(), digest_size=10).hexdigest()}"
 
 

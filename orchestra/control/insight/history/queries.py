@@ -1,9 +1,13 @@
-"""Answers a call of Insight.History for the dashboard, with only what the caller has permission to see.
+"""Answers the dashboard's gRPC call Insight.History, with only what the caller has permission to see.
 
-The history has "samples" of resource usage, and "marks": records of Events, changes, rollouts and failovers.
-The "subject" of a query is a pod, a workload, a node, a namespace, or the whole cluster. A mark's
-"application" is the top-level workload to which the mark's own subject belongs. Times are seconds since the
-Unix epoch.
+The "subject" of a query is a pod, a workload, a node, a namespace, or the whole cluster. The history has a
+"series" of resource usage samples for each subject, and one "timeline" of "marks": records of Events, changes
+of objects, rollouts and failovers. A failover is the loss or return of a node, or a new leading master (the
+control plane process that runs the controllers). A mark's "application" is the top-level workload to which
+the mark's own subject belongs. Times are seconds since the Unix epoch.
+
+`yield_if_due(for_response=True)` lets other tasks run once the work on API responses has used up its share of
+the current event loop iteration. `Attributes` is a permission: verb, API group, resource and namespace.
 """
 
 import math
@@ -40,9 +44,11 @@ async def query_history(
     until = request.until or math.inf
     is_namespace = (name.group, name.kind) == ("", kinds.NAMESPACE.kind)
     namespace = name.name if is_namespace else name.namespace
+    # `begins` is the earliest time for which the history has data.
     response = pb.HistoryResponse(begins=max(history.begins, now - KEPT_SECONDS), now=now)
     subject: SeriesSubject = name.kind, name.namespace, name.name
     # Series are keyed without the API group, so a custom kind must not get those of a built-in kind.
+    # `name.workload` is set only if the object is of a built-in workload kind.
     is_measured = not name.group or name.workload is not None
     read_usage = Attributes("list", "metrics.k8s.io", "pods" if namespace else "nodes", namespace)
     series = history.series.get(subject) if is_measured else None
@@ -86,6 +92,7 @@ async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermiss
     if mark.type == pb.Mark.EVENT:
         return await permissions.may_list(kinds.EVENT, namespace if mark.subject.namespace else "")
     kind = registry.in_group(mark.subject.group, mark.subject.kind)
+    # The registry has all kinds that the cluster serves, built-in or custom.
     if kind is None:
         # The CustomResourceDefinition is gone, so its plural name is unknown. Only a wildcard rule can match.
         return await permissions.has(

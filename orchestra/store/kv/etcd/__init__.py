@@ -1,11 +1,14 @@
-"""Lets masters keep their data in an external etcd cluster (3.4 or newer) instead of the built-in Raft store.
+"""Lets the masters (control plane processes) keep their data in an external etcd cluster, 3.4 or newer.
 
-Start with `store.py`, which implements the `Store` protocol as a client of etcd's v3 API. `election.py`
-elects the leading master, `presence.py` tracks the running masters, and `compactor.py` trims etcd's history.
+It replaces the built-in Raft store. Start with `store.py`, which implements `Store`, Orchestra's interface to
+a key-value store, as a client of etcd's v3 API. `election.py` elects the master that runs the controllers,
+`presence.py` tracks the running masters, and `compactor.py` trims etcd's history. `addresses_of` parses a URL
+of the form etcd://HOST:PORT,HOST:PORT.
 
 All watches of a process share one etcd watch stream of all keys. On that stream every revision has an event,
 so the newest event shows how far every watch has progressed. (etcd's own progress notifications may overtake
-events before 3.4.25 and 3.5.8.) In return, the etcd cluster should serve only Orchestra, or few other writes.
+events before 3.4.25 and 3.5.8.) Since the stream also carries the writes of all other applications, the etcd
+cluster should serve only Orchestra, or few other writes.
 """
 
 from orchestra.store.kv.etcd.compactor import EtcdCompactor

@@ -4,8 +4,12 @@ The format is that of the snapshots in a data directory: a file header, the "mar
 index and term, and the members), the chunks of the "machine" (the key-value state machine), and a digest. An
 "annex", a ZIP archive with images and volumes, may follow; see `orchestra.store.persistence.backup_archive`.
 
-Restored members form a new cluster with a new membership, and keep the keys, revisions, history and leases.
-All of them are restored from the same file, so that their logs begin after the same entry.
+Restored members form a new cluster with a new membership. As in etcd, the store has keys, their revisions and
+earlier values, and leases that let keys expire, and all of these are restored. All members are restored from
+the same file, so that their logs begin after the same entry.
+
+A `MemberIdentity` has the ids of a Raft member and of its cluster, and a `Bootstrap` has the ids and the
+member list for a new member. `Disk` is an interface to the file system, and `SystemDisk` is the real one.
 
 A file that `etcdctl snapshot save` fetched from Orchestra is accepted too. It has the same bytes, padded to
 whole pages, and followed by their SHA-256.
@@ -199,6 +203,7 @@ def copy_without(file: Path, prefixes: Iterable[bytes], copy: Path) -> None:
     mark = replace(mark, index=mark.index + 1)
     deletions = [DeleteRange(each, prefix_end(each)) for each in prefixes]
     machine.apply(mark.index, encode(Txn(success=deletions)))
+    # The file's header needs an identity, so the copy gets the random ids of a new cluster of one member.
     write_backup(backup_parts(identity_of(single_member("copy"), mark), mark, snapshot(machine)), copy)
 
 
@@ -215,7 +220,8 @@ def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap)
         )
     try:
         disk.make_directory(data_dir)
-        if disk.names(data_dir):
+        existing_files = disk.names(data_dir)
+        if existing_files:
             raise StorageError(f"{data_dir}: not empty; restore into a new directory, or move this one away")
         return _write_data_directory(disk, file, data_dir, bootstrap, info)
     except OSError as error:
@@ -225,7 +231,7 @@ def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap)
 def _write_data_directory(
     disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info: BackupInfo
 ) -> BackupInfo:
-    """Writes the snapshot and an empty log, and then the identity file, which makes the directory valid."""
+    """Writes the snapshot, an empty Raft log (`Journal`), and last the member's ids, which make it valid."""
     # This empty file marks the directory as incomplete until the end of this function.
     replace_file(disk, data_dir / RESTORING, b"")
     mark = SnapshotMark(info.index, info.term, bootstrap.configuration)
