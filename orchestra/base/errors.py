@@ -77,7 +77,8 @@ class ApiError(OrchestraError):
     # For an error of an admission webhook: the fields of the Status object, which the REST API returns
     # unchanged.
     given_status: dict[str, object] | None = None
-    # Whether `invalid` has built the message from `violations`, so that it can be built again from others.
+    # Whether the function `invalid` below has built the message from `violations`, so that it can be built
+    # again from other violations.
     message_lists_violations = False
 
     def __init__(
@@ -167,7 +168,7 @@ class TooManyRequests(ApiError):
 
 
 class Unavailable(ApiError):
-    """The master (API server) or a node's agent cannot be reached now; a retry may succeed."""
+    """The master (the API server) or a node's agent (its kubelet) is unreachable; a retry may succeed."""
 
     reason = "ServiceUnavailable"
 

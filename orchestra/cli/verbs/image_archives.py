@@ -2,7 +2,8 @@
 
 `_save` writes images into a tar archive, and `_load` pushes the images of such an archive to the registry
 that the masters (control plane servers) run. `open_registry_access` opens the connections to that registry
-and to others, together with a temporary folder for blobs. `image.py` registers the commands.
+and to others, together with a temporary folder for blobs (`workspace`). It reports its progress through its
+second argument. `image.py` registers the commands.
 """
 
 import contextlib
@@ -32,6 +33,7 @@ async def _save(session: Session) -> int:
     platforms = parse_platforms(session.options.platform)
     path = Path(session.options.output)
     async with open_registry_access(session, session.warn) as registries:
+        # `file_to_replace` resolves symbolic links, and refuses a device, a pipe or a socket.
         with _open_replacement(file_to_replace(path)) as file:
             images = []
             for name in names:
@@ -106,6 +108,7 @@ SAVE_COMMAND = Command(
     flags=(
         Flag("output", "The archive to write.", short="o"),
         Flag("platform", "The platforms to keep, such as linux/arm64 (default: all).", type="list"),
+        # The flag --registries names a file with the mirrors and credentials of registries.
         REGISTRIES,
     ),
     examples="""

@@ -23,8 +23,9 @@ _LOGGED_BYTES: Final = 4096
 _SHOWN_CHARACTERS: Final = 300
 # The time between SIGTERM and SIGKILL.
 _GRACE_SECONDS: Final = 2.0
-# Prefixes of the environment variables that the program does not inherit: the master's own settings, which
-# may be secret, and those through which the master notifies systemd.
+# Prefixes of the environment variables that the program does not inherit from the master (the control plane
+# server that runs it): the master's settings and the token for joining the cluster, which may be secret, and
+# those through which the master notifies systemd.
 _HIDDEN_PREFIXES: Final = ("ORCHESTRA_MASTER_", "ORCHESTRA_JOIN", "NOTIFY_SOCKET", "WATCHDOG_")
 
 

@@ -43,9 +43,11 @@ def embedded_violations(value: dict[str, Any]) -> list[Violation]:
         elif not value[key]:
             errors.invalid(key, "", "must not be empty")
         else:
+            # This records an error if the function returns a message for the value.
             errors.check(key, value[key], check)
     if value.get("metadata"):
         decoded = decode(meta.ObjectMeta, value["metadata"], strict=False)
+        # The argument is the prefix of the violation's path.
         errors.violations.extend(problem.violation("metadata") for problem in decoded.problems)
         _validate_metadata(errors, decoded.message)
     return errors.violations
@@ -56,6 +58,7 @@ def _api_version_problem(text: str) -> str | None:
 
 
 def _validate_metadata(errors: FieldErrors, metadata: meta.ObjectMeta) -> None:
+    # `path_segment` accepts any name that fits into one segment of a URL's path.
     errors.check("metadata.name", metadata.name, names.path_segment)
     # These are invalid as names, but fine as prefixes of names.
     if metadata.generateName not in (".", ".."):

@@ -16,7 +16,7 @@ _STEP_LENGTH_MAX: Final = 320
 
 
 def path_steps(link: PathLink) -> Path:
-    """Returns the keys and indexes of a path, starting at the root."""
+    """Returns the keys and indexes of a path as a tuple (a `Path`), starting at the root."""
     steps: list[str | int] = []
     while link is not None:
         link, step = link

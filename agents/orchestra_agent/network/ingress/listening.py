@@ -1,9 +1,14 @@
 """Tracks the ports on which the ingress proxy (HAProxy) listens, and publishes each change.
 
-A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). `ports.py` assigns each
-front its addresses on the node, and moves it to another port if its own is not available. This module decides
-when to repeat that assignment. It also opens the ports in the firewall, records Events, and stores the
-assignment for the next agent. `manager.py` calls it.
+A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). A front with a
+`target_port` is behind a Gateway's Service; any other is on one of the node's own ports. `ports.py` assigns
+each front its addresses on the node, and moves it to another port if its own is not available. The resulting
+`PortAssignment` has the (host, port) pairs of each front in `listening`, the primary pair first. Its `moved`
+and `unserved` say why a front has another port or none.
+
+This module decides when to repeat that assignment. It also opens the ports in the firewall and records
+Events. The proxy outlives a restart of the agent (the node's daemon, which runs this code), so the assignment
+is stored for the next agent process. `manager.py` calls this module.
 """
 
 import asyncio
@@ -49,6 +54,7 @@ class ListeningPorts:
         record_event: Callable[[RecordEvent], None],
     ) -> None:
         self._node = settings.name
+        # `proxy_ports` maps a front's port to the port of the node that the user has chosen for it.
         self._ports = PortChooser(settings.proxy_ports)
         self._state_file = state_file
         self._firewall = firewall
@@ -74,16 +80,16 @@ class ListeningPorts:
         front_list = list(fronts)
         inputs = (front_list, address, _host_ports(pods, address))
         is_local = ip_address(address).is_loopback
-        # Nodes on loopback addresses share a machine, and one of them also serves localhost. They always
-        # retry, because that node may have stopped.
+        # Nodes on loopback addresses share a machine, and one of them also listens on 127.0.0.1 and ::1. They
+        # always retry, because that node may have stopped.
         wants_retry = bool(before.unserved or before.moved or is_local)
         is_due = wants_retry and now > self._last_chosen_at + _TRY_AGAIN_S
         if is_bound and not is_due and self._last_assignment == before and self._last_inputs == inputs:
             return before
         known = {*before.listening, *before.unserved} if is_bound else set()
         for front in front_list:
-            # This front is about to listen on all addresses. Agents on this machine may use its port for
-            # Services on loopback addresses.
+            # This front is about to listen on all addresses. That fails while an agent on this machine serves
+            # a Service on a loopback address with the same port, so such agents are asked to close it.
             if not (is_local or front.target_port or front.name in known):
                 await ask_agents_to_free_port(ProxyPort(self._ports.preferred_port(front), "TCP", address))
         assignment = await asyncio.to_thread(self._ports.choose, *inputs, before, is_bound=is_bound)
@@ -167,6 +173,7 @@ def _host_ports(pods: Iterable[core.Pod], address: str) -> dict[int, str]:
     return {
         port.hostPort: f"{pod.metadata.namespace}/{pod.metadata.name}"
         for pod in pods
+        # These are the ports of regular containers and sidecars.
         for port in long_running_ports(pod.spec)
         if port.hostPort
         and port.protocol in ("", "TCP")

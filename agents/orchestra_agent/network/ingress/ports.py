@@ -3,7 +3,7 @@
 A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). A front with a
 `target_port` is behind a Gateway's Service, and must listen on exactly that port. Any other front prefers its
 own port, and moves to a substitute, such as 8080 for 80, if waiting for its own would not help.
-`listening.py` calls this module.
+`listening.py` calls this module, in the node's daemon (the agent). An `Address` is a pair (host, port).
 
 The nodes of a local cluster (`orchestra up`) share a machine, each on its own loopback address, but browsers
 look for NAME.localhost at 127.0.0.1 and ::1. So such a cluster uses only ports on which one of its nodes can
@@ -45,7 +45,7 @@ _OTHER_CLUSTER: Final = "another cluster on this machine has it"
 class PortAssignment:
     """Where the fronts are served. The fields are keyed by Front.name, and stored on disk by their names."""
 
-    # The addresses of each served front. The node reports the port of the first address to the master.
+    # The addresses of each served front. The node reports the port of the first one to the control plane.
     listening: dict[str, tuple[Address, ...]] = field(default_factory=dict)
     # Why a front is not served.
     unserved: dict[str, str] = field(default_factory=dict)
@@ -62,7 +62,10 @@ class _PortUnavailable(Exception):
 
 
 class PortChooser:
-    """Computes each assignment of ports from the previous one. `port_overrides` comes from --proxy-ports."""
+    """Computes each assignment of ports from the previous one.
+
+    `port_overrides` comes from the flag --proxy-ports. It maps a front's port to the node's port to use.
+    """
 
     def __init__(self, port_overrides: Mapping[int, int], now: Callable[[], float] = time.monotonic) -> None:
         self._port_overrides = port_overrides
@@ -71,7 +74,7 @@ class PortChooser:
         # last seen there.
         self._used_by_others: dict[Address, tuple[str, float]] = {}
         # The localhost ports of other clusters on this machine. They are left to those clusters even while
-        # they have no route, and so do not listen.
+        # these have no Ingress or Gateway route, and so do not listen.
         self._other_clusters_ports: set[int] = set()
         # For each port that this node serves on localhost, the sockets that lock it.
         self._localhost_locks: dict[int, list[socket.socket]] = {}
@@ -204,6 +207,7 @@ class PortChooser:
             return [(host, port) for host in hosts if (host, port) in self._bound]
         addresses = []
         for host in hosts:
+            # `bind_error` tries to bind the address, and returns the errno or 0.
             error = 0 if (host, port) in self._recently_bound else bind_error(host, port, "TCP")
             if error == errno.EADDRINUSE:
                 why = (
@@ -262,6 +266,7 @@ def _describe_owner(host: str, port: int) -> str:
 
 
 def _try_lock(name: str) -> socket.socket | None:
+    """Takes a lock. Returns the socket that holds it, or None if the lock is taken."""
     return try_lock_name(f"orchestra-localhost-{name}")
 
 

@@ -2,12 +2,19 @@
 
 `machine.PodMachine` passes each event about a container to this module, and decides in which order the
 containers of a pod start and stop. Nothing here does I/O: transitions change the `ContainerState` and append
-instructions, which the pod's worker carries out. The table at the end of the file lists all transitions.
+instructions, which the pod's worker (the task that runs the pod) carries out. The table at the end of the
+file lists all transitions. The class `Event` is their input; `RecordEvent` records a Kubernetes Event.
 
-A run is one start of a container; each restart is a new run with the next number. A container's `plan` holds
-the settings from its manifest. A pod is in stage DRAINING after its deletion, while its containers keep
-running until no node routes new connections to it. A `Moment` is the time by the monotonic and the wall
-clock.
+A run is one start of a container; each restart is a new run with the next number. The `plan` of a container
+or a pod holds the settings from its manifest. A `Moment` is the time by the monotonic and the wall clock.
+
+A container has a `Phase`. In BACKOFF it waits for its next start, and in DONE it is not restarted unless the
+whole pod is. A graceful stop passes through PRE_STOP (its hook runs), SIGNAL_QUEUED (a sidecar waits for
+other containers to exit) and STOPPING (it has been sent a signal).
+
+A pod has a `Stage`. It is DRAINING after its deletion, while its containers keep running until no node routes
+new connections to it. It is STOPPING while they are stopped, and CLOSING while its sandbox is removed. It is
+RESTARTING while a RestartAllContainers rule kills and restarts all its containers.
 """
 
 from collections.abc import Callable
@@ -101,8 +108,9 @@ class ContainerMachine:
         container.image = ""
         # The image's stop signal is not known until ImagesReady.
         container.image_signal = 0
+        # A start is blocked if it has failed for lack of an image or of configuration. Its retry keeps
+        # showing why the container waits.
         if not container.start_blocked:
-            # The retry of a blocked start keeps showing why the container waits.
             container.message = ""
         # An ephemeral container may join the PID namespace of a running target container.
         target = self._pod.container(container.plan.target) if container.plan.target else None
@@ -123,6 +131,7 @@ class ContainerMachine:
     def _on_started(self, container: ContainerState, event: Started, now: Moment) -> None:
         container.phase = Phase.RUNNING
         container.started_ns = event.at_ns
+        # The uid, the gid and the supplementary groups of the process.
         container.user = event.user
         # Probe delays and the back-off reset count from here, not from the request to start.
         container.run_began_ns = now.monotonic_ns
@@ -155,9 +164,11 @@ class ContainerMachine:
     @staticmethod
     def _set_initial_readiness(container: ContainerState) -> None:
         """Sets the initial readiness of a container that has passed its startup probe, or that has none."""
+        # A regular init container is one that is not a sidecar.
         container.ready = (
             ProbeType.READINESS not in container.plan.probes and not container.plan.is_regular_init
         )
+        # Once a sidecar is initialized, the containers after it may start.
         container.initialized = container.initialized or container.plan.is_sidecar
 
     def start_probes(self, container: ContainerState, now: Moment) -> None:
@@ -176,7 +187,8 @@ class ContainerMachine:
 
     def _on_post_start_done(self, container: ContainerState, event: PostStartDone, now: Moment) -> None:
         if container.post_start_done:
-            # A restarted agent repeats a hook whose outcome it does not know, so two outcomes can arrive.
+            # After a restart, the node's daemon repeats a hook whose outcome it does not know, so two
+            # outcomes can arrive.
             return
         if event.message:
             self._record(
@@ -190,7 +202,8 @@ class ContainerMachine:
     def _on_start_failed(self, container: ContainerState, event: StartFailed, now: Moment) -> None:
         if event.reason == PULL_ABANDONED:
             container.pull_backoff_ns = 0
-            # The container's image has changed or the pod is ending, so there is no reason to back off.
+            # The pull was given up because the container's image has changed or the pod is ending, so there
+            # is no reason to back off.
             self._retry_blocked_start(container, "ContainerCreating", "", wait_ns=1, now=now)
             return
         if event.reason in _PULL_EVENT_REASONS:
@@ -198,6 +211,7 @@ class ContainerMachine:
             return
         self._record(container, "Warning", "Failed", f"Error: {event.message}")
         if event.reason == CONFIG_ERROR:
+            # The node cannot provide the container's environment variables or volumes.
             self._retry_blocked_start(
                 container, CONFIG_ERROR, event.message, self._pod.plan.backoff_initial_ns, now
             )
@@ -270,6 +284,7 @@ class ContainerMachine:
             container.last_termination = container.termination
         container.termination = termination
         self._output += (StopProbes(container.plan.name, container.run), ReportStatus())
+        # The first of the container's `restartPolicyRules` that matches the exit code.
         rule = container.plan.rule_for(termination.code)
         if self._pod.stage is not Stage.RUNNING:
             container.phase = Phase.DONE
@@ -379,6 +394,7 @@ class ContainerMachine:
         As with the kubelet, it does in a deleted pod, so that a Service without other pods can still use it.
         """
         pod = self._pod
+        # `failure` is set if the pod as a whole has failed, as by its deadline or an eviction.
         return (
             pod.deleted
             and pod.failure is None
@@ -394,6 +410,7 @@ class ContainerMachine:
         if not container.plan.is_sidecar or self._pod.stage is not Stage.STOPPING:
             return True
         later_init_containers = self._pod.init_containers[self._pod.init_containers.index(container) + 1 :]
+        # A container is active while it is starting, running or stopping.
         return not any(other.is_active for other in (*self._pod.app_containers, *later_init_containers))
 
     def send_delayed_signal(self, container: ContainerState, now: Moment) -> None:

@@ -1,8 +1,11 @@
-"""Dispatches the masters' streams: logs, exec, attach, port-forward, image commands, volume copies.
+"""Dispatches the streams that a node serves: logs, exec, attach, port-forward, image commands, volume copies.
 
-The agent accepts no connections from masters. So for each client, the master sends a request over the agent's
-session (its long-lived connection). The agent then opens a new gRPC call with that request's id, and the
-master connects this call to the client.
+The agent (the node's daemon) accepts no connections from masters (the control plane servers). So for each
+client, the master sends a request over the agent's session (its long-lived connection). The agent then opens
+a new gRPC call with that request's id, and the master connects this call to the client.
+
+An image command lists, pulls or removes the node's container images. A volume copy transfers the files of a
+PersistentVolume.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ log = get_logger("agent.streams")
 # The most concurrent streams of users.
 STREAMS_MAX = 256
 # A separate limit for the masters' own connections through this node, to webhooks and aggregated API servers.
+# Their requests have `for_master` set.
 MASTERS_STREAMS_MAX = 2048
 
 
@@ -38,7 +42,7 @@ class StreamServer:
     """Runs a task for each stream.
 
     `find_worker` returns the worker (the object that runs a pod) for a pod's uid, or None. `context` returns
-    the node's settings and services, which all workers share.
+    the node's settings and services, which all workers share. `images` is the node's store of images.
     """
 
     def __init__(
@@ -94,6 +98,7 @@ class StreamServer:
                 task.cancel()
 
         grpc_call.add_done_callback(cancel)
+        # This wrapper lets several tasks send on the call, and receives the client's messages.
         call = StreamCall(grpc_call)
         try:
             error_text = ""
@@ -159,6 +164,7 @@ class StreamServer:
         elif request.HasField("port"):
             from orchestra_agent.server.streams.port_forward import connect_node_port, connect_port
 
+            # If `node` is set, the port is one of the node itself and not of a pod.
             if request.port.node:
                 await connect_node_port(call, self._context().node.address, request.port.port)
             else:

@@ -1,7 +1,7 @@
 """Converts the schema of a CustomResourceDefinition to a schema in the OpenAPI v2 or v3 document.
 
-`definitions.py` calls it. A schema may be huge, so the functions are generators (`Steps`) that yield wherever
-the caller may let other tasks run. They do no I/O.
+`definitions.py` calls it while it collects a document's schemas. A schema may be huge, so the functions are
+generators (`Steps`) that yield wherever the caller may let other tasks run. They do no I/O.
 
 For OpenAPI v2, whatever that version cannot express is omitted, and so is whatever would make a client reject
 a valid object.
@@ -38,8 +38,8 @@ class SchemaConverter:
 
     major: the version of OpenAPI, 2 or 3.
     object_fields: the schemas of apiVersion, kind and metadata.
-    encode: is applied to each nested schema as soon as it is converted. For protobuf it serializes the
-    schema, so that no large one is left to serialize in a single step.
+    encode: is applied to each nested schema as soon as it is converted. If the document is served as protobuf
+    instead of JSON, it serializes the schema, so that no large one is left to serialize in a single step.
     """
 
     def __init__(self, major: int, object_fields: Json, encode: Callable[[Json], Steps]) -> None:

@@ -1,8 +1,9 @@
 """The "subject" of `orchestra why`: the pod or workload that the user asks about, with its pods.
 
-`orchestra.control.why` builds a subject from the cluster or from a manifest, and `simulation.py` schedules
-its pods in the order of `steps`, which imitates the workload's controller. A "draft" is a pod or a
-PersistentVolumeClaim that does not exist yet, and was built from a template for the simulation.
+That command explains why a pod gets no node, and which change would help. `orchestra.control.why` builds a
+subject from the cluster or from a manifest, and `simulation.py` schedules its pods in the order of `steps`,
+which imitates the workload's controller. A "draft" is a pod or a PersistentVolumeClaim that does not exist
+yet, and was built from a template for the simulation.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -90,7 +91,7 @@ class SchedulingSubject:
             running = sum(bool(pod.spec.nodeName) for pod in self.outdated)
             gone = 0
             for index, pod in enumerate(self.waiting):
-                # Each pod that is still to be placed needs an old pod to stand in, apart from maxUnavailable.
+                # One old pod stays for each new pod that is still to be placed, minus maxUnavailable.
                 staying = min(running, max(0, len(self.waiting) - index - self.unavailable))
                 yield PlacementStep(pod, old[gone : len(old) - staying])
                 gone = len(old) - staying
@@ -121,6 +122,7 @@ def is_draft(obj: ApiObject) -> bool:
 
 
 def _node_of(pod: core.Pod) -> str:
+    # A DaemonSet's pod that is not bound yet names its node in its node affinity.
     return pod.spec.nodeName or pinned_node(pod.spec.affinity.nodeAffinity)
 
 
@@ -145,7 +147,8 @@ def _edited_pod(pod: core.Pod, edits: Sequence[SpecEdit], *, rolls: bool) -> cor
     if not rolls:
         return fresh
     fresh.metadata.uid = draft_uid(pod.metadata.uid)
-    # A new template has a new hash, which matchLabelKeys copies into selectors.
+    # A new template has a new hash, in the label pod-template-hash or controller-revision-hash.
+    # matchLabelKeys copies it into the selectors of pod affinity, anti-affinity and topology spread.
     terms: list[core.PodAffinityTerm | core.TopologySpreadConstraint] = [*affinity_terms(fresh.spec)]
     terms += fresh.spec.topologySpreadConstraints
     for key in {HASH_LABEL, REVISION_LABEL}.intersection(fresh.metadata.labels):

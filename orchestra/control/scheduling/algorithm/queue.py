@@ -79,7 +79,8 @@ class SchedulingQueue:
         if self._entries.pop(key, None) is None:
             return
         self._unschedulable.pop(key, None)
-        # A master that is not the leader never calls `pop`, so stale items have to be purged here.
+        # A control plane server on standby fills its queue but never calls `pop`, so stale items have to be
+        # purged here.
         if len(self._active) > 2 * len(self._entries) + 64:
             self._active = [item for item in self._active if self._is_current(*item[2:])]
             heapq.heapify(self._active)

@@ -1,8 +1,13 @@
 """The CEL methods of the admission variable `authorizer`.
 
 A chain such as `authorizer.group('').resource('pods').check('get')` builds an AccessCheck, and `check` passes
-it to the authorizer's `decide` callback. The value classes are in `cel/authorizer.py`, and `overloads.py`
-explains the declarations at the end.
+it to the authorizer's `decide` callback. An authorizer's `service_account` is the (namespace, name) of the
+account to authorize, or None for the user who made the request.
+
+Classes such as `PathCheck` are the values in such a chain, and constants such as PATH_CHECK are their CEL
+types. `method` declares a CEL method by its name, parameter types (the receiver first), result type and
+implementation, and optionally a function that computes its cost in Kubernetes' measure. An implementation
+first gets the `EvalRun`, the current evaluation, which also limits "work", Orchestra's own measure of time.
 """
 
 from dataclasses import replace
@@ -62,6 +67,7 @@ def _field_setter(field: str) -> Function:
     """Returns the implementation of a method that sets this field of the AccessCheck."""
 
     def set_field(run: EvalRun, builder: CheckBuilder, text: str) -> ResourceCheck:
+        # A setter is charged the same fixed work as parsing a short text, such as a URL.
         run.charge_work(PARSING_WORK)
         change: dict[str, Any] = {field: _require_not_blank(field, text) if field == "resource" else text}
         return ResourceCheck(builder.decide, replace(builder.access_check, **change))

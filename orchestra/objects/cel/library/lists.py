@@ -1,7 +1,8 @@
 """Kubernetes' CEL functions on lists (`isSorted`, `min`, `max`, `sum`, `indexOf`), and `sets.*`.
 
 Each function gets `run`, the current evaluation, and charges it with "cost" (Kubernetes' measure) and "work"
-(Orchestra's own measure of time). `overloads.py` explains the declarations at the end.
+(Orchestra's own measure of time). `function` and `method` declare a CEL function by its name, parameter types
+(a method's receiver first), result type and implementation, and optionally a function that computes its cost.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -15,6 +16,7 @@ from orchestra.objects.cel.library.overloads import A, Function, Overload, funct
 from orchestra.objects.cel.types import BOOL, DOUBLE, DURATION, INT, UINT, list_of
 from orchestra.objects.cel.values import NUMBER_KINDS, Duration, Uint, contains, index_of, kind_of
 
+# A value's "kind" is the name of its CEL type. COMPARABLE has the types whose values can be ordered with `<`.
 _COMPARABLE_KINDS: Final = frozenset(of_type.value_kind for of_type in COMPARABLE)
 # The item types that `sum` accepts, each with the sum of an empty list.
 _ZEROS: Final = {INT: 0, UINT: Uint(0), DOUBLE: 0.0, DURATION: Duration(0)}
@@ -53,6 +55,7 @@ def _sum_function(zero: Any) -> Function:
     def total(run: EvalRun, items: Sequence[Any]) -> Any:
         values = _traverse(run, items)
         kinds = set(map(type, values))
+        # `checked_int` and `checked_uint` raise EvalError if the sum does not fit in 64 bits.
         if kinds == {Duration}:
             return Duration(checked_int(sum(item.ns for item in values)))
         for kind, check_range in ((int, checked_int), (Uint, checked_uint), (float, float)):

@@ -2,12 +2,16 @@
 
 The verbs in `verbs/` call `CustomWriter` for every kind that is not built in. `write_options.view` and `form`
 are the `CustomVersion` of the CustomResourceDefinition (CRD) in which a request is made. A `WriteScope` is
-the context in which managed fields are recorded: the field manager, the version, the subresource and the
-time.
-The store keeps managed fields in a compressed encoding, which is called "packed".
+the context in which managed fields are recorded: the field manager, the version (`form`), a lookup of the
+other versions (`form_of`), the subresource and the time. The store keeps managed fields in a compressed
+encoding, which is called "packed".
 
 Each field manager's entry is in the version that the manager used. Updating the entries may therefore need
-the conversion webhook, which is why it happens here and not in the synchronous steps of the write chain.
+the conversion webhook. That is why it happens here, and not in the synchronous step that records the managed
+fields of other writes (`writes/chain.py`).
+
+`run_pure` and a request's `run_pure_step` call a function, in a thread if it may take long. It may if the
+object is large, or if the version `is_slow_to_load`: its schema is large and has not been compiled yet.
 """
 
 from collections.abc import Callable
@@ -38,7 +42,10 @@ T = TypeVar("T")
 
 
 class CustomWriter:
-    """Builds the requests for custom objects on behalf of one `Writer`."""
+    """Builds the requests for custom objects on behalf of one `Writer`, the class with the write verbs.
+
+    `kinds` has the current CRDs, and `managers` creates the WriteScope of a write.
+    """
 
     def __init__(self, kinds: Registry, converter: Converter, managers: FieldManagers) -> None:
         self._kinds = kinds
@@ -113,6 +120,7 @@ class CustomWriter:
                 f'{kind.resource} have no subresource "{subresource}"', kind=kind.resource, name=name
             )
         if not is_unconverted:
+            # This prunes and defaults the stored object, and converts it to the request's version.
             [old] = await self._converter.served([stored], form)
         scope = self._managers.scope(kind, subresource, write_options)
         if is_unconverted:
@@ -185,7 +193,11 @@ class _ConversionNeeded(Exception):
 
 
 class _CachedConversions(CustomVersionForm):
-    """Wraps a version, so that `from_stored` returns a cached conversion or raises `_ConversionNeeded`."""
+    """Wraps a version, so that `from_stored` returns a cached conversion or raises `_ConversionNeeded`.
+
+    It offers what the recording of managed fields needs of a version. `message` is the protobuf class of the
+    objects, `layout` the schema by which they are merged, and `replicas_path` the field that a Scale sets.
+    """
 
     def __init__(
         self, form: CustomVersion, conversions: "dict[tuple[str, bytes], custom.CustomObject]"
