@@ -79,6 +79,7 @@ def load_config(environment: Mapping[str, str] = os.environ) -> Config:
         raise OrchestraError(f"the configuration {path} is larger than {_CONFIG_BYTES_MAX} bytes")
     if (content := read_plain(data)) is not None:
         return _parse_config(path, content)
+    # The full YAML parser. `read_value` returns the value of the file's single document.
     from orchestra.objects.syntax.documents import read_value
     from orchestra.objects.syntax.tree import Unreadable
 
@@ -95,7 +96,7 @@ def read_plain(data: bytes) -> dict[str, Any] | None:
     """Parses the subset of YAML in which we write the file: nested mappings of unquoted strings.
 
     Returns None for any other YAML. This is a fast path: importing the full YAML parser would take a quarter
-    of a short command's time.
+    of the run time of a quick command such as `orchestra get`.
     """
     # The mappings that are open, by their depth.
     mappings: list[dict[str, Any]] = [{}]

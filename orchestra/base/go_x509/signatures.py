@@ -1,7 +1,11 @@
 """Parses public keys and checks certificate signatures, for the algorithms that Go's crypto/x509 accepts.
 
-The messages are Go's. The library `cryptography` does the computation. A `DerReader` is true while it has
-unread elements, and its `enter` returns a reader for the contents of the next element.
+Kubernetes is written in Go, and Orchestra has to accept the same certificates, so the error messages are Go's
+too. The library `cryptography` does the computation.
+
+A `DerReader` reads ASN.1 elements from bytes, and is true while it has unread ones. Its `enter` returns a
+reader for the contents of the next element, and `is_at` tests that element's tag. `malformed` returns an
+error that names the part being read, which is the constructor's second argument.
 """
 
 from typing import Final, NamedTuple
@@ -69,6 +73,7 @@ def parse_public_key(fields: DerReader) -> PublicKey | None:
     Raises: Malformed.
     """
     algorithm = parse_algorithm(fields.enter())
+    # The key is a BIT STRING, which this returns as bytes with any padding bits moved to the front.
     key = fields.read_aligned_bits()
     try:
         if algorithm.oid == _RSA:

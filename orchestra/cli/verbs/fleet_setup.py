@@ -103,7 +103,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
     from orchestra.cli.verbs.backup_contents import print_contents
     from orchestra.cli.verbs.stored_backups import local_backup
     from orchestra.security.access.backup_keys import restored_keys
-    from orchestra.store.replication.backups.backup import check_backup, store_of
+    from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
     async with local_backup(session, text=location) as file:
         await in_daemon_thread(partial(check_backup, file))
@@ -112,7 +112,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
             Path(options.key_file or f"{file}.keys") if options.key_file or file == Path(location) else None
         )
         # The backup of an "open" cluster, which has neither TLS nor authentication, has no keys.
-        if restored_keys(store_of(file), key_file) is None:
+        if restored_keys(store_in_backup(file), key_file) is None:
             raise OrchestraError(
                 f"{location}: is of an open cluster, and a fleet is secure: restore it by hand"
             )

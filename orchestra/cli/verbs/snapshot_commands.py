@@ -286,10 +286,10 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     from orchestra.security.access import backup_keys
     from orchestra.security.access.keyring import key_file
     from orchestra.store.persistence.disk import SystemDisk
-    from orchestra.store.replication.backups.backup import copy_without, restore_backup, store_of
+    from orchestra.store.replication.backups.backup import copy_without, restore_backup, store_in_backup
 
     data_dir = Path(session.options.data_dir)
-    store = store_of(path)
+    store = store_in_backup(path)
     # The Trust record describes the cluster's keys. The store of an open cluster has none.
     trust = backup_keys.read_trust(store) if session.options.no_keys else None
     if not trust:

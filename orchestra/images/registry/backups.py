@@ -16,7 +16,7 @@ from orchestra.store.mvcc.model import Range
 from orchestra.store.persistence.backup_archive import Annex
 
 
-def records_in(store: KvStateMachine) -> list[ImageRecord]:
+def image_records_in(store: KvStateMachine) -> list[ImageRecord]:
     """Returns the records of all tags, manifests and blobs in a backup's store."""
     return [record_of(kv) for kv in store.range(Range(PREFIX, prefix_end(PREFIX))).kvs]
 
@@ -27,7 +27,7 @@ def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, by
     A piece that cannot be read ends with a tuple whose error message is not empty.
     """
     disk = RegistryDisk(data_dir / FOLDER)
-    for digest in dict.fromkeys(record.digest for record in records_in(store)):
+    for digest in dict.fromkeys(record.digest for record in image_records_in(store)):
         try:
             for chunk in disk.chunks(digest):
                 yield BACKUP_ITEM_PREFIX + digest, chunk, ""

@@ -1,15 +1,18 @@
 """Reports which images, volumes and custom objects a backup file contains, and which are missing from it.
 
-A backup is a snapshot of the store, followed by an optional archive (the annex) with the blobs of pushed
-images and the data of volumes. This module compares the annex with the images and volumes that the snapshot
-lists. `worker.py` and the `orchestra snapshot` commands call it. It blocks.
+A backup is a snapshot of the cluster's key-value store, followed by an optional archive (the annex). The
+annex has the blobs of the images that were pushed to the cluster's own registry, and the data of volumes. The
+names of these items begin with BACKUP_ITEM_PREFIX for images, and with VOLUMES_PREFIX for volumes.
+
+This module compares the annex with the images and volumes that the snapshot lists. `worker.py` and the
+`orchestra snapshot` commands call it. It does blocking I/O.
 """
 
 from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from orchestra.images.registry.backups import records_in
+from orchestra.images.registry.backups import image_records_in
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, PERSISTENT_VOLUME, REGISTRY
 from orchestra.objects.volumes.backups import VOLUMES_PREFIX, backup_entry_for, parse_volume_item
 from orchestra.pb import storage
@@ -20,7 +23,7 @@ from orchestra.store.mvcc.model import Range, RangeResult
 from orchestra.store.objects.encoding import encode_for_client
 from orchestra.store.persistence.backup_archive import Annex, AnnexItem
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra.store.replication.backups.backup import store_of
+from orchestra.store.replication.backups.backup import store_in_backup
 
 
 class Count(NamedTuple):
@@ -46,13 +49,14 @@ class Contents(NamedTuple):
 
 def contents_of(file: Path) -> Contents:
     """Describes a backup file whose checksums the caller has verified. Raises: StorageError."""
-    store = store_of(file)
+    # This loads the snapshot into a key-value store in memory.
+    store = store_in_backup(file)
     with closing(Annex(SystemDisk(), file)) as annex:
         # The pieces are the blobs and manifests of images. An item's `problem` is why it could not be saved.
         pieces = annex.items(BACKUP_ITEM_PREFIX)
         volumes = annex.items(VOLUMES_PREFIX)
-    # The image registry's records of blobs, manifests and tags.
-    records = records_in(store)
+    # The image registry's records. Their `kind` tells whether each is for a blob, a manifest or a tag (TAGS).
+    records = image_records_in(store)
     failed = {each.name: each.problem for each in pieces if each.problem}
     held = {each.name for each in pieces} - failed.keys()
     # Only the manifests record which tag needs which blob. So if one blob of a repository is missing, all its
@@ -82,6 +86,7 @@ def _custom_objects(store: KvStateMachine) -> dict[str, int]:
         return store.range(Range(prefix.encode(), prefix_end(prefix.encode()), keys_only=True))
 
     counts = {}
+    # A kind's `prefix` is the beginning of the store keys of all its objects.
     for kv in keys_under(CUSTOM_RESOURCE_DEFINITION.prefix).kvs:
         name = kv.key.decode(errors="replace").rpartition("/")[2]
         plural, _, group = name.partition(".")
@@ -94,7 +99,9 @@ def _volume_items(store: KvStateMachine) -> set[str]:
     """Returns the names that the store's PersistentVolumes would have in the annex."""
     prefix = PERSISTENT_VOLUME.prefix.encode()
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs
+    # `encode_for_client` returns a stored object as protobuf bytes.
     volumes = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)
+    # `backup_entry_for` returns None for a volume whose data Orchestra does not store.
     return {saved.item for saved in map(backup_entry_for, volumes) if saved}
 
 

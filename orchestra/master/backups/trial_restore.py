@@ -14,7 +14,7 @@ from orchestra.security.access.encryption.encrypted_store import decrypt_value, 
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue, Range
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra.store.replication.backups.backup import restore_backup, store_of
+from orchestra.store.replication.backups.backup import restore_backup, store_in_backup
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.storage.bootstrap import single_member
 
@@ -26,8 +26,8 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
     secrets/NAMESPACE/NAME. Raises: OrchestraError.
     """
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
-    # `store_of` reads the backup's key-value state. A cluster without authentication has no keys.
-    keys = restored_keys(store_of(file), key_file) or MasterKeys()
+    # `store_in_backup` reads the backup's key-value state. A cluster without authentication has no keys.
+    keys = restored_keys(store_in_backup(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
         # Count at the backup's revision, because leases begin to expire once the store runs. The range from

@@ -4,8 +4,13 @@ It serves PATCH requests and `orchestra apply`. The results are the same as kube
 order of list items. That also holds for a directive under a field that the target lacks: an object with a
 `$patch` is then discarded as a whole, and other directives stay in the result, as unknown fields.
 
+A `Schema` describes a message type, and has a `Field` for each of its fields. A field's merge rules are
+`merge_key` (the key that identifies the items of a list), `merge_set` (a list of scalars is merged as a set)
+and `replace` (the value is replaced as a whole). Its `schema` describes its value if that is a message.
+
 In the helpers, `path` is the location in the object, for error messages. A `schema` or `field` of None means
-that the value has no known type, and so no merge rules. `identity` returns a hashable key for a JSON value.
+that the value has no known type, and so no merge rules. `identity` returns a hashable key for a JSON value,
+and `clone` a deep copy.
 
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go.
 """
@@ -85,7 +90,7 @@ def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: A
     current = target.get(key)
     if current is None and field is not None and field.schema and field.plain and field.always_written:
         # The field is a struct in Go and not a pointer (`plain`), and Kubernetes' JSON has it even when it
-        # is empty.
+        # is empty (`always_written`).
         current = {}
     if isinstance(value, dict) and isinstance(current, dict):
         if field is not None and field.replace:

@@ -1,4 +1,7 @@
-"""Reads the Ready condition of pods and nodes, and the conditions of a pod's readiness gates."""
+"""Reads the Ready condition of pods and nodes, and the conditions of a pod's readiness gates.
+
+The master is the control plane server, and the agent is a node's daemon, like the kubelet.
+"""
 
 from typing import Final
 

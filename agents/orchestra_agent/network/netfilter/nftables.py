@@ -1,8 +1,11 @@
 """The agent's interface to nftables, for the tables of Services and of NetworkPolicies.
 
+The agent is the node's daemon, like the kubelet. Several nodes may share one machine, so each has its own
+names for its tables, which `KernelNames` provides.
+
 `commit` runs the program `nft` with commands as text. Queries use netlink directly, which is much faster than
-starting a process. All functions block. Those that take no `Netlink` socket work in the network namespace of
-the pod network.
+starting a process. All functions block. Those that take no `Netlink` socket work in the network namespace
+that has the routes and rules for pods: the machine's own, or a separate one if the agent is not root.
 """
 
 import errno
@@ -91,7 +94,7 @@ def commit(commands: Iterable[str]) -> None:
 
 
 def commit_requests(kernel: Netlink, requests: Sequence[Request]) -> None:
-    """Sends requests over netlink as one transaction. Raises: OSError."""
+    """Sends requests, each (type, flags, body), over netlink as one transaction. Raises: OSError."""
     kernel.request_batch((_BATCH_BEGIN, 0, _BATCH_HEAD), requests, (_BATCH_END, 0, _BATCH_HEAD))
 
 

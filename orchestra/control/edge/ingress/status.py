@@ -1,12 +1,18 @@
 """The reconciler that writes the addresses of Ingresses into their status, and their problems into Events.
 
-`routing.py` passes it the translation of each Ingress that Orchestra serves, and `controllers.py` runs it.
+Orchestra serves Ingresses with HTTP proxies on the nodes. `routing.py` converts each Ingress into routes for
+them, and passes this `Translation` to the reconciler, which `controllers.py` runs. A `Problem` is the reason
+and the message of a warning Event.
+
 The addresses are the same for all Ingresses. They follow from the nodes whose proxies serve the two "fronts",
-that is, the listening ports for HTTP and HTTPS. When they change, a rate-limited sweep updates all Ingresses.
+that is, the listening ports for HTTP and HTTPS. A `FrontStatus` has the ready `nodes` that serve one front,
+and `is_known` once all ready nodes have reported. When the addresses change, a rate-limited sweep updates all
+Ingresses.
 
 `Edge` is the state that the Ingress and Gateway controllers share, such as the route table and the proxies'
-reports. A "source" names an Ingress in that table. SERVICE_KEY is the namespace and the name of the
-LoadBalancer Service in front of the proxies; `is_front_service` checks that Orchestra has created it.
+reports. A "source" names an object with routes in that table, as KIND/NAMESPACE/NAME. SERVICE_KEY is the
+namespace and the name of the LoadBalancer Service in front of the proxies; `is_front_service` checks that
+Orchestra has created it.
 """
 
 import asyncio
@@ -110,7 +116,8 @@ class _ServedIngress:
     status: bytes
     # The problems that its translation has found.
     problems: tuple[Problem, ...] = ()
-    # A refused Ingress gets no address.
+    # Whether the translation has refused the whole Ingress. Its backends then get no requests, and it gets no
+    # address.
     is_refused: bool = False
     # The NAMESPACE/NAME of each TLS Secret that it uses.
     certificates: tuple[str, ...] = ()
@@ -199,15 +206,20 @@ class IngressStatusReconciler:
             self.queue.add(key_of(new))
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
+        # `latest` returns `new`, or `old` if the Service was deleted.
         if key_of(latest(old, new)) == SERVICE_KEY:
             self._update_common_report()
 
     def _front_status_changed(self, fronts: Collection[str] | None) -> None:
+        """Handles a change in which nodes serve the named fronts. None stands for all fronts."""
         if fronts is None or HTTP_FRONT in fronts or HTTPS_FRONT in fronts:
             self._update_common_report()
 
     def _rejections_changed(self, name: str) -> None:
-        """Handles a changed conflict or refusal. `name` is KIND/NAMESPACE/NAME, or a Secret's key."""
+        """Handles a change in a route conflict, or in what a proxy has refused to load.
+
+        `name` is the affected source, or the NAMESPACE/NAME of a TLS Secret.
+        """
         match name.split("/"):
             case ["Ingress", namespace, ingress]:
                 self.queue.add((namespace, ingress))
@@ -329,6 +341,7 @@ class IngressStatusReconciler:
         # The write carries the resourceVersion, because the Ingress may have another class by now.
         wanted = networking.Ingress(metadata=ingress.metadata, status=status)
         written = await self._edge.context.objects.update(wanted, subresource="status")
+        # Wait until the informer's cache has this write, so that the next reconcile does not repeat it.
         await self._ingresses.wait_revision(int(written.metadata.resourceVersion))
 
     def _record_events(
@@ -364,7 +377,11 @@ def _path_of(match: bytes) -> str:
 
 
 def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
-    """Yields a problem for each conflict that an Ingress has lost. HTTP and HTTPS yield the same ones."""
+    """Yields a problem for each conflict that an Ingress has lost. HTTP and HTTPS yield the same ones.
+
+    A conflict's `winner` is the older source that is served instead, or "" if the host would exceed its
+    limits. Its `match` is the encoded rule that is not served, or None if it is not about one rule.
+    """
     for conflict in conflicts:
         host = conflict.host.name or "all hosts"
         kind, _, name = conflict.winner.partition("/")
@@ -378,6 +395,7 @@ def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
         else:
             path = _path_of(conflict.match)
             if path == ACME_CHALLENGE_PATH and conflict.host.front != HTTPS_FRONT:
-                # The translation adds that path to each redirect to HTTPS, so no user has written it.
+                # The translation adds that path, at which certificate authorities verify a host, to each
+                # redirect to HTTPS. So no user has written it.
                 continue
             yield Problem("Conflict", f"The path {path} of {host} belongs to the older {kind} {name}")

@@ -190,7 +190,7 @@ def _check_store(disk: Disk, path: Path) -> BackupInfo:
     )
 
 
-def store_of(file: Path) -> KvStateMachine:
+def store_in_backup(file: Path) -> KvStateMachine:
     """Returns the key-value state machine in a backup, without checking the annex. Raises: StorageError."""
     _, machine, _ = _read(SystemDisk(), file)
     return machine

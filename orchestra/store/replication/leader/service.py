@@ -1,10 +1,14 @@
 """Answers the requests that only the Raft leader can answer: about leases, members and the leadership.
 
-They come from the `LeaderClient` of another member or of this one. A request is a `pb.Ask`, whose oneof
-"question" holds the operation. Between members it travels in a `LeaderRequest`, with the sender's id in
-`frm`. `Housekeeping` exists only while this member leads. It has the "lessor", which tracks the deadlines of
-leases, as in etcd. A "read barrier" waits until a majority has confirmed the leadership, and this member has
-applied all committed writes.
+A member is one replica of Orchestra's key-value store, and a lease gives keys a time to live, as in etcd.
+
+The requests come from the `LeaderClient` of another member or of this one. A request is a `pb.Ask`, whose
+oneof "question" holds the operation. Between members it travels as the field `question` of a `LeaderRequest`,
+with the sender's id in `frm`.
+
+`Reconfiguration` changes the members and transfers the leadership. `Housekeeping` exists only while this
+member leads. It has the "lessor", which tracks the deadlines of leases, as in etcd. A "read barrier" waits
+until a majority has confirmed the leadership, and this member has applied all committed writes.
 """
 
 import asyncio
@@ -79,8 +83,10 @@ class LeaderService:
         try:
             answer = await self._execute(request)
         except NotProposed as error:
+            # The write never reached the Raft log, so the client can safely send the request again.
             answer = pb.Answer(refusal=NotLeader.__name__, message=str(error))
         except StoreUnavailable as error:
+            # NoSpace means that the disk is full. It is the only subclass that the client is told about.
             kind = NoSpace if isinstance(error, NoSpace) else StoreUnavailable
             answer = pb.Answer(refusal=kind.__name__, message=str(error))
         except OrchestraError as error:
@@ -123,6 +129,8 @@ class LeaderService:
         Raises: NotLeader, LeaseNotFound, StoreUnavailable.
         """
         housekeeping = self._require_housekeeping()
+        # This records when a majority last confirmed the leadership (`asked_at`). `covers(now)` is true if
+        # that was so recently that the renewal also holds under any later leader.
         confirmation = housekeeping.confirmation
         now = confirmation.now()
         # The renewal needs no read barrier if the leadership was confirmed a moment ago. But all committed

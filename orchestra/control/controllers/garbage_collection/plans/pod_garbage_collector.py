@@ -1,7 +1,8 @@
 """The rules of the pod garbage collector: which pods are abandoned, and which finished pods are surplus.
 
-A pod is abandoned if no node's agent will ever finish it: its node does not exist, or it was deleted before
-it was scheduled. The controller in `garbage_collection/pod_garbage_collector.py` calls these functions.
+A pod is finished if its phase is Succeeded or Failed. It is abandoned if no agent (a node's daemon, like the
+kubelet) will ever finish it: its node does not exist, or it was deleted before it was scheduled. The
+controller in `garbage_collection/pod_garbage_collector.py` calls these functions.
 
 Source: Kubernetes' pkg/controller/podgc.
 """
@@ -23,6 +24,7 @@ def garbage_reason(pod: core.Pod, node_exists: bool) -> str | None:
     """Returns why the pod is abandoned, or None if it is not."""
     if pod.spec.nodeName:
         return None if node_exists else f"node {pod.spec.nodeName} {_describe_missing_node(pod)}"
+    # With a grace period of 0, the pod waits only for its finalizers, and another delete would not help.
     if is_deleting(pod) and pod.metadata.deletionGracePeriodSeconds:
         return "it is being deleted and was never bound to a node"
     return None
