@@ -26,6 +26,7 @@ def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, 
     contexts = {}
     for name, context in config.contexts.items():
         entry = {"server": context.server, "namespace": context.namespace}
+        # PEM_KEYS are the file's keys for these three values, such as certificate-authority-data.
         for key, pem in zip(PEM_KEYS, (context.authorities, context.certificate, context.key), strict=True):
             if pem:
                 entry[key] = (
@@ -51,6 +52,7 @@ def save_config(config: Config) -> None:
     from orchestra.base.system.files import file_to_replace
 
     data = config_text(config).encode()
+    # This resolves symbolic links, because a rename would replace a link and not its target.
     path = file_to_replace(Path(config.path))
     try:
         path.parent.mkdir(parents=True, exist_ok=True)

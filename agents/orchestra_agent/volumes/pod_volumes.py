@@ -1,9 +1,15 @@
 """Sets up the volumes of one pod, and updates their files when ConfigMaps and Secrets change.
 
-A pod's worker calls `prepare`, has the sandbox mount the `tmpfs_volumes`, and calls `populate`. While the pod
-runs it calls `refresh`, and at the end `close` and `release`.
+This runs in the *agent*, the node's daemon (like the kubelet), which gets its objects from the *master*, the
+control plane server. The *spawner* is the node's container runtime, a separate process with its own mount
+namespace. A node *cannot mount* if its spawner has no such namespace.
 
-The *spawner* is the node's container runtime, a separate process with its own mount namespace.
+The task that runs a pod calls `prepare`, has the spawner mount the `tmpfs_volumes`, and calls `populate`.
+While the pod runs it calls `refresh`, and at the end `close` and `release`.
+
+A volume is *persistent* if it is backed by a PersistentVolumeClaim or is an NFS export. A volume has
+*generated* files if it is a configMap, secret, downwardAPI or projected volume. An update swaps these files
+atomically, and the *replaced* files stay on disk for a while longer.
 """
 
 import asyncio
@@ -66,6 +72,10 @@ _Step: TypeAlias = Callable[[], "_Step | None"]
 class PodVolumes:
     """The volumes of one pod. Call `refresh` after assigning a new version to `pod`.
 
+    `node` has properties of the node, such as its name and IP address. `configs` has the ConfigMaps and
+    Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` has the parts of
+    the agent that are needed for persistent volumes.
+
     `spawner_root` is the path prefix through which the agent sees the spawner's mount namespace. It is "" on
     a node that cannot mount; Secrets are then written to disk.
     """
@@ -92,7 +102,7 @@ class PodVolumes:
         self._configs = configs
         self._spawner_root = spawner_root
         # Whether the volumes get exactly the kubelet's modes and sizes. They do not on a node that cannot
-        # mount, or in a pod without images.
+        # mount, or in a pod whose containers all run programs of the node instead of images.
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         self._changed = asyncio.Event()
         self._write_lock = asyncio.Lock()
@@ -123,12 +133,14 @@ class PodVolumes:
 
     async def _provide_persistent(self) -> None:
         """Sets up the pod's PersistentVolumes and NFS exports. Raises: VolumeFailure, NotKnownYet."""
+        # This registers the pod as a user of its claims' volumes.
         self._persistent.acquire(self._node.name)
         try:
             for volume in filter(is_persistent, self.pod.spec.volumes):
                 with _errors_with_volume_name(volume):
                     await asyncio.to_thread(self._persistent.provide, volume, fs_group(self.pod))
         finally:
+            # `provide` may have created a file system on a blank device, which is reported as an Event.
             self._persistent.record_format_events()
 
     async def populate(self, report_failure: Callable[[str], None]) -> bool:
@@ -185,7 +197,8 @@ class PodVolumes:
 
         With `repeat_on_change`, a successful attempt is repeated if its inputs have changed while it ran.
         """
-        # `complete` means that the master has sent all ConfigMaps and Secrets, which variables may need too.
+        # `complete` means that the master has sent all ConfigMaps and Secrets. Even a pod without volumes may
+        # need some for its environment variables.
         if not self.pod.spec.volumes and self._configs.complete:
             return not self._closed
         backoff = Backoff(_RETRY_MS, _RETRY_MAX_MS)

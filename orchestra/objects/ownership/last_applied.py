@@ -6,7 +6,9 @@ field manager.
 
 A `VersionForm` is one API version of the object's kind, and its *layout* is the schema for merging. `live` is
 the current object's JSON in that version. `Entries` are the object's managedFields by `Owner`: the manager,
-operation, API version and subresource of an entry.
+operation, API version and subresource of an entry. Each `ManagedEntry` has the owned fields as a `FieldSet`,
+which is nested dicts in the format FieldsV1. `fields_of` returns the fields that applying a manifest would
+own.
 """
 
 from typing import Any, Final
@@ -59,11 +61,15 @@ def unchanged_fields(form: VersionForm, live: dict[str, Any]) -> FieldSet:
     layout = layout_in(form)
     if last is None:
         return {}
+    # `changes` returns two sets: the fields that were added or changed, and those that were removed.
     return field_sets.difference(fields_of(layout, last), field_sets.union(*changes(layout, last, live)))
 
 
 def update_annotation(form: VersionForm, obj: ApiObject, config: dict[str, Any]) -> None:
-    """Updates the annotation to `config` if `obj` has it, so that kubectl can return to client-side apply."""
+    """Updates the annotation if `obj` has it, so that kubectl can return to client-side apply.
+
+    `config` is the manifest that is being applied on the server's side.
+    """
     annotations = obj.metadata.annotations
     if not annotations.get(LAST_APPLIED):
         return

@@ -4,8 +4,10 @@ The terms are:
 
 - entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
 - pack: the compressed bytes in which the store keeps the entries (see `packing`);
-- scope: the field manager, API version (`form`), subresource and time of a write;
-- internal write: a write by Orchestra's own controllers or agents. Its scope has no manager.
+- scope: the field manager, API version (`form`), subresource and Unix time (`seconds`) of a write;
+- internal write: a write by Orchestra's own controllers or agents (the nodes' daemons, like the kubelet). Its
+  scope has no manager;
+- live: the currently stored object, or its pack.
 """
 
 from typing import Any, Final
@@ -43,6 +45,7 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
     live = b"" if old is None else packing.pack_of(old.metadata)
     # Writes to subresources and internal writes cannot set metadata.managedFields themselves.
     sent = None if scope.subresource or not scope.manager else _entries_from_client(new.metadata, live)
+    # `adapt_to_schema` adjusts the entries of a custom object whose schema has changed since they were made.
     entries = scope.adapt_to_schema(packing.unpacked(live) if sent is None else sent)
     if old is not None and not entries:
         return b""
@@ -64,6 +67,9 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
             return _check_size(new, _pack_of_create(scope, new))
         if old is None or scope.subresource != "scale":
             return _check_size(new, packing.packed(entries_after_update(scope, entries, old, new)))
+        # A write of the scale subresource is recorded as an update of a Scale object. `to_scale` returns the
+        # Scale's entries, one for each owner of the replicas, and `owned_scale` a Scale with only
+        # spec.replicas. `from_scale` copies the resulting ownership back into the object's entries.
         scale_entries = scales.to_scale(scope, entries)
         if scale_entries:
             old_scale = scales.owned_scale(scope, old)
@@ -108,6 +114,7 @@ def _entries_from_client(metadata: meta.ObjectMeta, live: bytes) -> Entries | No
         return None
     if len(written) == 1 and written[0] == _RESET:
         return {}
+    # The client may just have sent back the entries that it has read.
     if live and written == meta.ObjectMeta.FromString(packing.encoded_entries(live)).managedFields:
         return None
     try:
@@ -155,6 +162,7 @@ def _first_pack(key: tuple[str, Any, Any, bytes]) -> tuple[bytes, int]:
     The key has the manager, a weak reference to the form, the message class, and the serialized object.
     """
     manager, form, message, data = key
+    # `form_of` looks up the API versions of existing entries, and a new object has none.
     scope = WriteScope(manager, form(), subresource="", seconds=0, form_of=lambda _: None)
     pack = packing.packed(entries_after_update(scope, {}, None, message.FromString(data)))
     return pack, len(data) + len(pack)
@@ -164,7 +172,7 @@ _first_packs: Final = Memo(_first_pack, 256 << 10)
 
 
 def _check_size(obj: ApiObject, pack: bytes) -> bytes:
-    """Returns `pack`. Raises: TooLarge if the object would be too large to store with it."""
+    """Returns `pack`. Raises: PackTooLarge if the object would be too large to store with it."""
     if len(pack) > _SMALL_PACK_BYTES:
         bare = copy_of(obj)
         bare.metadata.ClearField("managedFields")

@@ -1,10 +1,13 @@
 """`ObjectStore`: reads and writes typed objects with the semantics of Kubernetes' API.
 
-A master's APIs, controllers and scheduler all use it. This module has the reads, and assembles the parts; the
-write verbs are inherited from `verbs/`.
+The APIs, controllers and scheduler of a master (a control plane server) all use it. This module has the
+reads, and assembles the parts. The methods that write are inherited from a chain of base classes in `verbs/`,
+which ends with `PodWriter`. These also provide `_retrier`, whose `read` fetches one object's stored entry,
+`_lister`, which reads pages of entries, and `_custom`, which has the converter and reader of custom objects.
 
-A "form" (a `Resource`) is one API group and version in which a kind is served. It matters here for custom
-objects, which are converted when they are read in another version than the stored one.
+A "form" (a `Resource`) is one API group and version in which a kind is served, and its `stored` is that kind.
+It matters here for custom objects, which are converted when they are read in another version than the stored
+one.
 """
 
 import random
@@ -58,15 +61,15 @@ class ObjectStore(PodWriter):
     mod revision of their key. Objects passed as arguments are copied. Methods raise only `ApiError`.
 
     rng: the source of randomness, also for informers and controllers that use this store.
-    guards: comparisons added to every write, to fence off a deposed leader. If one fails, the write raises
-        Unavailable.
+    guards: comparisons added to every write, so that a master's controllers cannot write after another master
+        has taken over as the leader. If one fails, the write raises Unavailable.
     plugins: additional admission plugins, which run after the built-in ones.
     kinds: the registry of served kinds.
     remote: the client for webhooks and aggregated servers.
     reviewers: additional dynamic admission steps, which run after the admission policies and before the
         webhooks. They also see Orchestra's own writes.
-    authorize: implements the CEL variable `authorizer` of policies and match conditions.
-    author: returns the user who makes the current write.
+    authorize: implements the CEL variable `authorizer` of admission policies and match conditions.
+    author: returns the user who makes the current write. The default reads a context variable.
     encrypts: returns whether `store` encrypts the objects of a kind.
     configurations, defined, webhooks: the cache of admission configurations, the tracker of
         CustomResourceDefinitions and the webhook dispatcher. `guarded` passes them to share them with the new
@@ -305,7 +308,8 @@ class ObjectStore(PodWriter):
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
-        # This resolves the version of a custom kind as a write would. `view` is the write options' form.
+        # For a custom kind, this fills in a missing version as a write would. `view` is the name that
+        # `WriteOptions` has for the form.
         form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)

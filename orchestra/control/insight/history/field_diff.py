@@ -1,6 +1,7 @@
-"""Lists the fields that an update has changed, in a few short lines for the dashboard's history.
+"""Lists the fields that an update has changed, in a few short lines.
 
-`changes.py` calls it with the JSON form of the old and the new object.
+Orchestra's web dashboard shows them in its history of who has changed which object. `changes.py` calls this
+module with the JSON form of the old and the new object.
 """
 
 import json
