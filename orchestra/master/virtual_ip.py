@@ -1,7 +1,8 @@
 """Assigns the address of `--virtual-ip` to one ready master, so that a kubeconfig survives a master's loss.
 
-The masters that have the flag elect a holder through the store: a key with a lease names it. Renewing a lease
-writes nothing. The holder need not be the leader, so the address stays where it is when the leader changes.
+A master is a control plane server. The masters that have the flag elect a holder through the cluster's
+etcd-like store: a key with a lease names it. Renewing a lease writes nothing. The holder need not be the
+leader (the master that runs the controllers), so the address stays where it is when the leader changes.
 
 No two machines have the address at once. After each renewal of the lease, the holder gives the address a
 lifetime in the kernel that ends before the lease can expire. So the kernel has removed the address from a
@@ -67,8 +68,9 @@ class _Ownership(NamedTuple):
 class VirtualIp:
     """Takes part in the election for one address, and holds the address while this master is the winner.
 
-    `candidate` identifies this master, also after a restart. `problem` returns why this master is not ready
-    to serve, or "" if it is ready.
+    `address` adds the IP to this machine's interface, announces it and removes it. `candidate` identifies
+    this master, also after a restart. `problem` returns why this master is not ready to serve, or "" if it is
+    ready.
     """
 
     def __init__(
@@ -123,11 +125,13 @@ class VirtualIp:
 
     async def _usable_link(self) -> Link | None:
         """Returns the interface for the address. Otherwise it logs why not, pauses, and returns None."""
+        # This is the running Ethernet interface whose subnet contains the address, if there is one.
         link = self._address.find_link()
         reason = "" if link else _NO_LINK
         # Probe for another owner only before the first election. In a failover the probe would cost time, and
         # a switch may still answer for the failed holder.
         if link and not self._was_held:
+            # The owner is the MAC address of the machine that answers the probe, or "".
             owner = await self._address.find_other_owner(link)
             if owner:
                 if (await self._store.range(Range(self._key))).kvs:
@@ -203,6 +207,8 @@ class VirtualIp:
 
 def _close_connections(ip: IPv4Address | IPv6Address) -> None:
     """Shuts down the connections to an address. After it has moved, clients' watches would hang silently."""
+    # These are this process's connected sockets, and `own` is a socket's local address. `duplicate` wraps a
+    # copy of the descriptor, whose number may have been reused meanwhile, so the address is checked again.
     for connection in tcp_connections():
         if connection.own.ip == ip:
             # An OSError means that the connection has ended by itself.
@@ -212,28 +218,37 @@ def _close_connections(ip: IPv4Address | IPv6Address) -> None:
 
 
 def prepare_machine(settings: MasterSettings) -> None:
-    """Checks that this machine can have the addresses, before the store opens. Raises: OrchestraError."""
+    """Checks that this machine can have the addresses, before the store opens. Raises: OrchestraError.
+
+    It also removes an address that a killed master has left behind.
+    """
     for text in settings.virtual_ips:
         LocalVirtualIp(ip_address(text)).prepare()
 
 
 async def start_virtual_ips(parts: MasterParts) -> None:
-    """Makes the API listen on the virtual IPs, and starts an election for each. Raises: OrchestraError."""
+    """Makes the API listen on the virtual IPs, and starts an election for each. Raises: OrchestraError.
+
+    `parts` are the components of this master's process, such as its API server and its access to the store.
+    """
     # The master's current settings. They are "live" because a reload can replace them.
     settings = parts.live.value
     backend = parts.backend
     candidate = f"{settings.name} {settings.api_address(parts.port)}"
     for text in settings.virtual_ips:
+        # The backend is the access to the store, and knows the API addresses of all masters.
         if text in (host_of(each).strip("[]") for each in backend.addresses()):
             raise OrchestraError(f"--virtual-ip: {text} is the address of a master: choose an unused one")
         if not is_wildcard(settings.listen):
             await _listen(parts, text)
         address = LocalVirtualIp(ip_address(text))
+        # `contact.problem` says why this master cannot use the store, as when it is cut off from the others.
         election = VirtualIp(address, backend.store, candidate, lambda: backend.contact.problem)
         parts.supervisor.start(f"virtual-ip/{text}", election.run)
 
 
 async def _listen(parts: MasterParts, host: str) -> None:
+    # The engine implements the gRPC server: Orchestra's own Http2Server, or the library grpcio.
     engine = parts.server.rpc.engine
     if not isinstance(engine, Http2Server):
         raise UsageError("--virtual-ip with the engine grpcio needs --listen=0.0.0.0:PORT")

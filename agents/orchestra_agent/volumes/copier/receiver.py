@@ -1,7 +1,13 @@
 """The receiving side of a PersistentVolume copy: makes a local directory equal to the sender's.
 
-`verbs.py` calls it, and `sender.py` is the other side. The receiver first lists what it has, with a hash for
-each block. It then applies the differences that the sender sends, and verifies a checksum of the whole tree.
+`verbs.py`, which runs the copy commands that a node is given, calls it. `sender.py` is the other side. The
+receiver first lists what it has, with a hash for each block. It then applies the differences that the sender
+sends, and verifies a checksum of the whole tree.
+
+An *entry* has the path and the metadata of a file of any type, and a *block* is 64 KiB of a file's data. A
+*frame* is a protobuf message between the two sides: `create` replaces a file, `entry` changes its metadata,
+`block` has its data, `remove` deletes it, and `end` finishes the list or the copy. A TreeItem is a local
+file, with its `entry`, its stat result as `status`, and its path in /proc/self/fd as `handle`.
 
 The sender is not trusted. Each path is opened component by component without following symbolic links, and
 only regular files are opened for writing. No other process writes in the directory meanwhile.
@@ -156,13 +162,14 @@ class _Writer:
         if not path:
             raise OrchestraError("the other node asks to replace the volume's own directory")
         with self._safe_path(path) as safe_path:
-            # An agent that is not root cannot write in a read-only directory.
+            # A process that is not root cannot write in a read-only directory.
             os.chmod(os.path.dirname(safe_path), 0o700)
             self.touched.add(os.path.dirname(path))
             self.touched.discard(path)
             yield safe_path
 
     def _create(self, entry: Entry) -> None:
+        # This fails with ENOSPC unless another file, and the given number of bytes if any, still fit.
         self._disk_budget.check()
         with self._safe_path_for_change(entry.path) as safe_path:
             _remove(safe_path)
@@ -241,9 +248,10 @@ def _remove(safe_path: bytes) -> None:
 
 
 def _set_attributes(item: tree.TreeItem, entry: Entry) -> None:
+    """Gives a file the owner, the extended attributes (`attributes`), the mode and the times of an entry."""
     handle = item.handle
     if stat.S_ISDIR(item.status.st_mode):
-        # An agent that is not root cannot set the attributes of a read-only directory.
+        # A process that is not root cannot set the attributes of a read-only directory.
         os.chmod(handle, 0o700)
     # The owner is set first, because chown clears the setuid bit and capabilities.
     os.chown(handle, entry.uid, entry.gid)

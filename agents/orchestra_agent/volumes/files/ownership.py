@@ -18,10 +18,12 @@ def apply_fs_group(top: Path, group: int, *, skip_if_top_matches: bool) -> None:
 
     `skip_if_top_matches` is the fsGroupChangePolicy OnRootMismatch: nothing is changed if `top` has the group
     and the permissions already. That is safe after an interruption, because `top` is changed last.
-    Raises: OSError, VolumeFailure.
+    Raises: OSError; VolumeFailure if the directories are nested too deeply.
     """
     if skip_if_top_matches and _has_group_access(top.stat(), group):
         return
+    # This yields only directories and regular files, each directory after its entries. The paths are in
+    # /proc/self/fd, so that no symbolic link can lead out of the volume.
     for path, status in walk(top):
         if not _has_group_access(status, group):
             os.chown(path, -1, group)

@@ -2,6 +2,9 @@
 
 Orchestra's gRPC client and server use it. A "block" is an HPACK-encoded list of fields. Our encoder has no
 state, so encoded blocks can be cached and concatenated. A received `HeaderBlock` caches its parsed form.
+
+A Field is a (name, value) pair of bytes. `to_fields` and `from_fields` convert between fields and gRPC's
+custom metadata. A StreamFailure closes only its stream, with RST_STREAM.
 """
 
 from collections.abc import Sequence
@@ -51,6 +54,7 @@ class RequestHeaders:
 
     def __init__(self, request: RequestFields) -> None:
         """Parses the headers of a request. Raises: StreamFailure for a malformed deadline."""
+        # The pseudo-header fields by name, the regular fields, and the content-length.
         pseudo, self._fields, _ = request
         self._pseudo = pseudo
         self._metadata: Metadata | None = None
@@ -121,7 +125,8 @@ def parse_request_headers(block: HeaderBlock) -> RequestHeaders:
     """Parses a block as request headers, or returns its cached result. Raises: StreamFailure."""
     headers = block.parsed
     if type(headers) is not RequestHeaders:
-        # `block.request` caches the result of `check_request`, if the block has been validated before.
+        # `check_request` validates the fields by the rules of HTTP/2, and splits off the pseudo-headers.
+        # `block.request` caches its result, if the block has been validated before.
         headers = block.parsed = RequestHeaders(block.request or check_request(block.fields))
     return headers
 
@@ -168,6 +173,7 @@ def trailers_block(code: Code, details: str, metadata: Metadata) -> bytes:
         others = []
     fields = [(b"grpc-status", b"%d" % code.value)]
     if details:
+        # gRPC requires the text to be percent-encoded.
         fields.append((b"grpc-message", encode_message(details)))
     return encode((*fields, *others))
 

@@ -3,6 +3,10 @@
 `ServerConnection` creates the call, and passes it the events of its HTTP/2 stream. The call runs the handler
 in a task: at once for streamed requests, and otherwise when the single request is complete. It then sends the
 responses and the status.
+
+A Context has the same role as grpc.aio's ServicerContext. A Method has the handler of one gRPC method, and
+the functions that `decode` its requests and `encode` its responses. ServerState has the limits and the open
+calls of the whole server. The connection's `sender` queues the outgoing frames, and does the flow control.
 """
 
 import asyncio
@@ -110,6 +114,7 @@ class ServerCall:
                 self._has_request_ended = ended
                 if streams_requests:
                     self._first_message = message
+                    # Count the bytes as read, so that flow control lets the caller send more.
                     self.connection.sender.consumed(self.stream, len(data))
                     self._wake()
                 else:
@@ -194,6 +199,7 @@ class ServerCall:
     async def _run_unary(self, message: bytes) -> None:
         method = self.method
         try:
+            # `parsed` decodes the message, and raises BadMessage if it cannot.
             response = await method.handler(parsed(message, method.decode), self)
             if type(response) is not bytes:
                 response = method.encode(response)
@@ -207,6 +213,7 @@ class ServerCall:
         if size > self.server.response_bytes_max:
             self._finish(*self._too_large(size), ())
             return
+        # `framed` adds gRPC's prefix of PREFIX_BYTES: a flag for compression, and the length.
         data = framed(response, self._compresses)
         trailers = (
             grpc_headers.trailers_block(Code.OK, "", self._trailing)
@@ -218,6 +225,7 @@ class ServerCall:
             sender.send_data(stream, data)
             sender.send_headers(stream, trailers, end=True)
         else:
+            # This sends the headers, the data and the trailers in one faster step.
             sender.respond(stream, grpc_headers.DEFAULT_RESPONSE_BLOCK, data, trailers)
         self._close_after_response()
 
@@ -299,6 +307,7 @@ class ServerCall:
         return self.connection.peer_certificate
 
     def origin(self) -> RequestOrigin:
+        """Returns the description of the connection, with its socket, that all of its calls share."""
         return self.connection.origin
 
     def trailing_metadata(self) -> Metadata:

@@ -2,7 +2,8 @@
 
 The Deployment controller calls the pure function `plan`, and performs the `DeploymentPlan` that it returns.
 The *new* ReplicaSet has the Deployment's current pod template, and all others are *old*. A *draft* is a
-working copy of a ReplicaSet, whose size the planner changes.
+working copy of a ReplicaSet: `original` is the cached object, `changed` is a copy that collects the changes,
+and `size_before` and `size` are its current and its planned number of replicas.
 
 Source: Kubernetes' pkg/controller/deployment.
 """
@@ -76,6 +77,7 @@ class _Planner:
     def __init__(self, observed: DeploymentObserved, now_ns: int) -> None:
         self.deployment = observed.deployment
         self.pods = observed.pods
+        # `ownership.owned` are the ReplicaSets that the Deployment has after adopting and releasing.
         self.ownership = plan_ownership(observed.deployment, observed.replica_sets)
         self.now_ns = now_ns
         self.drafts = [ReplicaSetDraft.of(replica_set) for replica_set in self.ownership.owned]
@@ -91,7 +93,10 @@ class _Planner:
         self.draft_status.CopyFrom(self.deployment.status)
 
     def sync_new(self, *, create: bool) -> None:
-        """Annotates the new ReplicaSet. If there is none and `create` is set, it plans its creation."""
+        """Annotates the new ReplicaSet. If there is none and `create` is set, it plans its creation.
+
+        The annotations are the Deployment's own, and the next revision number.
+        """
         deployment = self.deployment
         revision = deployment_revisions.max_revision(draft.original for draft in self.old) + 1
         if self.new is not None:
@@ -102,15 +107,18 @@ class _Planner:
             self._copy_revision_number(changed)
             if deployment_status.condition(self.draft_status, deployment_status.PROGRESSING) is None:
                 message = f'Found new replica set "{self.new.name}"'
+                # The reason is FoundNewReplicaSet here, and NewReplicaSetCreated below.
                 self._set_progressing(deployment_status.NEW_FOUND, message)
             return
         if not create:
             return
+        # `new_size` is how many replicas the new ReplicaSet may have now. None says that it does not exist.
         new = deployment_revisions.new_set(
             deployment, deployment_scaling.new_size(deployment, self.drafts, None)
         )
         deployment_revisions.annotate_new(deployment, new, revision, exists=False)
         replicas = wanted_replicas(deployment)
+        # The annotations desired-replicas and max-replicas record the Deployment's size at this scaling.
         deployment_revisions.annotate_sizes(
             new, replicas, replicas + deployment_scaling.max_surge(deployment)
         )
@@ -130,6 +138,7 @@ class _Planner:
             self.revision = revision
 
     def _set_progressing(self, reason: str, message: str) -> None:
+        """Sets the condition Progressing, unless the Deployment has no progressDeadlineSeconds."""
         if deployment_status.has_deadline(self.deployment):
             deployment_status.set_condition(
                 self.draft_status, deployment_status.PROGRESSING, "True", reason, message, self.now_ns
@@ -159,6 +168,7 @@ class _Planner:
     def recreate(self) -> None:
         """Recreate: scales old ReplicaSets to 0, and the new one up once their pods are gone."""
         self.sync_new(create=False)
+        # A draft is active if its size is above 0.
         active_old = deployment_scaling.active(self.old)
         for draft in active_old:
             draft.size = 0
@@ -208,6 +218,7 @@ class _Planner:
         status = deployment_status.status_with_counts(deployment, self.drafts, self.new, self.now_ns)
         if progress:
             deployment_status.report_progress(deployment, status, self.new, self.now_ns)
+            # This copies a ReplicaSet's condition ReplicaFailure.
             deployment_status.report_failure(status, self.drafts, self.new)
             if deployment_status.is_complete(deployment, status):
                 self.clean_up()
@@ -230,10 +241,12 @@ def plan(observed: DeploymentObserved, now_ns: int) -> DeploymentPlan:
     planner = _Planner(observed, now_ns)
     if deployment.metadata.HasField("deletionTimestamp"):
         return planner.finish(progress=False)
+    # The condition Progressing shows a pause, or its end.
     deployment_status.report_pause(deployment, planner.draft_status, now_ns)
     # `is_scaling` means that spec.replicas has changed. That is handled first, without advancing the rollout.
     if deployment.spec.paused or deployment_scaling.is_scaling(deployment, planner.drafts):
         planner.sync_new(create=False)
+        # This distributes the Deployment's replicas over its ReplicaSets.
         deployment_scaling.scale(deployment, planner.old, planner.new)
         if deployment.spec.paused:
             planner.clean_up()
