@@ -1,7 +1,8 @@
 """Parses the PEM data in CertificateSigningRequests and ClusterTrustBundles.
 
-It also decides which requests for a client certificate the masters' built-in signer accepts. The validation
-of these two kinds and the admission and authorization checks of signing requests use it.
+It also decides which requests for a client certificate the signer that is built into the masters (the control
+plane servers) accepts. The validation of these two kinds and the admission and authorization checks of
+signing requests use it.
 """
 
 from collections.abc import Sequence
@@ -76,6 +77,7 @@ def are_certificates(pem: bytes) -> bool:
 
 def bundle_problem(pem: str) -> str:
     """Returns why the PEM text is not a bundle of CA certificates, or "" if it is valid."""
+    # These are the texts of the PEM blocks of the type CERTIFICATE.
     blocks = certificates_in(pem)
     if not blocks or len(blocks) != pem.count("-----BEGIN"):
         return "must be one or more PEM blocks CERTIFICATE, and no others"

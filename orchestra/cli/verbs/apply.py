@@ -2,7 +2,8 @@
 
 `Applier` reads the manifests and sends each object, by client-side or server-side apply. `ChangePrinter`
 prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
-`Reported` is an exception with error messages that are already formatted.
+`Reported` is an exception with error messages that are already formatted. A `Session` is one run of the
+command, with its parsed `options` and its API `client`.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
@@ -29,7 +30,10 @@ from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
 async def _apply(session: Session) -> int:
     changes = ChangePrinter(session)
     applier = await Applier.read(session)
+    # This is empty without --prune.
     pruned_kinds = await pruning.kinds_to_prune(session)
+    # `loaded` has all objects of the manifests, and in `problems` an error message for each mistake in them.
+    # `objects` has those to apply, in the right order.
     loaded = applier.loaded
     objects = applier.objects
     if not loaded.objects and not loaded.problems:
@@ -42,6 +46,7 @@ async def _apply(session: Session) -> int:
         session.warn("Nothing is pruned, because not all objects were applied.")
     elif pruned_kinds:
         await pruning.prune(session, changes, pruned_kinds, loaded.objects)
+    # Prints the applied objects if -o asks for them.
     changes.finish()
     if session.options.wait and not (error_lines or changes.is_client_dry_run or changes.is_server_dry_run):
         from orchestra.client.waiting.readiness import wait_for_object
@@ -74,6 +79,7 @@ async def _apply_object(
                 except NotFound:
                     changes.report(obj, "created")
                 return []
+            # The outcome is a word for the output, such as "created".
             applied, outcome = await applier.apply(obj, dry_run=changes.is_server_dry_run)
             changes.report(applied, outcome)
             return []

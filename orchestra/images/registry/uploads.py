@@ -1,7 +1,8 @@
-"""Tracks the unfinished blob uploads of the masters' image registry, for the handlers in `routes.py`.
+"""Tracks the unfinished blob uploads of the built-in container image registry, for `routes.py`'s handlers.
 
-An upload is known only to the master that began it, and is lost when that master stops. Its data so far is
-in a partial file, the draft.
+Each master (control plane server) serves the registry. An upload is known only to the master that began it,
+and is lost when that master stops. Its data so far is in a partial file, the draft. `RegistryDisk` manages
+the registry's files on this master, and its `run` calls a blocking function in a thread.
 """
 
 import contextlib

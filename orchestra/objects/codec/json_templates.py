@@ -5,8 +5,11 @@ and these mostly have the same lengths. A template is made from one sample messa
 same length, it slices out those variable values, checks that all other bytes equal the sample's, and inserts
 the values into the holes of a prepared JSON text.
 
-That text comes from the normal encoder, which is run on a copy of the sample that has a unique marker in
-place of each variable value. So a template needs no knowledge of how fields are written.
+That text comes from the normal encoder, which is run on the "marked sample": a copy of the sample that has a
+unique marker in place of each variable value. So a template needs no knowledge of how fields are written.
+
+A `Schema` describes a message type, and its `direct` has the fields by their protobuf numbers. A field's
+`shape` is the type of its JSON value, and its `schema` is set if that value is an object with fields.
 """
 
 from collections.abc import Callable, Iterable
@@ -169,6 +172,7 @@ def _marker(shape: Shape, value: bytes, number: int) -> bytes | None:
         case Shape.TIME:
             return meta.Time(seconds=_MARKED_SECONDS + number).SerializeToString()
         case Shape.RAW:
+            # FieldsV1 serves for every RAW value: it is a message whose only field holds JSON text.
             return meta.FieldsV1(Raw=b'"%b"' % name).SerializeToString()
     return None
 
@@ -178,6 +182,7 @@ def _value_json(shape: Shape, encoded: bytes) -> bytes:
     value = value_to_json(shape, (meta.Time if shape is Shape.TIME else meta.FieldsV1).FromString(encoded))
     if value is None:
         raise _DoesNotFit
+    # `compact` serializes a value to JSON text without spaces.
     return compact(value).encode()
 
 

@@ -1,11 +1,13 @@
 """Makes NetworkPolicy egress rules for the Kubernetes API work with whatever port the masters listen on.
 
-A policy sees the port of the Service's endpoint, and not that of the Service. For the API server this is 443
-at cloud providers and 6443 elsewhere, so Helm charts allow those two ports. We therefore let a rule that
-allows either of them at a master's address also allow that master's real port.
+The masters are Orchestra's API servers. A policy sees the port of the Service's endpoint, and not that of the
+Service. For Kubernetes' API server this is 443 at cloud providers and 6443 elsewhere, so Helm charts allow
+those two ports. We therefore let a rule that allows either of them at a master's address also allow that
+master's real port.
 
-The leading master adds such rules to a policy before it compiles the policy for the nodes. `verdicts`, which
-evaluates policies for single connections, implements the same behavior.
+The leading master (the one that runs the controllers) adds such rules to a policy before it converts the
+policy to the form that the nodes enforce. The module `verdicts`, which evaluates policies for single
+connections, implements the same behavior.
 """
 
 from collections.abc import Collection
@@ -64,6 +66,7 @@ def with_api_rules(
 
 
 def _has_usual_port(port: networking.NetworkPolicyPort) -> bool:
+    # This is the port's number or name, and 0 if it is unset.
     first = intstr.value_of(port.port)
     if (port.protocol or "TCP") != "TCP" or isinstance(first, str):
         return False

@@ -2,7 +2,7 @@
 
 The leader has one Progress for each other member, in `RaftState.followers`, and starts with new ones in each
 term. `replication.py` and `snapshots.py` update them. Section numbers refer to the Raft paper and to Ongaro's
-thesis.
+thesis. Time is counted in ticks of Raft's periodic timer.
 """
 
 from collections import deque
@@ -16,7 +16,8 @@ from orchestra.store.raft.model import SnapshotMark
 class ProgressState(Enum):
     """How the leader sends entries to a follower."""
 
-    # The last entry that both logs have in common is unknown. The leader sends one message at a time.
+    # The last entry that both logs have in common is unknown. The leader sends one append message (a "probe")
+    # at a time.
     PROBE = "probe"
     # The follower keeps up. The leader sends entries without waiting for responses.
     REPLICATE = "replicate"
@@ -52,7 +53,7 @@ class OutgoingSnapshot:
     )
 
     def __init__(self, mark: SnapshotMark, chunks: Iterator[bytes], stream: int) -> None:
-        # The snapshot's last index and term, and the configuration there.
+        # The snapshot's last index and term, and the cluster's membership at that index.
         self.mark = mark
         # Yields the data of the chunks that have not been read yet.
         self.chunks = chunks
@@ -115,7 +116,8 @@ class Progress:
         self.received = 0
         # Whether the follower's disk is full, or hangs.
         self.stalled = False
-        # Whether the follower's master is still filling its caches, which makes it a poor next leader.
+        # Whether the API server that the follower is part of is still filling its caches of objects, which
+        # makes it a poor next leader.
         self.cold = False
         # The index of the next entry to send: the paper's nextIndex. In state REPLICATE it advances when
         # entries are sent, before they are acknowledged.
@@ -132,8 +134,8 @@ class Progress:
         self.must_send = False
         # The commit index that the follower can learn from the last append message sent to it.
         self.commit_sent = 0
-        # The snapshot that is being sent. In state SNAPSHOT it is None until the snapshot is provided by
-        # `RaftCore.offer_snapshot`.
+        # The snapshot that is being sent. In state SNAPSHOT it is None until the code that runs Raft has
+        # provided the snapshot, by calling `RaftCore.offer_snapshot`.
         self.outgoing_snapshot: OutgoingSnapshot | None = None
         # After a failed snapshot, no other is requested for this follower before this tick.
         self.snapshot_after_tick = 0

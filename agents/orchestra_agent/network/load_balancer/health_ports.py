@@ -1,7 +1,8 @@
 """Listens on kube-proxy's two HTTP ports, at which load balancers and tools check the health of a node.
 
+The agent (Orchestra's daemon on each node) also does kube-proxy's job, and its class `NodeNetwork` runs this.
 The *health port* (10256 by default) serves /healthz and /livez, and the *status port* serves /proxyMode.
-`NodeNetwork` runs this. Until the first request it costs only its sockets: the HTTP code and the pages
+Until the first request they cost only their sockets: the HTTP server (`HealthResponder`) and the pages
 (`node_health.py`) are imported then.
 """
 
@@ -52,7 +53,10 @@ class HealthPorts:
             self._changed.set()
 
     def yield_to(self, claims: Iterable[HostPortKey]) -> None:
-        """Sets the host ports of the node's pods. The agent does not listen on a port that is among them."""
+        """Sets the host ports of the node's pods, each as (protocol, host address, port).
+
+        The agent does not listen on a port that is among them.
+        """
         yielded = {port for protocol, _, port in claims if protocol == "TCP"} & {self._port, STATUS_PORT}
         if yielded != self._yielded:
             self._yielded = yielded
@@ -81,8 +85,9 @@ class HealthPorts:
     def _wanted(self) -> dict[tuple[str, int], Callable[[str], "HealthResponse"]]:
         """Returns the (host, port) pairs to listen at, each with the function that answers a path.
 
-        Several agents on one machine share the wildcard and localhost sockets through SO_REUSEPORT. The
-        kernel prefers a socket with the exact address, so at a node's own address, that node's agent answers.
+        One machine may run several nodes, whose agents then share the wildcard and localhost sockets through
+        SO_REUSEPORT. The kernel prefers a socket with the exact address, so at a node's own address, that
+        node's agent answers.
         """
         hosts = [self._address, _LOCALHOST if ip_address(self._address).is_loopback else "0.0.0.0"]
         pages = {(host, self._port): self._health_page for host in hosts}

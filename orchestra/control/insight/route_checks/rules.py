@@ -1,8 +1,9 @@
 """Converts the rules of Ingresses, HTTPRoutes and GRPCRoutes into one form, and matches them against a URL.
 
 This is part of the diagnosis of why a site is down: `entry_points.py` lists the rules, and `insight/why`
-finds those for the URL in `orchestra why URL`. The rules are read from the objects and not from the proxies'
-route table, because the diagnosis also has to find the rules that are not served.
+finds those for the URL in the command `orchestra why URL`. The rules are read from the objects, and not from
+the table of routes that the ingress proxies serve, because the diagnosis also has to find the rules that are
+not served.
 """
 
 from collections.abc import Iterator
@@ -65,6 +66,7 @@ class RouteRule(NamedTuple):
 
 def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
     """Returns an Ingress's rules, up to PATHS_MAX. The ingress controller refuses an Ingress with more."""
+    # The annotations can make the Ingress redirect all requests, or turn its paths into regular expressions.
     settings = parse_ingress_settings(ingress.metadata.annotations)
 
     def backends(backend: networking.IngressBackend) -> tuple[RuleBackend, ...]:
@@ -83,6 +85,7 @@ def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
                 elif path.pathType == "Exact":
                     yield RouteRule((rule.host,), path.path, PathType.EXACT, backends(path.backend))
                 else:
+                    # `prefix_of` drops a final "/*" from a path of the type ImplementationSpecific.
                     yield RouteRule((rule.host,), prefix_of(path), PathType.PREFIX, backends(path.backend))
         if ingress.spec.HasField("defaultBackend"):
             hosts = ("", *dict.fromkeys(rule.host for rule in ingress.spec.rules[:PATHS_MAX]))
@@ -94,7 +97,10 @@ def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
 
 
 def rules_of_route(namespace: str, spec: Json) -> list[RouteRule]:
-    """Returns the rules of an HTTPRoute or a GRPCRoute. A malformed spec raises KeyError, TypeError etc."""
+    """Returns the rules of an HTTPRoute or a GRPCRoute, given its spec as parsed JSON.
+
+    A malformed spec raises KeyError, TypeError etc.
+    """
     hosts = tuple(str(each) for each in spec.get("hostnames") or ("",))
     types = {"Exact": PathType.EXACT, "RegularExpression": PathType.PATTERN}
     rules = []
@@ -149,6 +155,7 @@ def host_rank(name: str, host: str, *, one_label: bool) -> int | None:
         return _URL_CHARS_MAX
     if name and one_label and name != f"*.{host.partition('.')[2]}":
         return None
+    # A name covers the host if it is "", or a wildcard whose suffix the host has.
     return len(name) if covers(name, host) else None
 
 

@@ -1,12 +1,18 @@
 """Chooses a node and the lower-priority pods to evict from it, so that a pending pod fits.
 
-This follows kube-scheduler's DefaultPreemption; see Kubernetes, "Pod Priority and Preemption". The
-scheduler's Preemptor carries out the result, and `orchestra why` only reports it.
+This follows kube-scheduler's DefaultPreemption; see Kubernetes, "Pod Priority and Preemption". The scheduler
+evicts the chosen pods. The command `orchestra why`, which explains why a pod is pending, only reports them.
 
-A "shape" has the fields of a pod that affect scheduling, and sets of nodes are bitmasks. An "exclusion" is an
-affinity or spread rule with the nodes that it rules out, and its `counter` counts the pods that it selects.
-A "budget" is a PodDisruptionBudget. The "view" is the scheduler's model of the cluster. Its `count` and a
-node's `count_pod` add a pod to the totals (sign 1) or subtract it (sign -1).
+- A "shape" has the fields of a pod that affect scheduling.
+- A set of nodes is a bitmask, in which each node has its own `bit`.
+- The "view" is the scheduler's model of the cluster. Its `count` and a node's `count_pod` add a pod to the
+  totals (sign 1) or subtract it (sign -1). `view.without` subtracts pods for the duration of a block.
+- The "cycle" runs the scheduler's filters on the view. Its `potential_nodes` are those that only other pods
+  can keep a pod off. `fits_beside_pods` runs the filters for capacity, affinity and spread on one node.
+- An "exclusion" is an affinity or spread rule with the nodes that it rules out. Its `counter` counts the pods
+  that it selects, which `counter.query` describes. `is_resolvable` says that evicting pods may satisfy it.
+- A "budget" is a PodDisruptionBudget.
+- `Steps` is a generator that yields wherever its work may be paused, and `finish` runs one to its end.
 """
 
 from collections import Counter
@@ -54,7 +60,8 @@ def make_occupant(
     pod: core.Pod, shape: PodShape, selecting: Iterable[policy.PodDisruptionBudget], *, is_bound: bool
 ) -> Occupant:
     """Builds an Occupant. `selecting` are the budgets whose selectors match the pod."""
-    # An unhealthy pod counts only against the budgets that would refuse its eviction.
+    # An unhealthy pod (one that is not running and ready, or is being deleted) counts only against the
+    # budgets that would refuse its eviction.
     counting = [
         budget
         for budget in selecting

@@ -1,7 +1,10 @@
-"""The store's interface to Raft: `LocalStore` calls it for each write, linearizable read and lease renewal.
+"""The interface of the etcd-like key-value store to Raft, for writes, linearizable reads and lease renewals.
+
+`LocalStore`, the store on one member of the Raft group, calls it. A "command" is one encoded write, which
+becomes part of the Raft log. The "core" is the Raft algorithm, and `core.node` is this member's id.
 
 A request waits in one of the queues of this package, and `Wakeup` makes the "driver" take it. The driver is
-the Raft loop in `raft_loop/driver.py`.
+the task that runs the core, in `raft_loop/driver.py`.
 
 `ProposalBatcher` delays writes when there are many concurrent callers (group commit). A write to disk costs
 about the same for one command as for fifty. So a batch waits until most of the callers that were recently
@@ -164,6 +167,8 @@ class ReplicatedLog:
         (`pb.Ask`). `send` sends messages to other members.
         """
         timeout = settings.propose_timeout_ms / 1000
+        # A request that the leader has not answered is sent again after this many seconds, and a read after
+        # two heartbeat intervals.
         resend = settings.resend_ms / 1000
         read_resend = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
         # Each kind of id starts at a random value, so that a late answer to this member's previous process
@@ -184,6 +189,8 @@ class ReplicatedLog:
 
     def propose(self, command: bytes, decoded: Command | None = None) -> Awaitable[CommandResult]:
         """Queues a command, and returns an awaitable for its result once it is committed and applied.
+
+        `decoded` is the same command as an object, if the caller has it.
 
         Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
@@ -209,10 +216,12 @@ class ReplicatedLog:
 
         Raises: StoreUnavailable.
         """
+        # This raises StoreUnavailable if this member accepts no more requests.
         self.proposals.check_open()
         if self._is_up_to_date():
             return
         answer = self.reads.add()
+        # New reads need a request for Raft's read index, unless earlier ones are still waiting for theirs.
         if self.reads.needs_request:
             self.wakeup.wake()
         if self._timer is None:
@@ -236,6 +245,7 @@ class ReplicatedLog:
             # `outgoing` has the old voters during a change of the membership.
             and not configuration.outgoing
             and applied >= self._restored_index
+            # The entry that made this the cluster's membership has been applied.
             and core.configuration_at(applied) is configuration
         )
         self._up_to_date_in = configuration if is_up_to_date else None
@@ -249,6 +259,7 @@ class ReplicatedLog:
     async def lease_remaining(self, lease: int) -> int:
         """Returns how many seconds a lease has left. Raises: LeaseNotFound, StoreUnavailable."""
         self.proposals.check_open()
+        # `remaining` takes the lease's id, and the answer's `number` is the time left.
         return (await self.leader.ask(pb.Ask(remaining=lease))).number
 
     def _expire(self) -> None:
