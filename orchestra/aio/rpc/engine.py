@@ -1,6 +1,7 @@
 """Chooses the "engine" that carries gRPC calls: Orchestra's own HTTP/2 implementation, or the library grpcio.
 
-`open_channel` and `RpcServer` call it. Each engine is imported only when it is used, to keep start-up fast.
+The function `open_channel` (for clients) and the class `RpcServer` call it. Each engine is imported only when
+it is used, to keep start-up fast.
 """
 
 import os
@@ -22,7 +23,8 @@ def new_channel(
     target: str, *, keepalive: Keepalive, request_bytes_max: int, tls: Tls | None = None
 ) -> Channel:
     """Returns a channel of the configured engine. Without `tls` it uses plain text. Raises: UsageError."""
-    # TLS within a cluster, which sets `server_name`, needs certificate checks that grpcio does not offer.
+    # `server_name` is a name that the server's certificate must have in place of the dialed host. TLS within
+    # a cluster sets it, and needs certificate checks that grpcio does not offer.
     if _uses_http2() or (tls is not None and tls.server_name):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
@@ -63,6 +65,7 @@ def new_server(
             request_bytes_max=request_bytes_max,
             response_bytes_max=response_bytes_max,
             tls=tls,
+            # At the limit of connections, this closes an unauthenticated one to make room for a new one.
             is_guarded=needs_origin,
             web=web,
         )
@@ -71,6 +74,7 @@ def new_server(
     from orchestra.aio.rpc.grpcio.server import GrpcioServer
     from orchestra.base.log import get_logger
 
+    # Only a master (the control-plane server) passes `web`, for its REST API and its image registry.
     if web is not None:
         get_logger("rpc").warning(
             f"this master has no REST API and no image registry with the engine {GRPCIO}: "

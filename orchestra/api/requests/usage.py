@@ -1,8 +1,12 @@
 """The gRPC service Metrics: the resource usage of nodes and pods, as the nodes' agents measure it.
 
-The gRPC API and the REST API's monitoring endpoints both call this class. Each agent keeps one stream, its
-session, open to the leading master, whose `AgentHub` holds all sessions. So a follower forwards each request
-to the leader.
+The gRPC API and the REST API's monitoring endpoints both call this class. An agent is the daemon on each
+node, like the kubelet. Of the masters (the control-plane processes), one is elected as the leader. Each agent
+keeps one stream, its session, open to the leader, whose `AgentHub` holds all sessions. So the other masters
+forward each request to the leader.
+
+`hub.usage(node)` returns a node's last heartbeat, which has its CPU and memory usage. `hub.usage_queries.ask`
+requests new measurements from an agent, and returns None if they do not arrive in time.
 """
 
 import asyncio
@@ -99,12 +103,18 @@ class MetricsService:
         return response
 
     async def Stats(self, request: metrics.StatsRequest, context: Context | None = None) -> metrics.NodeStats:
-        """Returns the counters of one node. Raises: ApiError."""
+        """Returns the measurements of one node. Raises: ApiError.
+
+        `request.detail` chooses among them: `counters` such as the CPU time of the node, its pods and their
+        containers, the current usage of the `pods`, or the `exposition`, which is the agent's own metrics in
+        Prometheus' text format.
+        """
         hub = self._hub()
-        # The name may have the form of a proxy target, `[SCHEME:]NAME[:PORT]`.
+        # The name may have the form that the `proxy` subresource accepts, `[SCHEME:]NAME[:PORT]`.
         node = parse_target(request.name).name
         if hub is None:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
+        # This raises Unavailable if the agent is not connected.
         session = session_of_node(hub, node)
         # The detail HEALTH only checks that the agent is connected. READINGS is reserved for the leader's own
         # queries, with which it records the history of usage.
@@ -141,6 +151,7 @@ class MetricsService:
         if request.name:
             return [(await self._objects.get(kind, namespace, request.name)).SerializeToString()], ""
         by_labels, by_fields = parse_selectors(kind, request.label_selector, fields)
+        # A request asks for pages by setting a `limit`.
         if wants_pages(request):
             # A usage entry is smaller than its Node or Pod, so a page of objects that fits is small enough.
             page = await list_bounded_page(
@@ -165,6 +176,7 @@ async def _decoded(kind: Kind[ObjectT], items: Sequence[bytes]) -> AsyncIterator
 
 
 def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:
+    # As integers: millicores for CPU, and bytes for memory.
     allocatable = amounts_of(node.status.allocatable)
     usage = metrics.NodeUsage(
         name=node.metadata.name,
@@ -173,6 +185,7 @@ def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:
         allocatable_cpu_millis=allocatable.get("cpu", 0),
         allocatable_memory_bytes=allocatable.get("memory", 0),
     )
+    # The free space on the disk that has the agent's data directory.
     if (free := hub.resources.capacity.free_bytes.get(node.metadata.name)) is not None:
         usage.disk_free_bytes = free
     heartbeat = hub.usage(node.metadata.name)

@@ -5,6 +5,9 @@ authority, or for private ("home") names such as `web.localhost` from the cluste
 certificate has name constraints, which list the domains that it is permitted to sign for. The controller
 writes each certificate's status (a `CertificateStatus`) into an annotation of the Ingress or Gateway.
 `certificate.py` registers the commands.
+
+A `Session` holds the positional arguments, the flags (`options`), the API client and the output of one run of
+a command. The client's `home_root` returns the root certificate of the cluster's own CA, as PEM.
 """
 
 import time
@@ -39,6 +42,7 @@ async def list_ingresses_and_gateways(
     """
     found: list[ApiObject] = list((await client.list(INGRESS, namespace)).items)
     try:
+        # Gateway is defined by a CustomResourceDefinition, so the server is asked to describe the kind.
         kind = CustomKind(await client.kind(f"gateways.{gateways.GROUP}"))
         found += (await client.list(kind, namespace)).items
     except Forbidden:
@@ -113,7 +117,7 @@ async def _permit_domains(session: Session) -> int:
         # `dns_subdomain` returns a message if the name is invalid. A numeric last label means an IP address.
         if dns_subdomain(domain) or domain.rpartition(".")[2].isdigit():
             raise UsageError(f'"{domain}" is not a domain in lower case, such as home.example.org')
-    # This call creates the CA and its Secret if they do not exist yet.
+    # This call creates the CA and its Secret (AUTHORITY_SECRET) if they do not exist yet.
     await session.client.home_root()
     secret = await session.client.get(SECRET, "kube-system", https.AUTHORITY_SECRET)
     key = secret.data["tls.key"]
@@ -137,7 +141,7 @@ async def _retry(session: Session) -> int:
     """Ends the back-off after a failure, by writing a new value (the time) into the retry annotation."""
     if not session.arguments:
         raise UsageError("an Ingress or a Gateway must be specified: certificate retry ingress/NAME")
-    # Gateway is a custom kind.
+    # Gets the objects that the arguments name. `custom` allows custom kinds, which Gateway is.
     found = await find(session, custom=True)
     patch = {
         "metadata": {"annotations": {https.RETRY: format_micros(*divmod(time.time_ns(), NS_PER_SECOND))}}
@@ -148,6 +152,7 @@ async def _retry(session: Session) -> int:
             raise OrchestraError(f"{object_name(obj)} asks for no certificate")
         await session.client.patch(kind_of(obj), metadata.namespace, metadata.name, patch, "merge")
         session.print_line(f"{object_name(obj)} is tried again, as soon as the authority's limits allow")
+    # Reports the arguments whose objects could not be fetched.
     found.raise_failures()
     return 0
 

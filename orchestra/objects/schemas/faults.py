@@ -1,5 +1,6 @@
 """Validation errors of custom objects in an unformatted form ("faults"), and their conversion to Violations.
 
+A `Violation` is a formatted error, with a field path, a message and a reason, like Kubernetes' field.Error.
 `validating.py` and `rules.py` create faults. Many are discarded again, because another branch of an `anyOf`
 matches or because the value has not changed in an update. So paths and messages are formatted only at the
 end.
@@ -45,7 +46,7 @@ _DETAIL_LENGTH_MAX: Final = 5 * 1024
 class SchemaFault(NamedTuple):
     """One validation error, not yet formatted."""
 
-    # The path of the invalid value.
+    # The path of the invalid value, as a pair of its parent's link and its key or index. None is the root.
     link: PathLink
     # Kubernetes' cause type, such as FieldValueInvalid.
     reason: str
@@ -77,6 +78,8 @@ def violations_of(faults: Iterable[SchemaFault]) -> list[Violation]:
         link, reason, value, detail = fault
         path = format_path(link)
         if reason == NOT_SUPPORTED:
+            # `format_value` writes JSON. Other values than strings are formatted twice, so that they too
+            # appear in quotes.
             listed = (
                 format_cached(allowed) if isinstance(allowed, str) else format_value(format_cached(allowed))
                 for allowed in detail[:_LISTED_MAX]

@@ -3,7 +3,8 @@
 A ClusterTrustBundle holds CA certificates, which pods in any namespace can mount. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-Syntax checks return an error message, or None if the text is valid.
+Syntax checks return an error message, or None if the text is valid. `bundle_problem` returns why a PEM text
+is not a bundle of CA certificates, or "".
 """
 
 from orchestra.objects import names
@@ -12,7 +13,8 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb.certificates import ClusterTrustBundle
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by protobuf message (API type) and field. The key ""
+# describes the message itself.
 DOCS = {
     "ClusterTrustBundle": {
         "": "A set of CA certificates. A pod in any namespace can mount them in a projected volume.",

@@ -3,6 +3,11 @@
 `BaseConnection` moves bytes between an asyncio transport and the I/O-free `Http2Connection`. It batches
 writes, spreads large reads over several event loop iterations, and runs the keep-alive. Its subclasses
 `ClientConnection` and `ServerConnection` handle the resulting HTTP/2 events.
+
+The `sender` is the sending half of the `Http2Connection`. Its `output` has the encoded frames that are not
+written yet, and its `ready_streams` are the streams with queued data and room in their flow-control window.
+Its `events` include those that sending causes, such as a stream becoming writable. The module `causes` has
+the standard texts for why a connection has ended.
 """
 
 import asyncio
@@ -51,6 +56,7 @@ def peer_of(transport: asyncio.Transport | None) -> str:
 def origin_of(transport: asyncio.BaseTransport) -> RequestOrigin:
     """Returns what authentication needs to know about a connection: its socket and its TLS state."""
     info = transport.get_extra_info
+    # "peer_authority" is the trusted CA certificate at the end of the peer's certificate chain, if any.
     return RequestOrigin(info("socket"), bool(info("has_tls")), info("peer_authority"))
 
 
@@ -63,8 +69,10 @@ class BaseConnection(asyncio.Protocol):
     def __init__(
         self, *, client: bool, limits: Http2Limits, keepalive: Keepalive, memory: MemoryBudget | None = None
     ) -> None:
-        # Only node agents and control-plane servers ping without calls. Other clients may block their event
-        # loop, which then cannot answer pings. `orchestra logs | less` does that.
+        """`memory` limits the bytes that all connections of a server buffer together."""
+        # `without_calls` means pinging even while no call is open, which only node daemons and control-plane
+        # servers do. Other clients may block their event loop, which then cannot answer pings, as in
+        # `orchestra logs | less`. With `may_stall`, they announce that to the server.
         may_stall = client and not keepalive.without_calls
         self.http2 = Http2Connection(client=client, limits=limits, memory=memory, may_stall=may_stall)
         self.sender = self.http2.sender
@@ -92,7 +100,7 @@ class BaseConnection(asyncio.Protocol):
 
     @property
     def keepalive(self) -> Keepalive:
-        """The keep-alive settings that apply now. Those in `origin` override the connection's own."""
+        """The keep-alive settings that apply now. A server's handler may override them in `origin`."""
         return self.origin.keepalive or self._keepalive
 
     @property
@@ -222,12 +230,15 @@ class BaseConnection(asyncio.Protocol):
         """Pings a silent peer, and disconnects one that does not answer or leaves a frame unfinished."""
         now = self.loop.time()
         if now - self._check_at < _STALL_SECONDS:
+            # `tick` fails the connection if a received frame has stayed incomplete for too long.
             self._handle_all(self.http2.tick(now))
         if self.transport is None:
             return
         keepalive = self.keepalive
         interval = keepalive.interval_ms / 1000
         timeout = keepalive.timeout_ms / 1000
+        # Whether an unanswered ping is tolerated, by the settings or because the peer has announced
+        # `may_stall`, as long as the peer's kernel still acknowledges TCP segments (`is_acknowledged`).
         may_pause = keepalive.allows_pauses or self.http2.control.peer_may_stall
         # The seconds until the next check.
         wait = interval - (now - self._last_received_at)
@@ -250,6 +261,7 @@ class BaseConnection(asyncio.Protocol):
             self._pinged_at = None
             wait = interval
         elif not self._overdue or has_unread(self.transport):
+            # The answer to the ping may be among received data that this process has not read yet.
             self._overdue = True
             wait = _GRACE_SECONDS
         else:

@@ -1,7 +1,7 @@
 """Field documentation for volumes, claims, and environment variables from ConfigMaps and Secrets.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
+(an API type) and then a field name. The field name "" describes the message itself.
 """
 
 from collections.abc import Mapping

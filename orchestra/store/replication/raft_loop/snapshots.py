@@ -1,11 +1,14 @@
 """Limits the size of Raft's log: takes snapshots, installs the leader's, and trims the entries in memory.
 
-`SnapshotTaker` runs as a background task of the `Member`. It captures the "machine", the key-value state
-machine, in an instant by copying references. The event loop encodes that state chunk by chunk between other
-work, and a thread writes the chunks. Old log files are removed once there are two snapshots.
+A *member* is one replica of the cluster's key-value store, and `SnapshotTaker` runs as its background task.
+It captures the "machine", the key-value state machine, in an instant by copying references. The event loop
+encodes that state chunk by chunk between other work, and a thread writes the chunks. Old log files are
+removed once there are two snapshots.
 
 The Raft loop (`driver.py`) calls `SnapshotReceiver` and `LogTrimmer`. A "mark" is a snapshot's metadata: the
-index and term of the last entry that it includes, and the members at that point.
+index and term of the last entry that it includes, and the members at that point. `directory` manages the
+member's files. Its `mark` and `snapshot_bytes` describe the newest snapshot on disk, and its `journal` is the
+write-ahead log, whose files are called segments.
 """
 
 import asyncio
@@ -122,9 +125,9 @@ class SnapshotTaker:
     async def replace_files(self, write: Callable[[], Awaitable[None]]) -> None:
         """Replaces every log file and snapshot, so that none holds data that a compaction has removed.
 
-        The master uses this to get rid of Secrets that were stored unencrypted. `write` has to commit any
-        one entry, because each new snapshot needs an index of its own. While the disk is full, this
-        keeps retrying and does not return.
+        The control plane uses this to get rid of Secrets that were stored unencrypted. `write` has to commit
+        any one entry, because each new snapshot needs an index of its own. While the disk is full, this keeps
+        retrying and does not return.
         """
         await self._log_io.run(self._directory.journal.end_segment)
         for _ in range(KEPT_SNAPSHOTS):
@@ -152,6 +155,7 @@ class SnapshotTaker:
         # Even if this snapshot fails, the next is due only when the log has grown as much again.
         self._last_snapshot_index = mark.index
         self._appended_bytes_at_snapshot = directory.journal.appended_bytes
+        # This captures the state now. Iterating over the result encodes it.
         chunks = snapshot(machine)
         # Entries may be applied before they are on this disk, but a snapshot must not be ahead of the log.
         while self._durable_index() < mark.index:
@@ -166,11 +170,13 @@ class SnapshotTaker:
                 if self._stopping:
                     await self._snapshot_io.run(writer.abort)
                     return
+            # `seal` completes and syncs the file, which keeps a temporary name until it is committed below.
             await self._snapshot_io.run(writer.seal)
         except StorageError:
             await self._snapshot_io.run(writer.abort)
             raise
-        # This runs on the log's thread, so that it cannot race with installing a snapshot from the leader.
+        # This runs on the log's thread, so that it cannot race with installing a snapshot from the leader. It
+        # returns the number of removed log files, or None if a newer snapshot was installed meanwhile.
         removed = await self._log_io.run(lambda: directory.commit_snapshot(writer, mark))
         if removed is not None:
             log.info(
@@ -206,7 +212,10 @@ class SnapshotReceiver:
     async def install(
         self, mark: SnapshotMark, hard_state: HardState | None, old: KvStateMachine
     ) -> KvStateMachine:
-        """Replaces the log, and returns the machine that replaces `old`. Raises: StorageError."""
+        """Replaces the log, and returns the machine that replaces `old`. Raises: StorageError.
+
+        `hard_state` is the Raft state that must be durable, such as the current term and the vote.
+        """
         # The new machine shares unchanged values with the old one, so that memory use does not double.
         old_keys = old.keys()
         writer, self._writer = self._writer, None
@@ -232,6 +241,8 @@ class LogTrimmer:
     """
 
     def __init__(self, applied_index: int, settings: MemberSettings) -> None:
+        # Entries are normally kept up to whichever of the first two limits is reached first. Up to the third,
+        # older ones are also kept while a follower still lacks them.
         self._kept_entries = settings.snapshot_catch_up_entries
         self._kept_bytes = settings.snapshot_catch_up_bytes
         self._kept_bytes_max = settings.snapshot_catch_up_bytes_max
@@ -275,8 +286,9 @@ class LogTrimmer:
         member, which keeps no applied entries.
 
         `catch_up_state` returns the same index for the healthy followers only, and the size of a snapshot.
-        For these followers the log is kept up to that size. Otherwise the writes during the transfer of a
-        large snapshot would make another snapshot necessary, again and again.
+        A follower is healthy if the leader has recently heard from it, and its disk accepts writes. For these
+        followers the log is kept up to that size. Otherwise the writes during the transfer of a large
+        snapshot would make another snapshot necessary, again and again.
         """
         trim_index = 0
         for _ in range(min(len(self._step_ends), _STEPS_AT_ONCE)):
