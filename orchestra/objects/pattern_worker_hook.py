@@ -1,8 +1,9 @@
 """The hook by which CEL's regular expressions reach a master's pattern worker.
 
-The pattern worker (`orchestra.master.pattern_worker`) is a child process that compiles and matches expensive
-regular expressions. `orchestra.objects` does no I/O, so `orchestra.master.run` installs the function that
-calls the worker here, and `orchestra.objects.cel.patterns` uses it.
+A master is a control-plane process, which includes the API server. Its pattern worker
+(`orchestra.master.pattern_worker`) is a child process that compiles and matches expensive regular
+expressions. `orchestra.objects` does no I/O, so `orchestra.master.run` installs the function that calls the
+worker here, and `orchestra.objects.cel.patterns` uses it.
 """
 
 from collections.abc import Callable

@@ -1,8 +1,8 @@
 """Detects the architecture of the node's installed programs, its Python version and its C library.
 
-`orchestra push` can build an image without a base image, whose containers use the node's own interpreter and
-libraries. Such an image has to match these properties. They become labels of the Node, and select an image
-from a multi-platform index.
+The command `orchestra push`, which builds and uploads images, can build one without a base image, whose
+containers use the node's own interpreter and libraries. Such an image has to match these properties, which a
+`NodeTarget` holds. They become labels of the Node, and select an image from a multi-platform index.
 """
 
 import os
@@ -28,6 +28,7 @@ def platform_of_programs(machine: str, bits: int) -> Platform:
         return Platform("linux", "arm", f"v{arm[1]}")
     if re.fullmatch(r"i\d86", machine) or (bits, kernel.architecture) == (32, "amd64"):
         return Platform("linux", "386")
+    # ARM_ON_64_BITS is linux/arm/v8.
     return ARM_ON_64_BITS if (bits, kernel.architecture) == (32, "arm64") else kernel
 
 
@@ -37,9 +38,10 @@ def own_platform() -> Platform:
 
 
 def python_version(path: str = DEFAULT_PATH) -> str:
-    """Returns the version, such as "3.11", of the first python3 in `path`. It need not be the agent's.
+    """Returns the version, such as "3.11", of the first python3 in `path`, which need not be the running one.
 
-    The result is NO_PYTHON if there is none, and "" if its version cannot be determined.
+    The default `path` is the PATH of a container whose image sets none. The result is NO_PYTHON if there is
+    no python3, and "" if its version cannot be determined.
     """
     programs = (f"{folder}/python3" for folder in path.split(":"))
     if not (program := next((each for each in programs if os.access(each, os.X_OK)), "")):
@@ -59,5 +61,5 @@ def python_version(path: str = DEFAULT_PATH) -> str:
 
 
 def own_target() -> NodeTarget:
-    """Returns this node's current platform, Python version and C library."""
+    """Returns this node's current platform, Python version and C library, such as "glibc-2.36"."""
     return NodeTarget(own_platform(), python_version(), local_libc())

@@ -1,9 +1,15 @@
 """The last step of `orchestra expose --host`: probes the new URLs, and prints what the user still has to do.
 
-That may be to create a DNS record, or to trust the cluster's root certificate. `expose_host.py` calls this
-module after it has stored the Ingress. A "route" is one host and path of the Ingress, and its `RouteCheck` is
-the result of requesting it: the Ingress's addresses, and in `why_not` the reason why no answer came. A
-certificate's issuer is either an ACME authority such as Let's Encrypt, or the cluster's own CA.
+That may be to create a DNS record, or to trust the cluster's root certificate. The command creates an Ingress
+for a host name, and `expose_host.py` calls this module after it has stored the Ingress. A certificate's
+issuer is either an ACME authority such as Let's Encrypt, or the cluster's own CA.
+
+A "route" is one host and path of the Ingress, and its `RouteCheck` is the result of requesting it: the
+Ingress's addresses, and in `why_not` the reason why no answer came, or "". Among the reasons are NO_ANSWER
+(the request has timed out), NO_CERTIFICATE (the host has no certificate yet) and NO_CONTROLLER (no ingress
+controller has given the Ingress an address).
+
+A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """
 
 import asyncio
@@ -41,7 +47,7 @@ def _describe_dns_target(addresses: Sequence[str], *, is_local: bool, is_public:
         target = f"one of {target}"
     if is_local or not is_public:
         return f"{target} in your DNS or in /etc/hosts"
-    # An Ingress's status may also hold host names.
+    # An Ingress's status may also hold host names. `ip_problem` returns None for a valid IP address.
     is_ip_address = not ip_problem(addresses[0])
     if is_ip_address and not ip_address(addresses[0]).is_global:
         return f"a public address that forwards the ports 80 and 443 to {target}"
@@ -58,8 +64,10 @@ def advice_lines(
     metadata = ingress.metadata
     host = route.host
     issuer = issuer_of(ingress, route.host)
+    # `is_loopback` expects HOST:PORT, so a dummy port is added.
     is_local = is_loopback(host_port(outcome.addresses[0], 0))
-    # If the certificate has failed, the route still works over plain HTTP, and so that URL is shown.
+    # If the certificate has failed (its status reports a problem), the route still works over plain HTTP, and
+    # so that URL is shown. `port_of` returns the Ingress's own port for HTTP or HTTPS.
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
     url = route._replace(has_tls=not has_failed).url(port_of(ingress, has_tls=not has_failed))
     yield f"{metadata.name} {'will answer' if outcome.why_not and not has_failed else 'answers'} at  {url}"

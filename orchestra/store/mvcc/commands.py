@@ -1,7 +1,8 @@
 """The commands of the key-value state machine, and their encoding as the data of Raft log entries.
 
-The format is the protobuf message `Command` in protos/orchestra/pb/store_v1.proto. It is stored on disk and
-sent between members of different versions, so it must stay compatible.
+The store has the data model of etcd, with its transactions, leases, compaction and alarms (NOSPACE and
+CORRUPT). The format is the protobuf message `Command` in protos/orchestra/pb/store_v1.proto. It is stored on
+disk and sent between Raft members that run different releases, so it must stay compatible.
 
 Nearly all commands are transactions. For speed, they are encoded by concatenating protobuf's wire format by
 hand, which takes half as long as filling in messages. The byte literals are the tags of length-delimited

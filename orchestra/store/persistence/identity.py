@@ -1,7 +1,8 @@
 """`identity.json`, which records the cluster and the Raft member that a master's data directory belongs to.
 
-The file is written once, when the directory is created. The header of every log segment and snapshot repeats
-the two ids, so that a file from another member is detected.
+A master is a control-plane process, and contains one member (replica) of the key-value store. The file is
+written once, when the directory is created. The header of every log segment and snapshot repeats the two ids,
+so that a file from another member is detected.
 """
 
 import json
@@ -23,11 +24,15 @@ class MemberIdentity:
     cluster_id: str
     member_id: str
     name: str
-    # The position in the group's Raft log at which this member's own log begins. The caller encodes it.
+    # The position in the group's Raft log after which this member's own log first began. Its index is 0
+    # unless the member was restored from a backup. The caller encodes it.
     beginning: bytes = b""
 
     def header(self, magic: bytes, first_index: int) -> FileHeader:
-        """Returns the header for a file of this member. `magic` identifies the type of file."""
+        """Returns the header for a file of this member. `magic` identifies the type of file.
+
+        `first_index` is the index of a log segment's first record, or the Raft index of a snapshot.
+        """
         return FileHeader(magic, bytes.fromhex(self.cluster_id), bytes.fromhex(self.member_id), first_index)
 
     def check(self, path: Path, header: FileHeader, magic: bytes) -> None:
@@ -69,6 +74,7 @@ def load_identity(disk: Disk, directory: Path) -> MemberIdentity | None:
         if len(bytes.fromhex(identity.cluster_id)) != 16 or len(bytes.fromhex(identity.member_id)) != 8:
             raise ValueError("identifiers of the wrong length")
     except (ValueError, KeyError, TypeError, AttributeError) as error:
+        # The 0 is the offset of the damage in the file.
         raise Damaged(path, 0, f"not an identity ({error})", "Restore this file from a backup.") from error
     check_format(path, file_format)
     return identity

@@ -1,11 +1,20 @@
 """Member: one replica of the cluster's key-value store, alone or in a Raft group. Each master opens one.
 
-This module assembles the parts. The "core" is the Raft algorithm without I/O, and the "driver" is the loop
-that does its I/O. The "machine" is the key-value state machine to which committed entries are applied. A
-write is answered when a majority has stored it and this member has applied it.
+A master is a control-plane process, and the store has the data model of etcd. A write is answered when a
+majority has stored it and this member has applied it. This module assembles the parts:
 
-A "mark" names the last log entry that a snapshot includes. "Housekeeping" is the work that only a working
-leader does: its "lessor" expires leases, and it compacts the history.
+- The "core" is the Raft algorithm without I/O. Its `commit` is the commit index, and its `durable` the index
+  of the last entry on disk. On the leader, `progress()` has each follower's id (`node`) and match index.
+- The "driver" is the loop that does the core's I/O. It also advances the core's clock in "ticks".
+- The "machine" is the key-value state machine to which committed entries are applied.
+- `ReplicatedLog` holds the requests that wait: writes (`proposals`), `reads`, and calls to the `leader`.
+- `MemberLinks` keeps the transport connected to all members.
+- `MemberTasks` starts or watches the background tasks, and reports the first failure of any of them.
+- `MemberElection` makes the Raft leader's master the one that runs the scheduler and the controllers.
+
+A "mark" names the last log entry that a snapshot includes. A "working leader" is a leader that has applied an
+entry of its own term, and so all earlier ones. "Housekeeping" is the work that only a working leader does:
+its "lessor" expires leases, and it compacts the history. `RoleTracker` starts and stops that work.
 """
 
 import asyncio
@@ -104,6 +113,7 @@ class Member:
         self.contact = GroupContact()
         # The master sets this to `GrpcTransport.report_on_time`. It is called with the term and the leader's
         # id at each heartbeat interval, to show that the event loop is not lagging, and with zeros at a stop.
+        # If a call is late, other threads tell the peers that this member is busy rather than dead.
         self.report_on_time: Callable[[int, int], None] = lambda term, leader: None
         self._heartbeat_ticks = settings.heartbeat_ticks
         self._tick_count = 0
@@ -132,6 +142,7 @@ class Member:
             self._requests.proposals,
             lambda: self._role_tracker.lessor(),  # noqa: PLW0108 - the role tracker is set below
         )
+        # `retention` says how many past revisions a compaction keeps.
         self._role_tracker = RoleTracker(
             self.core, self._applier, self._requests, self._tasks, clock, settings.retention, rng
         )
@@ -313,6 +324,7 @@ class Member:
 
     def lagging_followers(self) -> Mapping[int, MemberCondition]:
         """Returns the responsive followers that have a slow disk or are far behind. Only the leader knows."""
+        # By the id of each follower with a slow disk, the seconds that a write of its log has taken.
         slow_disks = self._driver.leader_transferrer.slow_disks
         conditions: dict[int, MemberCondition] = {}
         for follower in self.core.progress():
@@ -327,6 +339,7 @@ class Member:
         """The status that etcd's API reports."""
         core = self.core
         errors = [] if core.leader else ["etcdserver: no leader"]
+        # The log's writer is blocked while it retries a write because the disk is full.
         if self._driver.writer.is_blocked:
             errors.append("no space left on the disk of the log")
         return MemberStatus(
@@ -380,7 +393,10 @@ class Member:
         await self._requests.leader.ask(pb.Ask(move_leader=to))
 
     def set_cold(self, cold: bool) -> None:
-        """Sets whether this master's caches are still cold, so that other members should be elected first."""
+        """Sets whether this master's informer caches are still empty or loading ("cold").
+
+        While they are, other members should be elected first.
+        """
         self._driver.core.set_cold(cold)
 
     async def publish_addresses(self, api_address: str, etcd_address: str) -> None:
@@ -398,6 +414,7 @@ class Member:
                 name=self.name,
                 api_address=api_address,
                 etcd_address=etcd_address,
+                # This records that the member has run, so that it never starts again with an empty disk.
                 started=True,
             )
             if stored == wanted:
@@ -405,6 +422,7 @@ class Member:
             try:
                 await self.update_member(wanted)
             except (StoreUnavailable, ChangeUnderWay, MemberNotFound, UnhealthyCluster) as error:
+                # This raises, and so ends the retries, if the member is closing.
                 self._requests.proposals.check_open()
                 log.debug("could not publish this member's addresses", why=error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
@@ -500,6 +518,7 @@ class Member:
         try:
             async with asyncio.timeout(None if self.is_alone else CLOSE_SECONDS):
                 if self._role_tracker.housekeeping is not None:
+                    # Writes the remaining time of the leases to the log, for the next leader.
                     await self._role_tracker.housekeeping.lessor.checkpoint()
                 proposals.close("the store is stopping")
                 if self._role_tracker.housekeeping is not None and not self.is_alone:

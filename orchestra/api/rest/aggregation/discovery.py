@@ -1,4 +1,4 @@
-"""Merges aggregated APIs into the master's API discovery. It does no I/O.
+"""Merges aggregated APIs into the API discovery of the master (Orchestra's API server). It does no I/O.
 
 An aggregated API is a version of a group that an APIService delegates to an extension API server.
 `orchestra.api.rest.discovery` calls `merge_groups`, and `documents.py` calls `version_discovery`.
@@ -14,7 +14,8 @@ from orchestra.objects.kinds.registry import GROUP_ORDER, version_rank
 if TYPE_CHECKING:
     from orchestra.pb import apiregistration
 
-# Routes by group name and then by version. The value is None for a version that an extension server serves.
+# Routes (the resources and subresources that the master serves) by group name and then by version. The value
+# is None for a version that an extension server serves.
 MergedGroups = Mapping[str, Mapping[str, Sequence[RestRoute] | None]]
 
 
@@ -29,12 +30,16 @@ def merge_groups(
     omitted.
     """
     groups = {name: dict(versions) for name, versions in local_groups.items()}
+    # `is_proxied` says that the API's requests currently go to an extension server, not to the master itself.
     for spec in (each.spec for each in services.values() if is_proxied(each)):
         if only_group in (None, spec.group):
             groups.setdefault(spec.group, {})[spec.version] = None
 
     def group_rank(name: str) -> tuple[int, int, str]:
-        """Sorts by highest priority first, then by GROUP_ORDER (unlisted groups last), then by name."""
+        """Sorts by highest priority first, then by GROUP_ORDER (unlisted groups last), then by name.
+
+        GROUP_ORDER is the order in which Kubernetes lists its own groups.
+        """
         # `priorities` returns an APIService's (groupPriorityMinimum, versionPriority).
         highest = max(priorities(f"{version}.{name}", services)[0] for version in groups[name])
         return -highest, (*GROUP_ORDER, name).index(name), name
@@ -42,6 +47,7 @@ def merge_groups(
     def sorted_versions(name: str) -> list[str]:
         def version_key(version: str) -> tuple[object, ...]:
             _, version_priority = priorities(f"{version}.{name}", services)
+            # `version_rank` gives Kubernetes' order of preference: v2, v1, v2beta1, v1alpha1.
             return -version_priority, version_rank(version), version
 
         return sorted(groups[name], key=version_key)

@@ -1,7 +1,7 @@
 """Writes the .tar.gz archives in which `orchestra fleet` sends Orchestra and its libraries to hosts.
 
-They include bytecode if the host has the same Python version, so that a slow host need not compile the
-sources.
+That command installs Orchestra on a cluster's machines (the hosts) over SSH. The archives include bytecode if
+the host has the same Python version as this computer, so that a slow host need not compile the sources.
 """
 
 import hashlib
@@ -18,8 +18,9 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 
-# The local cache keeps this many archives of each kind (code, libraries, Pythons). That is more than the
-# number of platforms among one cluster's hosts, so no archive is evicted while it is needed.
+# The local cache keeps this many archives of each kind: Orchestra's code, its libraries, and Python
+# interpreters. That is more than the number of platforms among one cluster's hosts, so no archive is evicted
+# while it is needed.
 CACHED_ARCHIVES_MAX: Final = 16
 # The modification time of every packed file. It is fixed because a .pyc file has to record its source's. It
 # is in the past even for a Raspberry Pi whose clock was reset to 1970.

@@ -1,6 +1,6 @@
 """Validates writes to a pod's `resize` subresource, which may change only containers' cpu and memory.
 
-The Pod strategy calls it.
+The Pod strategy (the API server's rules for writes of pods) calls it.
 
 Source: Kubernetes' ValidatePodResize (pkg/apis/core/validation).
 """
@@ -15,6 +15,7 @@ _RESIZABLE = ("cpu", "memory")
 
 def validate_pod_resize(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that only cpu and memory change, that no request or limit is removed, and that QoS is kept."""
+    # The annotation kubernetes.io/config.mirror marks the mirror pod of a static pod.
     if MIRROR in old.metadata.annotations:
         errors.forbidden("", "static pods cannot be resized")
         return

@@ -35,15 +35,15 @@ class DesiredConfig:
     # By Front.name. Hosts of other fronts are not served.
     listeners: Mapping[str, FrontListener] = field(default_factory=dict)
     hosts: Mapping[HostKey, routes.Host] = field(default_factory=dict)
-    # The PEM of each Certificate.name.
+    # The TLS certificates as PEM, by the `name` of the Certificate message in `routes_v1.proto`.
     certificates: Mapping[str, bytes] = field(default_factory=dict)
     # The endpoints that may get new requests. A missing port has none. For an ExternalName Service, the
     # address is a DNS name.
     endpoints: Mapping[ServicePort, frozenset[Address]] = field(default_factory=dict)
     # The addresses from which the proxy connects to endpoints, at most one of each IP family.
     sources: tuple[str, ...] = ()
-    # The ports of Services that can scale to zero. While such a port has no endpoints, the agent holds its
-    # requests.
+    # The ports of Services whose workloads are scaled to zero replicas while they are unused. While such a
+    # port has no endpoints, the agent (the node daemon) keeps its requests waiting until a pod is ready.
     scale_to_zero_ports: frozenset[ServicePort] = frozenset()
 
 
@@ -53,7 +53,8 @@ class RequestCounters:
 
     # How often HAProxy has reloaded. Each reload starts a new worker, whose counters start at zero.
     reloads: int
-    # The newest worker's open requests and total requests, for the ports that can or could scale to zero.
+    # The newest worker's open requests and total requests, for each port that is in `scale_to_zero_ports`, or
+    # was so earlier and still has a backend in HAProxy.
     requests: Mapping[ServicePort, tuple[int, int]]
     # The endpoints to which workers from before a reload still have a request or a WebSocket open.
     old_worker_endpoints: frozenset[Address] = frozenset()
