@@ -17,6 +17,7 @@ LABEL_LENGTH_MAX = 63
 SUBDOMAIN_LENGTH_MAX = 253
 PORT_NAME_LENGTH_MAX = 15
 
+# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 _DNS_LABEL = lazy_pattern(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")
 _DNS_1035_LABEL = lazy_pattern(r"[a-z]([-a-z0-9]*[a-z0-9])?")
 _DNS_SUBDOMAIN = lazy_pattern(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
@@ -220,7 +221,7 @@ def self_assigned_node_label(key: str) -> str | None:
 
     Labels under node-restriction.kubernetes.io keep sensitive pods off a compromised node, and PROXY_LABEL
     keeps the proxy's TLS keys off it, so these are errors. Earlier releases accepted the other restricted
-    labels. A master therefore ignores those, and still accepts the agent.
+    labels. A master (a control plane server) therefore ignores those, and still accepts the agent.
     """
     if key == PROXY_LABEL or f".{key.rpartition('/')[0]}".endswith(".node-restriction.kubernetes.io"):
         return f'a node cannot give itself the label "{key[:128]}": set it with `orchestra label node`'

@@ -3,6 +3,7 @@
 Two "engines" implement them: our own HTTP/2 implementation in `rpc.http2`, and the library grpcio in
 `rpc.grpcio`. The names and semantics are those of `grpc.aio`, except that every failed call raises CallError.
 Messages have the type `Any`, because their classes come from protobuf descriptors at run time.
+COMPRESSED is re-exported: it is the metadata entry with which either side of a call has its messages gzipped.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -215,6 +216,8 @@ class Channel(Protocol):
     Stubs are built on it. Each of the first four methods returns a callable that starts a call:
     `call(request, timeout=None, metadata=())`. If the method streams its requests, `request` is a synchronous
     or asynchronous iterator, or is omitted by a caller that uses `write()`.
+
+    The stubs that grpcio generates pass `_registered_method`, so the methods have to accept it.
     """
 
     def unary_unary(self, path: str, request_serializer: Any = None, response_deserializer: Any = None, _registered_method: bool = False) -> Callable[..., Call]: ...  # fmt: skip  # noqa: E501
@@ -303,7 +306,7 @@ class AccessGuard(Protocol):
 
 
 class EngineServer(Protocol):
-    """The part of a server that an engine implements. `RpcServer` wraps it."""
+    """The part of a server that an engine implements. `RpcServer`, the class for applications, wraps it."""
 
     @property
     def accepted(self) -> int:

@@ -1,4 +1,4 @@
-"""Converts objects between the messages of the Objects gRPC service and the ObjectStore.
+"""Converts objects between the messages of the Objects gRPC service and the store that keeps them.
 
 The handlers in `objects.py` do that through an `ObjectRepresentation`, so they treat all kinds alike. This
 base class is for built-in kinds, whose messages are stored as they are. `custom.py` has the subclass for
@@ -44,7 +44,7 @@ _PLANNED_BYTES_MAX: Final = 16 << 10
 class ObjectRepresentation:
     """The representation of a built-in kind in requests and responses."""
 
-    # For a custom kind, the served version that the request uses. None for a built-in kind.
+    # For a custom kind, the resource in the API version that the request uses. None for a built-in kind.
     version: Resource | None = None
 
     def __init__(self, kind: Kind) -> None:
@@ -59,6 +59,7 @@ class ObjectRepresentation:
 
         Earlier releases accepted any field manager, so an invalid name is sanitized instead of refused.
         """
+        # CALLER holds the client of the current call, and its `warn` adds a warning to the response.
         if not hasattr(request, "field_manager"):
             return WriteOptions(warn=CALLER.get().warn)
         manager = "".join(filter(str.isprintable, request.field_manager[:_MANAGER_CHARS_MAX]))
@@ -72,7 +73,7 @@ class ObjectRepresentation:
         """Validates a patch before it is passed to the store. Raises: BadRequest, Invalid."""
 
     async def from_request(self, sent: api.Object) -> ApiObject:
-        """Converts a request's object to the message for the store. Raises: BadRequest, Invalid."""
+        """Takes the object for the store out of a request's envelope. Raises: BadRequest, Invalid."""
         obj: ApiObject = unwrap(sent)
         return obj
 
@@ -81,7 +82,10 @@ class ObjectRepresentation:
         return items
 
     async def encode_write_result(self, obj: ApiObject) -> bytes:
-        """Returns the encoded envelope for the object that a write has returned, without internal fields."""
+        """Returns the encoded envelope for the object that a write has returned.
+
+        The store keeps managedFields in a compact internal form, which is expanded for the client.
+        """
         return envelope(
             self.kind, (await self.convert_items([with_expanded_fields(obj).SerializeToString()]))[0]
         )

@@ -1,7 +1,7 @@
-"""The error that is raised for a malformed reference, digest or image document."""
+"""The error for a malformed image reference (such as nginx:1.27), digest or OCI JSON document."""
 
 from orchestra.base.errors import OrchestraError
 
 
 class FormatError(OrchestraError):
-    """A reference, a digest or a document breaks its specification."""
+    """An image reference, a digest or a document such as an image manifest breaks its specification."""

@@ -1,9 +1,12 @@
 """Patches on JSON values: merge patch (RFC 7386), JSON patch (RFC 6902), and strategic merge patch.
 
-The object store applies them for PATCH requests. The command line computes them with a three-way diff, as
-`kubectl apply` does. No input is changed, and no output shares a list or an object with an input. Size and
-depth are limited. How a list is merged comes from the options of its protobuf field. The result is not
-checked here: the caller decodes and validates it.
+The API server's object store applies them for PATCH requests. The command line computes them with a three-way
+diff, as `kubectl apply` does: `three_way` returns a strategic merge patch, and `three_way_merge` a merge
+patch. `load_patch` parses a patch's JSON, `clone` copies a JSON value deeply, and `same` compares two values.
+
+No input is changed, and no output shares a list or an object with an input. Size and depth are limited. How a
+list is merged comes from the options of its protobuf field. The result is not checked here: the caller
+decodes and validates it.
 """
 
 from orchestra.objects.patches.diff import three_way

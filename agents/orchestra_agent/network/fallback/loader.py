@@ -1,8 +1,9 @@
 """Starts and stops the fallback, which serves Services to pods that share the machine's network.
 
-The fallback gives Services loopback addresses (`services.py`), and writes their names into the pods'
-/etc/hosts (`hosts_files.py`). `node_network.py` turns it on wherever the nftables rules of a pod network do
-not serve the machine's own network. Those two modules are imported only then.
+The fallback is part of the agent (the node daemon, like the kubelet). It gives Services loopback addresses
+(`services.py`), and writes their names into the pods' /etc/hosts (`hosts_files.py`). `node_network.py` turns
+it on wherever cluster IPs do not work in the machine's own network, because no nftables rules translate them
+there. Those two modules are imported only then.
 """
 
 import asyncio
@@ -30,8 +31,9 @@ log = get_logger("agent.proxy")
 class Fallback:
     """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
 
-    `pods` returns the node's pods, and `record` records an Event about a Service. `save` takes a function
-    that encodes the addresses, and persists its result for `restore`.
+    `proxy` is the agent's userspace proxy. It listens on the node ports and the loopback addresses, and its
+    `sync` method applies changes to them. `pods` returns the node's pods, and `record` records an Event about
+    a Service. `save` takes a function that encodes the addresses, and persists its result for `restore`.
     """
 
     def __init__(
@@ -61,13 +63,18 @@ class Fallback:
     def restore(self, stored: bytes, *, idle: bool) -> None:
         """Provides the addresses that were saved before the agent's restart. Call it before `turn_on`.
 
-        `idle` means that no container is running, so that the Services' ports may be chosen again.
+        `idle` means that no container is running. Then none relies on the port numbers that were chosen for
+        the Services, so other numbers may be chosen.
         """
         self._stored = stored
         self._idle = idle
 
     def turn_on(self, runtime: LocalRuntime, nodes: Collection[wire.NodeNetwork], domain: str) -> None:
-        """Starts the fallback, or updates its nodes and domain. The caller must then `sync` the proxy."""
+        """Starts the fallback, or updates its nodes and domain. The caller must then `sync` the proxy.
+
+        `runtime` is the container runtime, which opens a pod's /etc/hosts for rewriting. `nodes` has the name
+        and the addresses of the cluster's nodes.
+        """
         from orchestra_agent.network.fallback.hosts_files import HostsFiles
         from orchestra_agent.network.fallback.services import LoopbackServices
 
@@ -93,6 +100,7 @@ class Fallback:
         self._services.set_nodes(nodes)
         if domain != self._domain:
             self._domain = domain
+            # This event makes `HostsFiles` rewrite the pods' /etc/hosts.
             self._services.names_changed.set()
 
     def turn_off(self) -> None:
@@ -109,6 +117,7 @@ class Fallback:
         while True:
             self._switched.clear()
             parts = (part.run() for part in (self._services, self._files) if part is not None)
+            # Runs them all until one ends, and then cancels the others.
             await first_of(self._switched.wait(), *parts)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:

@@ -1,5 +1,9 @@
 """Receipts, which let an agent reconnect to a leader without exchanging its unchanged pods again.
 
+An *agent* is a node's daemon, like the kubelet. The *leader* is the control plane server that runs the
+controllers. An agent reports the status of its pods to the leader, which begins each session by sending a
+snapshot of the objects that the node needs. A session's *outbox* queues the messages for its agent.
+
 A *receipt* is a digest of the resource versions of a node's pods. An agent asks for it in a heartbeat. The
 leader issues it only when it has written all the agent's pod reports, and has sent all updates queued for the
 agent. The agent presents the receipt when it next registers, unless it has had anything to report since.
@@ -17,7 +21,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE, Informer
 
-# The encoded update, by its outbox key, that replaces all of a node's pods in the agent's initial snapshot.
+# Sent in the snapshot in place of a node's pods, this tells the agent to keep the pods that it has. The
+# outbox holds each update under a key, encoded as `Orders`, the message for a batch of updates.
 KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
     "keeps-pods": agent.Orders(
         orders=[agent.Order(object=agent.OrderedObject(keeps_pods=True))]
@@ -29,6 +34,7 @@ class Receipts:
     """Issues and checks receipts, without decoding any pod.
 
     `may_lack_pods` returns whether a node may lack a pod although its agent has been sent all queued updates.
+    That happens while a pod waits for its NetworkPolicies, and shortly after a restore from a backup.
     """
 
     def __init__(self, pods: Informer[core.Pod], may_lack_pods: Callable[[str], bool]) -> None:
@@ -36,11 +42,12 @@ class Receipts:
         self._may_lack_pods = may_lack_pods
 
     def issue(self, session: AgentSession, id_: int) -> None:
-        """Sends a receipt with the requested id, unless work is pending or the agent has it already.
+        """Sends a receipt with the id from the heartbeat, unless work is pending or the agent has it already.
 
         If the informer lags behind the last write, the receipt will not be valid later. The agent's next
         heartbeat then gets a newer receipt.
         """
+        # `synced` means that the agent has applied the snapshot, and `is_idle` that all reports are written.
         if not session.synced or not session.pod_reports.is_idle or session.outbox.has_updates:
             return
         digest = self._digest(session.node)
@@ -58,6 +65,6 @@ class Receipts:
         )
 
     def _digest(self, node: str) -> bytes:
-        """Hashes the revisions of a node's pods. That suffices: a new or changed pod has a new revision."""
+        """Hashes the resource versions of a node's pods. That suffices: a change gives a pod a new one."""
         revisions = sorted(self._pods.revisions_by_index(BY_NODE, node))
         return hashlib.blake2b(repr(revisions).encode(), digest_size=16).digest()

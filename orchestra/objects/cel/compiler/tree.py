@@ -33,7 +33,8 @@ class ExprNode:
     | fold           | the accumulator    | the loop's variables    | range, start, condition, step, result |
 
     "Optional positions" is the set of indexes in `args` of the elements marked with `?`, as in `[?x]`.
-    Operators are calls with names such as `_+_`.
+    Operators are calls with names such as `_+_`. A "message" is a protobuf literal such as `Name{field: 1}`,
+    of which only the type's name is kept.
     """
 
     kind: str
@@ -42,7 +43,8 @@ class ExprNode:
     name: str = ""
     value: Any = None
     args: list["ExprNode"] = field(default_factory=list)
-    # The type checker sets the node's type, and for a call the overloads that match its arguments.
+    # The type checker sets the node's type, and for a call the overloads that match its arguments. ERROR is
+    # the type of a subexpression that has an error. It is also the placeholder until the type checker runs.
     type: CelType = ERROR
     overloads: Sequence[Overload] = ()
 

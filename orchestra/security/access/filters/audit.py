@@ -1,7 +1,8 @@
 """The audit log: one line of JSON for each call, with the field names of Kubernetes' audit events.
 
-`guard.py` and `gate.py` record the calls. A background task writes the records in batches, and rotates the
-file.
+The access control of a master (a control plane server) records the calls, in `guard.py` and `gate.py`. A
+background task writes the records in batches, and rotates the file. `Attributes` is what a call asks for: its
+verb, resource, namespace and name, as in Kubernetes' authorization.
 """
 
 import asyncio
@@ -21,11 +22,11 @@ log = get_logger("audit")
 
 # The audit levels, each with the calls that it records. NONE records nothing.
 NONE: Final = "none"
-# Denied calls, writes, commands in pods, and reads of Secrets and snapshots.
+# Denied calls, writes, commands in pods, and reads of Secrets and of snapshots of the cluster's database.
 CHANGES: Final = "changes"
 # Every call.
 METADATA: Final = "metadata"
-# Every call, with the object that it writes, except for Secrets and other encrypted objects.
+# Every call, with the object that it writes, except for Secrets and other objects that are encrypted at rest.
 REQUEST: Final = "request"
 LEVELS: Final = (NONE, CHANGES, METADATA, REQUEST)
 
@@ -36,8 +37,9 @@ _TEXT_BYTES_MAX: Final = 320
 _GROUPS_MAX: Final = 64
 # The resources whose reads the level `changes` records.
 _SENSITIVE_RESOURCES: Final = ("secrets", "snapshots")
-# The resources of etcd's API. The level `changes` omits them, because programs that use that API as a
-# database write thousands of keys a second.
+# The resources that stand for calls to the etcd-compatible API, which masters also serve. They are in
+# ORCHESTRA_GROUP, the API group orchestra.dev. The level `changes` omits them, because programs that use that
+# API as a database write thousands of keys a second.
 _ETCD_RESOURCES: Final = ("keys", "leases")
 
 
@@ -78,7 +80,7 @@ class AuditLog:
             return self.level != NONE
         if attributes.verb in READ_VERBS:
             return attributes.resource in _SENSITIVE_RESOURCES
-        # The verb "connect" stands for an agent that opens its session with the master.
+        # The verb "connect" stands for a node's agent (like the kubelet) that connects to the master.
         return attributes.verb != "connect" and not (
             attributes.group == ORCHESTRA_GROUP and attributes.resource in _ETCD_RESOURCES
         )
@@ -106,6 +108,7 @@ class AuditLog:
             ("namespace", attributes.namespace),
             ("name", attributes.name),
             ("subresource", attributes.subresource),
+            # The key that a call to the etcd-compatible API names.
             ("key", attributes.key),
         )
         event = {

@@ -1,11 +1,18 @@
 """Creates pod sandboxes, and forks the processes of containers and of commands in them.
 
-This is part of the spawner, the parent of every container, whose `daemon` calls it for the agent's requests.
-`child` has the code that runs after the fork. A "command" is a probe, a hook or a `kubectl exec`. To shorten
-starts, processes are forked in advance where possible (see `prefork`). Each container gets a "tag", a number
-that identifies its processes (see `process_tags`). A "pause process" is an idle PID 1 that keeps a PID
-namespace alive. `sandbox.users` is the pod's user namespace, if it has one. Of a process's standard streams,
-the "inner" ends belong to the new process, and the "outer" ends to the spawner.
+This is part of the spawner, the process that is the parent of every container. Its module `daemon` calls this
+one for the requests of the agent (the node daemon, like the kubelet). `child` has the code that runs after
+the fork. To shorten starts, processes are forked in advance where possible (see `prefork`).
+
+A container runs either an image, or a program of the node on a root made of the node's own files.
+`config["base"]` is "image" in the first case. `NodeRootfs` and `PodRootfs` are the parts of the containers'
+root file systems that are common to the whole node and to one pod. A "group" is a cgroup, named by its path
+below the node's cgroup.
+
+A "command" is a probe, a hook or a `kubectl exec`. Each container gets a "tag", a number that identifies its
+processes (see `process_tags`). A "pause process" is an idle PID 1 that keeps a PID namespace alive.
+`sandbox.users` is the pod's user namespace, if it has one. Of a process's standard streams, the "inner" ends
+belong to the new process, and the "outer" ends to the spawner.
 """
 
 from __future__ import annotations
@@ -56,13 +63,14 @@ class Forker(Serializable):
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
     def __init__(self, node_tag: int, node_rootfs: NodeRootfs | None, data: str = "") -> None:
-        # The two parts of the latest tag.
+        # The two parts of the latest tag: a number that identifies the node, and a counter.
         self._node_tag = node_tag
         self._counter = 0
         # None if the node runs containers without namespaces.
         self.node_rootfs = node_rootfs
         self.pid_namespaces = PidNamespaces(node_rootfs.pause_program if node_rootfs is not None else "")
         self.preforked = PreforkedProcesses()
+        # Namespaces that are created in advance for the next pod.
         self.spare_namespaces = namespaces.SpareNamespaces()
         # The pods that have recently got a sandbox, and no container yet.
         self.unstarted: set[str] = set()
@@ -79,17 +87,21 @@ class Forker(Serializable):
     def open(self) -> Self:
         """Creates the node's cgroup, and opens the spawner's PID namespace."""
         self.cgroups = cgroups.Cgroups.create(self._node_tag)
+        # These are the cgroup hierarchies that enforce no limits, such as `devices` in v1.
         self.cgroups.find_other_hierarchies(self._node_tag)
         self.pid_namespaces.open()
         return self
 
     def resume(self) -> None:
         """Finishes the setup, both in a new spawner and after the state of another version was loaded."""
+        # Records the node's tag in a resource limit of this process, by which it is known as the spawner.
         process_tags.mark_spawner(self._node_tag)
         if self.node_rootfs is not None:
+            # Creates the overlay layer with the mount points that an image may lack.
             self.node_rootfs.prepare_images()
             # Creates an empty network namespace for pause processes.
             self.pid_namespaces.hide_network()
+        # The version is 0 if no usable cgroups have been found.
         if not self.cgroups.version:
             self.cgroups = cgroups.Cgroups.create(self._node_tag)
         self.cgroups.find_other_hierarchies(self._node_tag)
@@ -132,6 +144,7 @@ class Forker(Serializable):
     def open_sandbox(self, request: OpenRequest) -> Sandbox:
         """Creates a pod's cgroup, volumes in memory and namespaces. Raises: OSError."""
         sandbox = Sandbox(request["pod"])
+        # A leased pod is killed when the node's lease expires, because it may then run on another node.
         sandbox.leased = request["leased"]
         self.cgroups.make(sandbox.pod, request["limits"])
         if self.node_rootfs is None:
@@ -143,6 +156,7 @@ class Forker(Serializable):
                 syscalls.mount("orchestra", path, "tmpfs", syscalls.MS_NOSUID | syscalls.MS_NODEV, options)
                 sandbox.tmpfs.append(path)
             name = str(self.next_tag())
+            # The files are those that the agent generates for the pod, such as /etc/hosts.
             sandbox.rootfs = PodRootfs.make(self.node_rootfs, name, request["files"])
             sandbox.host_pids = request["host_pids"]
             sandbox.rootfs.host_ipc = request["host_ipc"]
@@ -218,10 +232,13 @@ class Forker(Serializable):
         try:
             if self.node_rootfs is not None:
                 if not is_image:
+                    # Refreshes the list of the node's mounts, from which the container's root is built.
                     self.node_rootfs.read_mounts()
                 self._deny_devices(config)
+                # Gives volumes shared mount propagation where the container needs it, and lists them.
                 volume_sources.share_volumes(config, sandbox.shared_volumes)
             if is_image:
+                # The view is what the container gets mounted at /sys/fs/cgroup.
                 config["cgroup_view"] = self.cgroups.hierarchies.prepare(
                     group, config, sandbox.host_pids, self.cgroups.devices_group(group)
                 )
@@ -234,6 +251,7 @@ class Forker(Serializable):
                 pid, status_fd, pause_pid = preforked
             self.cgroups.make(group, config["limits"])
             if preforked is not None:
+                # Tells the preforked process that its cgroups exist now, so that it can join them.
                 self.preforked.join_groups()
             elif is_pid_1 and sandbox.users is not None:
                 pid, status_fd = self._fork(sandbox, config, tag, streams.inner, pid_1_in=sandbox.users)
@@ -269,8 +287,10 @@ class Forker(Serializable):
         process.has_pid_namespace = is_pid_1 or bool(pause_pid)
         process.log = log
         if config["own_terminal"]:
+            # The child creates its terminal in the container's /dev/pts, and sends it through this socket.
             process.terminal_socket = streams.outer[0]
         else:
+            # The spawner keeps the container's stdin, and copies its output to the log.
             process.capture(*streams.split())
         return process
 
@@ -281,7 +301,8 @@ class Forker(Serializable):
             return
         group = cgroups.group_of(config["container"])
         rules = device_rules.rules_of(security["devices"], config["mounts"])
-        # Whether the container needs cgroups of its own only for limits and usage.
+        # A container that neither manages cgroups nor must be kept from seeing the node's may share one
+        # cgroup of the v1 devices controller with other containers.
         may_share = config["base"] == "image" and cgroup_view.may_share_groups(security)
         if not self.cgroups.deny_devices(group, rules, may_share=may_share):
             # No cgroup enforces the rules, so the container must not get device files: it cannot create any,
@@ -321,6 +342,7 @@ class Forker(Serializable):
         if not preforked.pid or sandbox.shared_volumes:
             return None
         status_r, status_w = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        # The process joins its cgroups by writing to these files.
         files = self.cgroups.join_files(cgroups.group_of(config["container"]))
         try:
             pid, pause_pid = preforked.start(
@@ -356,7 +378,7 @@ class Forker(Serializable):
                 self.pid_namespaces.keep_spare()
 
     def _can_prefork(self, node: NodeRootfs) -> bool:
-        # The node needs a working overlay of its root, with the extra layer that `NodeRootfs` creates for it.
+        # The node needs a working overlay of its root, with the layer that hides its /tmp, /run and /dev.
         # Where processes are forked directly into their cgroups, none can exist before its cgroup does.
         return bool(node.overlay_options and node.has_node_layer and not self.cgroups.can_fork_into)
 
@@ -366,6 +388,7 @@ class Forker(Serializable):
         self.spare_namespaces.close()
         self.guard.end()
         if self.node_rootfs is not None:
+            # Stops the propagation of new mounts, which only the preforked processes needed.
             self.node_rootfs.stop_sharing()
 
     # -- commands in containers ------------------------------------------------------------------
@@ -382,6 +405,7 @@ class Forker(Serializable):
             "argv": request["argv"],
             "env": container.environment,
             "cwd": container.working_directory,
+            # This adds the settings that an older version of the agent or the spawner has left out.
             "security": defaults.completed_security(container.security),
             "seccomp_filter": container.seccomp_filter,
             "oom_score": container.oom_score,
@@ -416,6 +440,7 @@ class Forker(Serializable):
         )
         process.parent_container = container.id
         if request["streams"] is not None:
+            # This is a `kubectl exec`, whose outer ends are passed on to the agent.
             process.interactive = True
             process.client_fds = streams.outer
         else:
