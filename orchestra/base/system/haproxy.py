@@ -19,7 +19,7 @@ VERSION_MIN: Final = (2, 4)
 # A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_PROGRAM, where BUNDLE_LINK is a symbolic link to the
 # current bundle, and FOLDER is FLEET_FOLDER or `download_folder()`.
 BUNDLE_LINK: Final = "haproxy"
-BUNDLE_PROGRAM: Final = "bin/haproxy"
+BUNDLE_EXECUTABLE_PATH: Final = "bin/haproxy"
 # Where `orchestra fleet` installs Orchestra on a host.
 FLEET_FOLDER: Final = "/opt/orchestra"
 # Distributions put HAProxy into an sbin folder, which is not in an ordinary user's PATH.
@@ -116,7 +116,7 @@ def _candidates() -> list[tuple[str, str]]:
         prefix = "" if os.path.dirname(real) in SYSTEM_FOLDERS else re.sub(r"(/s?bin)?/[^/]*$", "", real)
         installed.setdefault(real, (program if folder in SYSTEM_FOLDERS and not prefix else real, prefix))
     bundled = [
-        (os.path.join(folder, BUNDLE_LINK, BUNDLE_PROGRAM), folder)
+        (os.path.join(folder, BUNDLE_LINK, BUNDLE_EXECUTABLE_PATH), folder)
         for folder in (FLEET_FOLDER, download_folder())
     ]
     return [(path, folder) for path, folder in (*installed.values(), *bundled) if shutil.which(path)]

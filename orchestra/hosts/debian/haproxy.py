@@ -1,7 +1,8 @@
 """Packs Debian's HAProxy with its libraries and its dynamic loader, so that it runs on any distribution.
 
-Nodes need HAProxy to serve Ingresses and Gateways. `orchestra fleet` sends the resulting .tar.gz file to
-nodes that lack it, and `orchestra up` unpacks the file into the user's cache.
+Nodes need HAProxy to serve Ingresses and Gateways. `orchestra fleet`, which installs a cluster over SSH,
+sends the resulting .tar.gz file to nodes that lack it. `orchestra up`, which runs a cluster on the local
+machine, unpacks the file into the user's cache.
 
 In this module, `arch` is Linux's name of an architecture, such as "aarch64". `workspace` provides a download
 cache, a scratch folder, and a callback for messages to the user. A `DebianArchive` is a package repository.
@@ -18,7 +19,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.haproxy import BUNDLE_PROGRAM
+from orchestra.base.system.haproxy import BUNDLE_EXECUTABLE_PATH
 from orchestra.hosts.debian.archive import DebianArchive, download
 from orchestra.hosts.debian.packages import files_of
 from orchestra.images.workspace import BuildWorkspace
@@ -89,6 +90,7 @@ async def newest_haproxy(arch: str, workspace: BuildWorkspace, archive: DebianAr
         return cached
     if not cached:
         workspace.report(f"downloading HAProxy for {arch} from Debian's archive (20 MB)")
+    # The result includes the libraries that these packages depend on.
     packages = await archive.find(_PACKAGES, ARCHITECTURES[arch], workspace)
     lines = [f"{each.name} {each.version} {each.sha256}\n" for each in packages]
     package_list = "".join(
@@ -141,7 +143,7 @@ def _pack(package_list: bytes, debs: Mapping[str, bytes], archive: Path) -> None
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
         for name, content in (
             (_PACKAGE_LIST_PATH, package_list),
-            (BUNDLE_PROGRAM, _LAUNCHER_SCRIPT),
+            (BUNDLE_EXECUTABLE_PATH, _LAUNCHER_SCRIPT),
             *_files_to_pack(debs),
         ):
             entry = tarfile.TarInfo(name)
@@ -155,6 +157,7 @@ def _files_to_pack(debs: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]]:
     """Yields the target path and content of each file to pack. `debs` has the .deb files by package name."""
     for name, deb in debs.items():
         try:
+            # `files_of` leaves out the files for which `_target_path` returns "".
             yield from ((_target_path(path), content) for path, content in files_of(deb, _target_path))
         except (ValueError, tarfile.TarError) as error:
             raise OrchestraError(f"Debian's package {name} cannot be read: {error}") from error

@@ -1,9 +1,11 @@
 """Assembles the control plane of a master: the scheduler, the controllers and the agents' sessions.
 
+The control plane runs only at the leader, the one elected master. An agent is the daemon on each node, like
+the kubelet, and its session is its connection to the leader. Insight is the service that computes the data of
+the dashboard and of the diagnostic command `orchestra doctor`.
+
 This module imports about a quarter of a master's code. `splitting.load_runner` loads it in a thread, so the
 API answers meanwhile, and a process that only serves the API never loads it.
-
-Insight is the service that computes the data of the dashboard and of `orchestra doctor` at the leader.
 """
 
 from functools import partial
@@ -25,17 +27,22 @@ from orchestra.store.events import Recorder
 
 def leader_runner(parts: MasterParts) -> LeaderRunner:
     """Returns the runner that takes part in the election, and runs the control plane at the leader."""
+    # The key-value store (the masters' own Raft group, or etcd), with the leader election.
     backend = parts.backend
+    # The gRPC API server, whose attributes are its services.
     server = parts.server
     # `live.value` has the master's current settings, some of which can change while it runs.
     settings = parts.live.value
 
     def lead(tasks: Supervisor, recorder: Recorder) -> None:
+        # Starts the store's tasks that only the leader runs. Scheduled backups read the pushed images and the
+        # data of PersistentVolumes through `server.backups`.
         backend.lead(tasks, recorder, server.backups)
         # This task re-encrypts Secrets with the newest key after a rotation.
         tasks.start("encryption", parts.secrets.keep_encrypted)
 
     def maintain(plane: ControlPlane, tasks: Supervisor) -> None:
+        # Maintenance means node reboots, the rebalancing of pods, and the node autoscaler.
         start_maintenance(backend, lambda: parts.live.value.maintenance, plane, tasks)
         masters = _insight_masters(backend, settings)
 
@@ -44,8 +51,10 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
             sources = InsightSources(
                 plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge
             )
-            term = InsightLeader(parts.objects, sources, server.insight.history, masters, server.usage)
-            await server.insight.lead(term, settings.history_seconds)
+            # `server.usage` serves the resource usage of nodes and pods. A sample of that usage is
+            # added to `history` every `history_seconds`.
+            insight = InsightLeader(parts.objects, sources, server.insight.history, masters, server.usage)
+            await server.insight.lead(insight, settings.history_seconds)
 
         tasks.start("insight", run_insight)
 
@@ -57,20 +66,24 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         SystemClock(),
         _controller_settings(settings),
         masters=backend.addresses,
+        # Returns the addresses behind the Service `kubernetes`.
         api_endpoints=MasterEndpoints(
             backend,
             parts.network,
             lambda: settings.api_address(parts.port) or f":{parts.port}",
             is_advertised=bool(settings.advertise),
         ),
+        # Signs approved CertificateSigningRequests, with the cluster's CA from the access control's cache.
         authority=MasterAuthority(backend.gate.credential_cache),
         leader_tasks=lead,
         cluster=backend.cluster_id,
-        # The lambda is needed because `parts.consume_planned_stop` is replaced later.
+        # Returns whether this is the first term of leadership after a graceful stop of all masters. The
+        # lambda is needed because `parts.consume_planned_stop` is replaced later.
         consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108
         maintenance=maintain,
-        # Runs while this master does not lead.
+        # While this master does not lead, it copies the leader's history of samples.
         standby=partial(server.insight.follow, backend.election.changed),
+        # The members of the masters' Raft group, or None on etcd.
         members=backend.members,
         # Informs the election whether this master's caches are still being filled.
         set_cold=backend.set_cold,
@@ -81,6 +94,7 @@ def _controller_settings(settings: MasterSettings) -> ControllerSettings:
     return ControllerSettings(
         node_eviction_grace_ms=settings.node_eviction_grace_ms,
         node_lease_ms=settings.node_lease_ms,
+        # Maintains the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
         default_objects=True,
         acme=settings.acme,
     )

@@ -1,4 +1,7 @@
-"""Finds a pod's ServiceAccount and the tokens that the pod needs, for admission, the token API and agents."""
+"""Finds a pod's ServiceAccount and the tokens that the pod needs.
+
+Admission, the API that issues tokens, and the agent (the node daemon, like the kubelet) use it.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -25,7 +28,8 @@ def wants_token(spec: core.PodSpec, account: core.ServiceAccount | None) -> bool
     """Whether admission should add the token volume to a new pod.
 
     The pod's automountServiceAccountToken decides, or else its account's. `account` is None if it does not
-    exist yet. Then only the default account gets the volume now; for any other, the agent asks later.
+    exist yet. Then only the default account gets the volume now. For any other, the pod's agent requests a
+    token later, and the account's setting at that time decides.
     """
     for each in (spec, account):
         if each is not None and each.HasField("automountServiceAccountToken"):

@@ -2,10 +2,13 @@
 
 Source: Kubernetes' validateService, ValidateLoadBalancerStatus and GetWarningsForService.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
-A `*_problem` function returns an error message for an invalid text. `errors.check` records that message, and
-returns whether the text is valid.
+A *lenient* error rejects only writes that ask for strict validation, as REST requests do; other writes get a
+warning. `with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours
+differs. A `*_problem` function, like each function of `names`, returns an error message for an invalid text.
+`errors.check` records that message, and returns whether the text is valid.
+
+A `Violation` is a field path with a message. A `WarningWithoutPath` is one that is printed without its path,
+which then only serves to find the line in the manifest.
 """
 
 from collections.abc import Iterator
@@ -54,6 +57,7 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
     errors.one_of("spec.type", spec.type, _TYPES, optional=False)
     if not spec.ports and spec.clusterIP != HEADLESS and spec.type != "ExternalName":
         errors.required("spec.ports", "a service needs at least one port")
+    # Checks externalName, the cluster IPs and the IP families.
     validate_addresses(errors, spec)
     _validate_load_balancer(errors, spec)
     errors.one_of_if_set("spec", spec, "trafficDistribution", _TRAFFIC_DISTRIBUTIONS)
@@ -68,6 +72,7 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
         policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
         if errors.check(f"spec.externalIPs[{index}]", address, ip_problem):
+            # Unspecified, loopback and link-local addresses are errors here.
             errors.lenient.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
     _validate_annotations(errors.lenient, service)
 

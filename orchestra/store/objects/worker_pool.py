@@ -1,8 +1,11 @@
 """A pool of worker tasks that a slow admission webhook cannot block.
 
-Controllers and the writers of agents' reports run their workers with `run_workers`. When a worker's write
-waits for a webhook, the pool starts a replacement, so that other work goes on. The replaced worker finishes
-its current step and then exits. A write signals that it is waiting by entering `Author.waiting()`.
+Controllers run their workers with `run_workers`, and so does the code that stores the status that nodes
+report. When a worker's write waits for a webhook, the pool starts a replacement, so that other work goes on.
+The replaced worker finishes its current step and then exits.
+
+An `Author` is the user who makes a write, and the context variable `AUTHOR` holds that of the current task.
+A write signals that it is waiting by entering its author's context manager `waiting()`.
 """
 
 import asyncio
@@ -41,7 +44,10 @@ class _Pool:
 
 
 class _Worker:
-    """One task of a pool. It leaves no reference cycle behind, because a master rarely collects cycles."""
+    """One task of a pool.
+
+    It leaves no reference cycle behind, because the process rarely runs a full garbage collection.
+    """
 
     __slots__ = ("_active_task", "_pool")
 

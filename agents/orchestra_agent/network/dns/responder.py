@@ -38,7 +38,8 @@ _NXDOMAIN: Final = DnsAnswer(RCODE.NXDOMAIN)
 class DnsResponder:
     """Answers queries from the cluster's zone, and hands other names to the forwarder.
 
-    `own_address` is the IP address of this DNS server.
+    `catalog` has the cluster's Services and EndpointSlices, and `network` its domain and its pod and Service
+    CIDRs. `own_address` is the IP address of this DNS server.
     """
 
     def __init__(
@@ -84,7 +85,9 @@ class DnsResponder:
         try:
             query = messages.decode(data)
         except messages.MalformedMessage:
+            # The reply is only a header with FORMERR or NOTIMP.
             return messages.encode_rejection(data)
+        # The size limit of the reply. Over UDP, the query's EDNS record may raise it.
         limit = messages.TCP_BYTES if tcp else query.udp_bytes
         if code := _refusal_code(query):
             return messages.encode_reply(query, DnsAnswer(code), limit)
@@ -109,8 +112,8 @@ class DnsResponder:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
         self._clear_cache_if_full()
-        # None stands for data that never changes. It is kept only if it is the sole dependency, because the
-        # cache counts the memory of a query with its dependencies.
+        # None stands for data that never changes. It is dropped unless it is the sole dependency: the cache
+        # adds a query's size to `size_bytes` once for each dependency, and would otherwise not count it.
         if dependencies != {None}:
             dependencies.discard(None)
         # The first two bytes of a message are its id, which differs for each query. The tuple gives a TCP
@@ -178,8 +181,10 @@ class DnsResponder:
         if answer.code != RCODE.SERVFAIL:
             return answer
         name = question.name
+        # The same question with each of the machine's search domains removed that its name ends in.
         unsuffixed = self._forwarder.without_search_domain(question)
         starts_with_cluster_name = any(self._zone.is_cluster_name(name[:end]) for end in range(len(name)))
+        # `has_answer` is true if the forwarder's cache has an answer, even an expired one.
         if starts_with_cluster_name or any(map(self._forwarder.has_answer, unsuffixed)):
             return _NXDOMAIN
         return answer
@@ -204,6 +209,7 @@ def _refusal_code(query: Message) -> int:
         return int(RCODE.NOTIMP)
     if query.edns is not None and query.edns.edns_ver:
         return messages.BADVERS
+    # `raw_question` is the question as it was sent. Unlike `question`, it has the class.
     if query.raw_question.qclass != CLASS.IN or query.question.type in (QTYPE.AXFR, QTYPE.IXFR):
         return int(RCODE.REFUSED)
     return 0

@@ -1,7 +1,7 @@
 """Imports and starts the HorizontalPodAutoscaler controller when the cluster gets its first autoscaler.
 
 A cluster without autoscalers thus saves the controller's import time and memory. `manager.ControllerGroup`
-runs the loader as a supervised task.
+runs the loader as a background task, and restarts it if it crashes.
 """
 
 import asyncio
@@ -21,6 +21,7 @@ class AutoscalingLoader:
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
         self._context = context
+        # The kinds that aggregated API servers (APIServices) serve. An autoscaler's target may be of one.
         self._apis = apis
         self._is_used = asyncio.Event()
         self.reconciler: AutoscalersReconciler | None = None

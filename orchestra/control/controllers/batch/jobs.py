@@ -64,7 +64,7 @@ def _is_relevant_change(old: core.Pod | None, new: core.Pod | None) -> bool:
 
 @dataclass(slots=True)
 class _JobState:
-    """The state of a running Job that is only in the leader's memory."""
+    """The state of a running Job that only the leader (the master that runs the controllers) has."""
 
     # The Job's uid.
     uid: str
@@ -81,7 +81,10 @@ class JobsReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._clock = context.clock
         self._rng = context.objects.rng
+        # Makes this controller's writes, and remembers their revisions by Job for `wait_until_cached`.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        # Has the informers of Jobs (`owners`) and pods (`cache`), and queues a Job when it or one of its pods
+        # changes. A Job `may_run_pods` while it has not finished and is not being deleted.
         self._dependents = Dependents(
             context, JOB, POD, self.queue, self._writes, _is_relevant_change, may_adopt=jobs.may_run_pods
         )
@@ -89,6 +92,7 @@ class JobsReconciler:
         self._pods = self._dependents.cache
         self._pods.add_index(_UNCOUNTED, _uncounted_pod_keys)
         self._recorder = context.recorder("job-controller")
+        # Creates and deletes pods. It needs no back-off, because `plan` applies the Job's own.
         self._control = PodControl(
             context, self._dependents, self._writes, backoff=None, recorder=self._recorder
         )
@@ -103,6 +107,7 @@ class JobsReconciler:
         """Counts the pods that have ended, and creates or stops others."""
         await self._writes.wait_until_cached(key, *self.informers)
         job = self._jobs.get(*key)
+        # With spec.managedBy, a Job can ask for another controller than the built-in one.
         if job is None or not jobs.may_run_pods(job) or not jobs.has_built_in_controller(job):
             self._states.pop(key, None)
             return DONE
@@ -125,6 +130,7 @@ class JobsReconciler:
         if wait_ns is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
         await self._apply_step(job, step)
+        # A Job with many pods is not reconciled again for a moment, so that many changes cost one reconcile.
         return ReconcileResult(cooldown_ns=cooldown_ns_for(len(own)))
 
     async def _adopt_and_track(self, job: batch.Job, pods: OwnershipPlan[core.Pod]) -> bool:
@@ -149,6 +155,7 @@ class JobsReconciler:
         uid = job.metadata.uid
         if key not in self._states or self._states[key].uid != uid:
             # An "ending" says whether a pod has succeeded or failed. It is None for a pod that has not ended.
+            # The index BY_CONTROLLER lists pods by the uid of their controlling owner.
             endings = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))
             now = self._clock.wall_ns() // NS_PER_SECOND
             self._states[key] = _JobState(uid, FailureStreak().after(filter(None, endings), now))
@@ -203,9 +210,11 @@ class JobsReconciler:
         """
         key = key_of(job)
         try:
+            # This annotates the pod as one that its Job deletes, unless it has ended.
             marked = await self._writes.mutate(key, pod, job_pods.mark_stopped)
             if not is_active(marked):
                 return
+            # With `unchanged`, the pod's resourceVersion is a precondition of the deletion.
             await self._writes.delete(key, marked, unchanged=True)
         except NotFound:
             return

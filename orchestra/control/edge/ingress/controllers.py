@@ -1,8 +1,11 @@
-"""Runs the three reconcilers of Orchestra's ingress controller. `edge/loader.py` calls `run` on the leader.
+"""Runs the three reconcilers of Orchestra's ingress controller.
 
-`routing` puts the routes of each Ingress into the route table, which the leader sends to the nodes' HTTP
-proxies. `status` writes addresses and Events. `fronts` maintains the ports on which the proxies listen (their
-"fronts"), with the default certificate and the Service for them.
+`edge/loader.py` calls `run` on the leader (the master that runs the controllers).
+
+- `routing` puts the routes of each Ingress into the route table, which is sent to the nodes' HTTP proxies.
+- `status` writes the proxies' addresses into the status of each Ingress, and its problems into Events.
+- `fronts` maintains the ports on which the proxies listen (their "fronts"), with the default certificate and
+  the Service for them.
 """
 
 from collections.abc import Callable
@@ -22,11 +25,12 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     edge: the route table and the other state that the controllers of HTTP routing share.
     caught_up: called once the table has the routes of all existing Ingresses.
     """
+    # The object store, the informers and the settings that every controller gets.
     context = edge.context
     fronts = FrontsReconciler(edge)
     status = IngressStatusReconciler(edge)
     routing = RoutingReconciler(edge, fronts, status)
-    # The dashboard and `orchestra why` get the problems of an Ingress through this function.
+    # The dashboard and the diagnostic command `orchestra why` get an Ingress's problems from this function.
     edge.ingress_problems = status.problems_of
     with ExitStack() as subscriptions:
         for unsubscribe in (*fronts.subscribe(), *status.subscribe(), *routing.subscribe()):
@@ -35,6 +39,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
             tasks.start("routing", Controller("ingress", routing, workers=2).run)
             await routing.caught_up.wait()
+            # Puts the listening ports and the default certificate into the route table, if they are needed.
             fronts.update_table()
             caught_up()
             tasks.start("fronts", Controller("ingress", fronts, workers=2).run)

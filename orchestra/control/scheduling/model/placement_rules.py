@@ -1,6 +1,10 @@
 """Parses a pod's inter-pod rules for the scheduler: pod affinity, anti-affinity and topology spread.
 
-The result is part of the pod's PodShape. The plugins InterPodAffinity and PodTopologySpread evaluate it.
+The result is part of the pod's PodShape, which is the scheduler's summary of all that decides where a pod may
+run. The scheduler plugins InterPodAffinity and PodTopologySpread evaluate the rules.
+
+NOTHING is the selector that matches no labels at all, and `selector.nothing` is true for it. It stands for a
+LabelSelector that is unset or invalid.
 
 A rule's "scope" is the set of pods that it selects, by labels and namespaces. "Tags" are index keys that let
 `topology_counts.py` match pods with scopes without testing every pair: a pod can be in a scope only if the

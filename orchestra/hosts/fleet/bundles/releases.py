@@ -17,8 +17,8 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
+from orchestra.base.system.haproxy import BUNDLE_EXECUTABLE_PATH as HAPROXY
 from orchestra.base.system.haproxy import BUNDLE_LINK, SYSTEM_FOLDERS
-from orchestra.base.system.haproxy import BUNDLE_PROGRAM as HAPROXY
 from orchestra.hosts.fleet.bundles.archives import BundlePart
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, dotted
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
