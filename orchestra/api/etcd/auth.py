@@ -1,7 +1,8 @@
 """etcd's Auth service. A client logs in with a cluster user's name, and that user's token as the password.
 
-The cluster's users and RBAC roles replace etcd's own. So apart from the login, the service behaves like an
-etcd without any users or roles. Adding one is refused with etcd's error for an unsupported feature.
+Orchestra's masters (its control plane servers) also serve etcd's API, where the cluster's users and RBAC
+roles replace etcd's own. So apart from the login, the service behaves like an etcd without any users or
+roles. Adding one is refused with NOT_CAPABLE, etcd's error for an unsupported feature.
 """
 
 from orchestra.api.etcd.errors import (
@@ -27,7 +28,8 @@ from orchestra.security.access.filters.gate import Gate
 class AuthService:
     """Implements the Auth service. Its methods raise EtcdError.
 
-    `gate` is the master's authenticator, or None if the server has no access control.
+    `headers` builds etcd's response headers. `gate` is the master's authenticator, or None if the server has
+    no access control.
     """
 
     def __init__(self, headers: HeaderFactory, gate: Gate | None = None) -> None:
@@ -36,6 +38,7 @@ class AuthService:
 
     @property
     def _is_enabled(self) -> bool:
+        """Whether the cluster is secure, which means that it requires its callers to authenticate."""
         return self._gate is not None and self._gate.keys.is_secure
 
     async def enable(self, request: pb.AuthEnableRequest) -> pb.AuthEnableResponse:
@@ -52,10 +55,12 @@ class AuthService:
         )
 
     async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        # Making an open cluster secure has several stages, and MOVING is the first in which tokens exist.
+        # A cluster without authentication is made secure in stages, of which `trust.stage` is the current
+        # one. MOVING is the first in which tokens exist.
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)
         try:
+            # With no audiences given, the token must be for the cluster's API.
             user = (await self._gate.review_token(request.password, ())).user
         except Unauthorized as error:
             self._gate.log_refusal("Authenticate", CALLER_ADDRESS.get(), error)

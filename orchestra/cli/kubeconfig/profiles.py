@@ -62,7 +62,7 @@ def saved_profiles() -> dict[str, Profile]:
 
 
 def save_profile(path: str, profile: Profile) -> None:
-    """Writes a profile. Raises: OrchestraError."""
+    """Writes a profile, in a file that only its owner can read. Raises: OrchestraError."""
     from pathlib import Path
 
     from orchestra.client.context_writing import write_file
@@ -75,7 +75,10 @@ def save_profile(path: str, profile: Profile) -> None:
 
 
 def delete_profile(path: str) -> None:
-    """Deletes a profile and the files beside it. Its forwarder then exits. Raises: OrchestraError."""
+    """Deletes a profile, its clients folder and its forwarder's log. The forwarder then exits.
+
+    Raises: OrchestraError.
+    """
     import shutil
 
     try:
@@ -89,7 +92,10 @@ def delete_profile(path: str) -> None:
 
 
 def clients_folder(path: str) -> str:
-    """The folder with an empty file for each process that has run a profile's plugin, named by its pid."""
+    """The folder with an empty file for each process that has run a profile's plugin, named by its pid.
+
+    The forwarder reads it to learn whether any of these clients, such as kubectl, is still running.
+    """
     return f"{path}.clients"
 
 

@@ -49,7 +49,8 @@ def server_arguments(keepalive: Keepalive, request_bytes_max: int, response_byte
         ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX * 2),
         ("grpc.max_concurrent_streams", STREAMS_PER_CONNECTION_MAX),
         *_keepalive_arguments(keepalive),
-        # Node agents ping every second. Clients may ping up to twice as often as the server's own interval.
+        # gRPC counts more frequent pings as abuse. Node agents (like the kubelet) ping every second, so
+        # clients may ping up to twice as often as the server does.
         ("grpc.http2.min_ping_interval_without_data_ms", keepalive.interval_ms // 2),
         ("grpc.http2.max_ping_strikes", 10),
         # Two servers must not share a port by accident.

@@ -1,8 +1,12 @@
 """Resolves a webhook or an aggregated server to its endpoints, and finds the node through which to reach one.
 
-`pools.py` calls it. A `ServiceEndpoint` is one endpoint: an address, a port and possibly a pod. A master may
-have no route to the pod network, so it reaches a pod through a tunnel that the agent of the pod's node opens.
-A Service's pods may sleep, which means that they are scaled to zero while idle and started again on demand.
+The connection pools in `pools.py` call it. An `ExtensionServer` is such a server. Its `service` is the
+(namespace, name) of its Service, or None if it is given by a host name. A `ServiceEndpoint` is one endpoint:
+an address, a port and possibly a pod.
+
+A master (a control plane server) may have no route to the pod network, so it reaches a pod through a tunnel
+that the agent (like the kubelet) of the pod's node opens. A Service's pods may sleep, which means that they
+are scaled to zero while idle and started again on demand.
 """
 
 from orchestra.base.errors import NotFound
@@ -46,10 +50,12 @@ async def resolve_endpoints(
         raise RemoteError(
             FailureCause.NO_SERVICE, f'no service port {server.port} found for service "{name}"'
         )
+    # SERVICE_NAME is the label kubernetes.io/service-name.
     slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
     endpoints = ready_endpoints(service, slices.items, ports[0].name)
     if not endpoints and not service_may_sleep(slices.items):
-        # kube-apiserver calls the cluster IP, which falls back on terminating pods.
+        # kube-apiserver calls the cluster IP, which falls back on terminating pods that still serve.
+        # `is_last_resort` selects those.
         endpoints = ready_endpoints(service, slices.items, ports[0].name, is_usable=is_last_resort)
     # While the pods sleep or are waking, new connections are held until there is an endpoint.
     if not endpoints and not are_connections_held(slices.items):
@@ -64,14 +70,16 @@ async def tunnel_request_for(
     if server.service is None:
         return None
     namespace, name = server.service
-    # This marks the tunnel as a Service proxy, so the agent does not connect to a port that listens only on
-    # the pod's loopback interface, as it would for port forwarding.
+    # A ProxyRight names the permission for a `proxy` subresource. It marks the tunnel as a Service proxy, so
+    # the agent does not connect to a port that listens only on the pod's loopback interface, as it would for
+    # port forwarding.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
     # With `for_master`, the tunnel has limits of its own, which users' streams cannot use up.
     port = streams.PortRequest(port=endpoint.port, proxy=right, for_master=True)
     if endpoint.pod:
         pods = [await objects.get(POD, namespace, endpoint.pod)]
     elif node := await _node_at(objects, endpoint.address):
+        # The tunnel then ends at the node's own address, and not at a pod.
         port.node = node
         return streams.StreamRequest(namespace=namespace, port=port)
     else:
@@ -80,6 +88,8 @@ async def tunnel_request_for(
     if not pods:
         return None
     pod = pods[0]
+    # The endpoint may list a host port to which the node has mapped the port. The agent needs the
+    # containerPort.
     port.port = declared_port(pod, endpoint.port)
     return streams.StreamRequest(namespace=pod.metadata.namespace, pod=pod.metadata.name, port=port)
 

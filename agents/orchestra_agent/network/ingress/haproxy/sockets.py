@@ -1,9 +1,11 @@
 """A client for the runtime API of the ingress proxy's HAProxy, and for the socket of its master process.
 
-HAProxy runs in master-worker mode, and "master" here always means HAProxy's master process. Each reload
-starts a new worker, while old workers finish their requests. The admin socket reaches the newest worker. The
-stamp is the id of a configuration, which a worker keeps in an entry of its map. `proxy.py` and `relay.py` use
-this module.
+The ingress proxy is the pod that serves Ingresses and Gateways on a node. Its HAProxy runs in master-worker
+mode, and "master" here always means HAProxy's master process. Each reload starts a new worker, while old
+workers finish their requests. The admin socket reaches the newest worker.
+
+HAProxy routes requests by look-ups in the map routes.map. The "stamp" is the id of a configuration, which a
+worker keeps in that map under STAMP_KEY. An "endpoint" is the address and port of a server in a backend.
 
 Source: HAProxy's management manual, 9.3 and 9.4.
 """
@@ -50,7 +52,7 @@ class _Processes(NamedTuple):
 
 
 class RuntimeApiClient:
-    """Sends commands to the HAProxy whose files are in `folder`."""
+    """Sends commands to the HAProxy whose files are in `folder`. `version` is its (major, minor) version."""
 
     def __init__(self, folder: Path, version: Version) -> None:
         self._folder = folder / "sockets"
@@ -93,8 +95,9 @@ class RuntimeApiClient:
         """Runs the commands of a change, and then gives the worker the new stamp.
 
         `change.preparing` adds the servers and certificates of new routes, `switching` changes the routing
-        map, and `clearing` disables the servers of old routes. Meanwhile the stamp is "changing", which
-        matches no files, so an interrupted change leads to a reload.
+        map, and `clearing` disables the servers of old routes. `old_lines` and `old_pems` are the crt-list
+        lines and the certificate files to delete. Meanwhile the stamp is "changing", which is the id of no
+        configuration, so an interrupted change leads to a reload.
 
         Raises: ProxyError, OSError.
         """

@@ -1,8 +1,12 @@
 """Models the contents of the ingress proxy's running HAProxy, and computes the commands that update it.
 
-`proxy.py` calls `advance_state` with a plan (the compiled routes, see `plan.py`) to avoid a reload, and
-`fresh_state` if a reload is needed. This module does no I/O. A plan's "pools" are its backends with their
-servers.
+The ingress proxy serves Ingresses and Gateways on a node, and the agent (the node daemon, like the kubelet)
+configures it. `proxy.py` calls `advance_state` with a plan (the compiled routes, see `plan.py`) to avoid a
+reload, and `fresh_state` if a reload is needed. This module does no I/O.
+
+A plan's "pools" are its backends. A pool's `rules` are the lines of its section without the servers, and its
+`servers` are None if it answers requests by itself. A backend's "key" is a digest of its definition, by which
+the plan refers to it.
 
 HAProxy routes by look-ups in the file routes.map, whose entries `hosts.py` explains. An entry leads to a
 backend or to further entries, whose keys begin with "/": a weighted choice, or a chain of conditional rules.
@@ -52,9 +56,11 @@ class BackendSlot(NamedTuple):
 class ProxyState:
     """The contents of the files and the running HAProxy. It may have more steps and backends than its plan.
 
-    It is stored as JSON for the next agent, so the names of the fields must not change.
+    It is stored as JSON, and read after a restart or an upgrade of the agent, so the names of the fields must
+    not change.
     """
 
+    # The settings of each frontend that only a reload can change, such as its port, by the frontend's name.
     frontends: dict[str, Frontend]
     # The "steps" of routing in the frontends: their map look-ups, conditional rules and ACLs.
     steps: set[Step]
@@ -73,7 +79,7 @@ class ProxyState:
     pems: dict[str, str]
 
     def dump(self) -> bytes:
-        """Encodes the state for the next agent."""
+        """Encodes the state, so that the agent can load it after a restart."""
         return json.dumps(vars(self) | {"steps": list(self.steps)}).encode()
 
     @classmethod
@@ -120,7 +126,8 @@ def fresh_state(plan: ProxyPlan) -> ProxyState:
     It has as many spare backends as used ones, so reloads become rarer as the routes grow.
     """
     used = Counter(pool.rules for pool in plan.pools.values() if pool.servers is not None)
-    # The number of spares for each section body: the larger of its uses (if several) and its minimum.
+    # The number of spares for each section body: how many backends use it (if several do), and at least the
+    # number that MIN_SPARE_BACKENDS has for that body.
     counts = Counter({rules: count for rules, count in used.items() if count > 1}) | Counter(
         MIN_SPARE_BACKENDS
     )

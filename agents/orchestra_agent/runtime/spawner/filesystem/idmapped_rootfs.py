@@ -36,13 +36,16 @@ def build(
     # The layers that come from no image: the mount points that an image may lack, the /proc, /sys and /dev
     # of an empty root, and the layer that hides the node's /tmp, /run and data directory.
     builtin_layers = (node.mount_points_layer, node.image_layer, f"{node.directory}/node")
+    # `config["layers"]` has the directories of the image's layers.
     layers = {*config["layers"], *builtin_layers}
     for layer in layers:
-        # The mapped mount covers the layer in this process's mount namespace only.
+        # This clones the mount with open_tree(2), maps the clone, and attaches it over the layer. It covers
+        # the layer in this process's mount namespace only.
         fd = syscalls.clone_mount(layer)
         _map_ids(fd, users, "the image")
         syscalls.attach_mount(fd, os.path.realpath(layer))
         os.close(fd)
+    # This calls setfsuid(2) and setfsgid(2).
     syscalls.set_file_user(users.first_id, users.first_id)
     # Changing the file user has dropped the capabilities that concern files. The mask -1 restores them all.
     syscalls.set_capabilities(-1)
@@ -50,13 +53,14 @@ def build(
         # The container runs an image, and not the node's own programs. This mounts /dev again, over the /dev
         # that was prepared with the node's root user as its owner.
         image_mounts.stage(node, users.first_id)
-    # Only the volumes that the agent has requested are mapped. The others are created with the right ids on
-    # the node.
+    # Only the volumes that the agent (the node daemon, like the kubelet) has requested are mapped. The mounts
+    # that `rootfs.build` adds itself, such as /dev/shm and /etc/hosts, have the right owners already.
     requested = {(mount.source, mount.target) for mount in volume_sources.requested(config)}
     volumes = rootfs.build(node, pod, config)
     for fd, mount in volumes:
         if (
             (mount.source, mount.target) in requested
+            # `volume` is the volume's directory. If that is a layer, it has been mapped above.
             and mount.volume not in layers
             and not _has_devices(fd, mount)
         ):
