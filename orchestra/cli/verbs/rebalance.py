@@ -4,6 +4,9 @@ It resembles Kubernetes' descheduler, and is useful after a node has been offlin
 eviction of one pod, with the nodes on which its replacement is expected. A pod's "owner" is its controller,
 such as a ReplicaSet. The command carries out one move at a time, and plans again from the new state after
 each.
+
+A `Session` has one command's parsed flags, its API client and its output. `ChangePrinter` knows the --dry-run
+mode, and marks the lines that it prints in a dry run.
 """
 
 import asyncio
@@ -52,7 +55,8 @@ async def _plan_moves(
     owners = [each for each in owners if each.metadata.uid not in skipped_owner_uids]
     budgets = (await client.list(POD_DISRUPTION_BUDGET, namespace)).items if honors_budgets else []
     policies = []
-    # Masters of Orchestra 0.4.0 have no NetworkPolicies, and RBAC roles from that time do not allow them.
+    # NetworkPolicies matter because a pod that one selects needs a node that can enforce it. The API servers
+    # of Orchestra 0.4.0 do not have this kind, and RBAC roles from that time do not allow listing it.
     with suppress(BadRequest, Forbidden):
         policies = (await client.list(NETWORK_POLICY, namespace)).items
     pods = (await client.list(POD, "")).items
@@ -78,7 +82,7 @@ async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
     for delay_seconds in (0, 0.2, 2):
         await asyncio.sleep(delay_seconds)
         workload = await reader.read()
-        # A workload can spare a pod if it has several replicas, all are ready, and no other pod is left.
+        # A workload can spare a pod if it has several replicas, all are ready, and it has no surplus pods.
         if workload is None or not workload.can_spare_one:
             return "its pods have changed"
         try:
@@ -96,6 +100,7 @@ async def _carry_out(session: Session, move: Move) -> str:
     Returns "" if the replacement is on one of the expected nodes, and otherwise the reason why the move
     failed.
     """
+    # `move.owner` is the controller's object, whereas this is a reference to it, by kind, name and uid.
     owner = owner_of(move.pod)
     assert owner is not None
     reader = WorkloadReader(session.client, kind_of(move.owner), owner)
@@ -105,6 +110,7 @@ async def _carry_out(session: Session, move: Move) -> str:
     try:
         async with asyncio.timeout(session.options.timeout or None):
             await wait_until_deleted(session.client, move.pod)
+            # A workload is settled when all its replicas are ready, and it has no surplus pods.
             workload = await reader.until(lambda workload: workload.is_settled)
     except TimeoutError:
         raise OrchestraError(f"timed out waiting for the replacement of pod {name_of(move.pod)}") from None
@@ -123,7 +129,7 @@ async def _rebalance(session: Session) -> int:
             changes.line(_describe_move(planned))
             moved += 1
     else:
-        # The plan can ignore budgets here, because the master checks them at each eviction.
+        # The plan can ignore budgets here, because the API server checks them at each eviction.
         while move := next(await _plan_moves(session, skipped_owner_uids, honors_budgets=False), None):
             if reason := await _carry_out(session, move):
                 session.warn(f"Warning: leaving {name_of(move.owner)} as it is: {reason}")

@@ -1,6 +1,7 @@
 """Chooses the files of a folder that go into an image, for `orchestra push` without a Dockerfile.
 
-It follows .dockerignore and its variants. Unless there is a .dockerignore, it follows .gitignore files too.
+That command builds an image from the folder, and uploads it. The choice follows .dockerignore and the other
+files in `_DOCKER_IGNORES`. Unless there is a .dockerignore, it follows .gitignore files too.
 """
 
 import os

@@ -1,6 +1,11 @@
 """Reads registries.yaml, which configures registry mirrors, credentials and TLS in the format of k3s.
 
-An agent's image puller and the command line use it to find the servers from which an image can be pulled.
+Nodes and the command line use it to find the servers from which an image can be pulled.
+
+`member(section, key, type)` returns a value after checking its type, or the type's empty value if the key is
+missing. `members` does the same for a list, and `string_map` for a map of strings. DOCKER_HUB is the host in
+image names, docker.io, and DOCKER_HUB_SERVER is the host that serves them. `canonical_host` converts a host
+to lower case, and each of Docker Hub's names to DOCKER_HUB.
 """
 
 import re
@@ -77,6 +82,7 @@ class Registries:
         with _within(str(self._path)):
             for number, (url, mirror_host) in enumerate(zip(mirror.urls, hosts, strict=True), 1):
                 endpoint = self._endpoint(url, mirror_host, "" if mirror_host == host else host)
+                # If another source follows, a server error moves on to it, instead of retrying this one.
                 endpoint = replace(endpoint, has_fallback=asks_registry or number < len(hosts))
                 yield ImageSource(mirror_host, _rewritten(reference.repository, mirror), [endpoint])
             if asks_registry:
@@ -177,7 +183,8 @@ def _config(entry: object) -> _Config:
     login = login_of(_section(section.get("auth"), "username", "password", "auth", "identity_token"))
     tls = _section(section.get("tls"), *_TLS_FILES, "insecure_skip_verify")
     files = tuple(member(tls, name, str) for name in _TLS_FILES)
-    return _Config(login if any(login) else None, files, not _boolean(tls, "insecure_skip_verify"))
+    has_credentials = any(login)
+    return _Config(login if has_credentials else None, files, not _boolean(tls, "insecure_skip_verify"))
 
 
 def _rewritten(repository: str, mirror: _Mirror) -> str:

@@ -1,7 +1,12 @@
 """The health check of the PersistentVolumes that Orchestra's built-in provisioner stores on nodes.
 
-It turns the problems that the masters record in a volume's annotations into `Finding` objects (a fault with
-its remedy), for the command `orchestra doctor` and for the dashboard.
+It turns the problems that the control plane records in a volume's annotations into `Finding` objects, for the
+command `orchestra doctor` and for the dashboard. A finding is a fault with its remedy, and is fatal if it
+keeps the cluster from working. Orchestra can replicate such a volume by copying it to other nodes, and can
+fail over to a copy if the volume's node is lost.
+
+The annotation FAILURE says why the volume's node cannot provide it. FOUND is a notice about data that was
+recovered from a node's disk. NO_FAILOVER says why the volume cannot fail over.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,6 +27,7 @@ def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator
     backup, also gets a finding.
     """
     for volume in all_volumes:
+        # Skip the volumes that are on no node, and those whose data is about to be deleted.
         if volumes.node_of(volume) and not volumes.is_marked_for_erasure(volume):
             yield from _findings(volume)
 
@@ -32,6 +38,7 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     claim = f"claim {namespace}/{name}"
     describe_hint = f"see `orchestra describe pvc -n {namespace} {name}`"
     try:
+        # The state of the volume's copies, which is stored as JSON in another annotation.
         copies = read_copies(volume)
     except BadRequest as error:
         yield Finding(error.message, "undo the change to that annotation", is_fatal=False)

@@ -1,7 +1,9 @@
 """Opens the agent's connections to masters, and looks for a better connection while a session runs.
 
-A session is the agent's long-lived gRPC stream to the leading master; `master_session.py` runs it on these
-connections. If the agent cannot reach the leader, another master relays the session.
+The agent is the node daemon, like the kubelet. The masters are the control plane servers, and the leader is
+the one that runs the controllers. A session is the agent's long-lived gRPC stream to the leader;
+`master_session.py` runs it on these connections. If the agent cannot reach the leader, another master relays
+the session.
 
 The leader considers a node lost moments after the node's session has ended. So when a master goes silent, the
 agent switches to a replacement connection before the keep-alive closes the old one. It also keeps the old,
@@ -89,6 +91,8 @@ class MasterConnection:
 class MasterDialer:
     """Opens a connection for each session, and finds a replacement when the current one is silent or relayed.
 
+    masters: knows the masters' addresses, their order of preference and the timeouts, and is told the
+    outcome of each connection.
     wait_until_silent: detects a silent master early. With None, only the keep-alive detects it.
     has_streams: returns whether the connection carries logs, exec or similar streams, which a switch would
     end.
@@ -128,6 +132,7 @@ class MasterDialer:
         async with asyncio.timeout(self._masters.connect_timeout_seconds()):
             attempts = [partial(self._open, address) for address in addresses]
             stagger_s = self._masters.stagger_seconds()
+            # Each attempt gets this head start over the next. The connections that lose the race are closed.
             _, connection = await first_to_succeed(
                 attempts, CONNECTION_ERRORS, MasterConnection.close, stagger_seconds=stagger_s
             )
@@ -156,6 +161,7 @@ class MasterDialer:
             try:
                 new_connection = await self._connect_to_first(others)
             except CONNECTION_ERRORS:
+                # Pause briefly before the next try.
                 await asyncio.sleep(STAGGER_SECONDS)
                 continue
             async with new_connection.exit_stack:

@@ -8,10 +8,12 @@ Raft's log is written after that part. These invariants hold after every record,
 - The hard state's commit index is that of an entry already written, or of an installed snapshot.
 - The entries have no gaps, and no committed entry is replaced.
 
-A journal that violates them is damaged, and cannot be opened.
+A journal that violates them is damaged, and cannot be opened. The error `Damaged` takes a path, an offset in
+the file, the problem, and advice for the user (REMEDY). `WrongIdentity` is the error for a file that is
+intact, but not meant for this member or this version.
 
-`datadir.py` opens the journal, and the Raft loop appends to it. All functions block: call them on an I/O
-thread.
+`datadir.py` opens the journal, and the task that runs the Raft algorithm appends to it. All functions block:
+call them on an I/O thread.
 """
 
 from collections.abc import Sequence
@@ -86,7 +88,10 @@ def decode_snapshot_header(chunk: bytes) -> SnapshotMark:
 
 
 class Journal:
-    """One member's journal. Call `create` for a new one, or `open` for an existing one. Not thread-safe."""
+    """One Raft member's journal. Call `create` for a new one, or `open` for an existing one. Not thread-safe.
+
+    `identity` has the ids of the member and of its cluster.
+    """
 
     def __init__(
         self, disk: Disk, directory: Path, identity: MemberIdentity, *, segment_bytes: int = SEGMENT_BYTES
@@ -100,7 +105,8 @@ class Journal:
         # The index of the last entry, or that of `_mark` if no entry follows it.
         self._last_index = 0
         # The last snapshot that replaced the log, or the mark that the log was created with. This member's
-        # own snapshots, and the removal of old segments, do not change it.
+        # own snapshots, and the removal of old segments, do not change it. A `Configuration` is a set of
+        # members.
         self._mark = SnapshotMark(0, 0, Configuration(frozenset()))
         # For each segment, oldest first: an upper bound of the indexes of its entries that have not been
         # replaced. The segment can be removed once a snapshot includes that index.

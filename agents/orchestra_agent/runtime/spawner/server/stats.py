@@ -18,12 +18,14 @@ def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups) -> dict[str,
     """Returns the usage by container. With cgroups also by pod, which includes its volumes in memory."""
     running = [process for process in processes if not process.parent_container and not process.ended]
     if cgroups.measures_usage:
+        # `process.group` is the name of the container's cgroup. `process.pod` identifies its pod, and also
+        # names the pod's cgroup.
         by_group = {process.id: list(cgroups.usage(process.group)) for process in running}
         for pod in {process.pod for process in running}:
             by_group[pod] = list(cgroups.usage(pod))
         return by_group
-    # Without cgroups, each container has a number, its `tag`. Its processes inherit a mark that is derived
-    # from the tag, and are recognized by that mark (see `process_tags`).
+    # Without cgroups, each container has a number, its `tag`. Its processes inherit a shortened form of that
+    # number, their "mark", in the otherwise unused resource limit RLIMIT_LOCKS, and are recognized by it.
     containers = {process_tags.mark_of(process.tag): process.id for process in running}
     usage: dict[str, Usage] = {name: [0, 0, 0] for name in containers.values()}
     # The pause process, PID 1 of a container's PID namespace, does not count as the container's.

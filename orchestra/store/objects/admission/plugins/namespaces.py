@@ -1,7 +1,7 @@
 """Admission plugins that depend on an object's namespace: Kubernetes' NamespaceLifecycle and PodSecurity.
 
-The write chain calls a plugin's `mutate` before validation, and `admit` after it (see `../contract.py`). A
-`LookupPlugin` reads other objects through `self._lookups`.
+For each write that a plugin `wants`, the store calls its `mutate` before validation, and `admit` after it
+(see `../contract.py`). A `LookupPlugin` reads other objects through `self._lookups`.
 """
 
 from functools import partial
@@ -61,9 +61,11 @@ class PodSecurity(LookupPlugin[core.Pod]):
         pod = request.obj
         if request.old is not None and _security_relevant_parts(pod) == _security_relevant_parts(request.old):
             return
+        # Only a mirror pod has the hash of a static pod. The context variable AUTHOR says who is writing, and
+        # `is_exempt` marks the parts of Orchestra that bypass admission webhooks and admission policies.
         if mirrored_hash(pod) and AUTHOR.get().is_exempt:
-            # The pod is a mirror pod, and its author is a part of Orchestra that is exempt from webhooks and
-            # policies. Orchestra creates such a pod to show a node's own proxy. No agent runs a mirror pod.
+            # Such a mirror pod shows the static pod of a node's ingress proxy. That proxy runs in any case,
+            # so a rejection would only hide it.
             return
         namespace = await self._lookups.get(request, NAMESPACE, request.namespace)
         level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, "enforce")
@@ -79,6 +81,7 @@ def _security_relevant_parts(pod: core.Pod) -> tuple[int, list[str], dict[str, s
     """Returns the updatable parts of a pod that can gain privileges, or give them to another program."""
     spec = pod.spec
     annotations = pod.metadata.annotations
+    # The annotations with which the pod asks for a node's devices or files.
     requested = {
         key: value for key, value in annotations.items() if key.startswith((DEVICES_ANNOTATION, NODE_FILES))
     }

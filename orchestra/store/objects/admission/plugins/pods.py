@@ -1,10 +1,12 @@
 """Admission plugins for pods: default tolerations, ServiceAccounts, PriorityClasses and RuntimeClasses.
 
 They correspond to Kubernetes' DefaultTolerationSeconds, ServiceAccount, Priority and RuntimeClass. The
-plugins look up the related objects; the rules themselves are in `orchestra.objects.pods`.
+plugins look up the related objects through `self._lookups`, a cache of the store; the rules themselves are in
+`orchestra.objects.pods`. A plugin's `mutate` runs before validation, and `admit` after it. `mutate_again`
+runs after a mutating webhook has patched the object.
 
 A "strict" write, such as one through the REST API, gets exactly Kubernetes' behaviour. Other writes stay
-compatible with Orchestra 0.4.0.
+compatible with Orchestra 0.4.0. So `request.refuse_if_strict` fails a strict write, and warns about others.
 """
 
 from collections.abc import Callable
@@ -33,10 +35,11 @@ class DefaultTolerations(Plugin["core.Pod"]):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
+        # This also annotates a pod whose author has written one of the default tolerations explicitly.
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
-        # The first pass has added default tolerations, which must not be mistaken for the user's own.
+        # This adds no such annotation, because `mutate` itself may have added the default tolerations.
         default_tolerations.add_missing(request.obj, request.old)
 
 
@@ -55,8 +58,9 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         if request.old is None:
-            # Only the mirror pods of static pods have a `mirrored_hash`. They get no ServiceAccount.
-            if not mirrored_hash(request.obj):
+            # A mirror pod, which only shows a static pod, has that pod's hash. It gets no ServiceAccount.
+            is_mirror_pod = bool(mirrored_hash(request.obj))
+            if not is_mirror_pod:
                 await self._set_account(request)
         elif not request.write_options.strict:
             _keep_account(request)
@@ -92,6 +96,7 @@ def _keep_account(request: "Request[core.Pod]") -> None:
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT
     if token_volume.find_token_volume(spec) is None:
+        # The name is "" unless the old token volume is exactly as admission adds it.
         volume_name = token_volume.removable_volume_name(old)
         if volume_name:
             token_volume.mount(spec, volume_name)
@@ -116,6 +121,8 @@ class PodPriority(LookupPlugin["core.Pod"]):
             found = priorities.default_of(
                 await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
             )
+        # This sets the pod's priority and preemption policy. It returns an error message only if a pod
+        # without a class sets its own preemption policy, which Kubernetes would refuse.
         if why := priorities.admit(request.obj, found):
             request.refuse_if_strict(why)
 
@@ -146,11 +153,13 @@ class PodRuntimeClass(LookupPlugin["core.Pod"]):
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         pod = request.obj
+        # A pod needs it if it names a RuntimeClass, or sets an overhead.
         if runtime_classes.needs_admission(pod):
             name = pod.spec.runtimeClassName
             found = await self._lookups.get(request, RUNTIME_CLASS, name) if name else None
             runtime_classes.admit(pod, found)
             if found is not None:
+                # There is a warning if Orchestra's nodes do not provide the class's handler.
                 warning = runtime_classes.handler_warning(found.handler)
                 if warning:
                     request.write_options.warn(f"spec.runtimeClassName: {warning}")
