@@ -31,7 +31,7 @@ class ConnectionSettings(NamedTuple):
     namespace: str
     # Whether the namespace comes from -n. Then manifests must not name another namespace.
     is_namespace_explicit: bool = False
-    # False if `server` is just the default address, where `orchestra up` and `orchestra master` listen.
+    # False if `server` is just the default address, where a master on this machine listens.
     is_server_configured: bool = True
 
 
@@ -74,7 +74,11 @@ def resolve_settings(
 
 
 def credentials_of(options: Any, server: str) -> Credentials:
-    """Returns the credentials for a server, with the overrides from the flags. Raises: OrchestraError."""
+    """Returns the credentials for a server, with the overrides from `options`, the parsed flags.
+
+    Without --context, they come from the context that fits the server, from a pod's service account, or from
+    environment variables. Raises: OrchestraError.
+    """
     found = (
         credentials_of_context(load_config().contexts[options.context])
         if options.context

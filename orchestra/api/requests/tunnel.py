@@ -1,7 +1,8 @@
 """A master's TCP connection to a pod or a node, tunneled through the node's agent, with optional TLS inside.
 
-A master may have no route to the pod network, so the agent connects and relays the bytes (see
-`pod_streams.py`). Port forwarding, the REST API's proxy and the calls to webhooks use these tunnels.
+A master is a control plane server, and an agent is the node daemon, like the kubelet. A master may have no
+route to the pod network, so the agent connects and relays the bytes (see `pod_streams.py`). Port forwarding,
+the REST API's proxy and the calls to webhooks use these tunnels.
 """
 
 import ssl
@@ -30,8 +31,9 @@ class ByteStream(Protocol):
 class Tunnel:
     """A `ByteStream` through an agent.
 
-    `outputs` are the agent's encoded StreamOutputs. Data that is put into `outbox` is sent, and ending
-    `outbox` half-closes the connection. "The server" is the program at the other side of the tunnel.
+    `outputs` are the agent's serialized StreamOutput messages. `outbox` is an in-memory pipe between tasks:
+    data that is put into it is sent, and ending it half-closes the connection. "The server" is the program at
+    the other side of the tunnel.
     """
 
     def __init__(self, outputs: AsyncIterator[bytes], outbox: Pipe) -> None:

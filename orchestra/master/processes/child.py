@@ -1,11 +1,13 @@
-"""The program of a child process of a master that runs as several processes.
+"""The program of a child process of a master (a control plane server) that runs as several processes.
 
-A child runs either the control plane (scheduler, controllers and agents' sessions) or an API server. The
-parent process has the store and the listening socket, and starts this program in `process.py`.
+A child runs either an API server or the "control plane" in the narrow sense: the scheduler, the controllers,
+and the connections to the node daemons. Only one master at a time leads, and runs those. The parent process
+has the store and the listening socket, and starts this program in `process.py`.
 
 The arguments are the child's name, the parent's version, and three file descriptors: the link (a socket for
 calls between parent and child), the socket on which the parent hands over client connections, and the shared
-memory with the store's revision. The child fetches everything else over the link.
+memory with the store's revision. The child fetches everything else over the link. The classes named `Linked*`
+stand in for components of the parent, and reach them over the link.
 
 Every EXCHANGE_SECONDS the parent calls `exchange`, which also serves as its heartbeat.
 """
@@ -76,17 +78,22 @@ class Child:
         self._live = LiveSettings(settings)
         self._stop = asyncio.Event()
         self._silent_intervals = 0
+        # The master's copy of the cluster's cryptographic keys.
         keys = MasterKeys(settings.name, settings.key_file, startup.hosts, startup.keys)
         audit = LinkedAudit(settings.audit, link, MASTER_PREFIX + settings.name)
+        # Authenticates, authorizes and rate-limits API calls. With `trusts_local`, root and the master's own
+        # Unix user need no credentials on this machine.
         self._gate = Gate(keys, settings.caller_limits, audit, trusts_local=settings.trusts_local)
         # From now on, collect the callers' use of their rate limits, to be shared in `exchange`.
         self._gate.usage.unshared = Charges()
+        # The interface to the store, to the leader election and to the list of masters.
         self._backend = LinkedBackend(link, LinkedStore(link, revision), self._gate, startup.state)
 
     async def run(self, connections: socket.socket, loop_monitor: LoopMonitor) -> None:
         """Serves the connections that arrive on `connections`, until the parent calls `stop`."""
         backend = self._backend
         startup = self._startup
+        # `assemble` creates the components of a master's process, such as its API server.
         async with assemble(
             backend, self._live, loop_monitor, started_seconds=startup.started_seconds, is_parent=False
         ) as parts:
@@ -94,28 +101,36 @@ class Child:
             server = parts.server
             supervisor = parts.supervisor
             parts.port = startup.port
-            # Actors are supervised tasks.
+            # Actors are the background tasks that a supervisor runs and restarts.
             parts.parent_actors = lambda: backend.state.actors
+            # It returns whether this is the master's first term as the leader since a graceful stop.
             parts.consume_planned_stop = backend.election.consume_planned_stop
+            # This is the built-in image registry. The parent tracks its uploads, since each request of an
+            # upload may reach a different child.
             parts.registry.uploads = LinkedUploads(parts.registry.disk, self._link)
-            # The upload files on the disk belong to the running parent, so they must not be cleaned up.
+            # The files of unfinished uploads ("drafts") belong to the running parent, so they must not be
+            # cleaned up as leftovers.
             parts.registry.disk.has_old_drafts = False
+            # These are the cluster's address ranges for pods and Services.
             parts.network.update(startup.state.ranges)
             server.all_metrics = self._all_metrics
             # Keeps this process's cache of the CustomResourceDefinitions current.
             supervisor.start("definitions", parts.objects.defined.run)
             if self._name == CONTROLLERS:
+                # The runner runs the control plane whenever this master leads.
                 runner = await load_runner(parts)
                 # The other processes forward calls for the control plane to this loopback address.
                 address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
                 supervisor.start("control-plane", runner.run)
                 if startup.parent_runs_control_plane:
+                    # The parent's own control plane continues until this child is ready to take over.
                     await runner.caches_filled.wait()
             else:
                 address = ""
                 # Calls that need the control plane are forwarded to its process.
                 server.use_control_plane_process(lambda: backend.state.control_address, self._forwarder())
                 await import_in_thread("orchestra.api.rest.assembly")
+                # Serve without listening, since the parent hands over the connections.
                 server.rpc.open()
             try:
                 supervisor.start("connections", partial(connection_handoff.receive, connections, server.rpc))
@@ -123,6 +138,7 @@ class Child:
                 supervisor.start("silence", self._watch_silence)
                 await self._stop.wait()
             finally:
+                # `web` dispatches the plain HTTP requests, such as those of the REST API.
                 parts.web.stop()
                 await server.stop(STOP_GRACE_SECONDS)
 
@@ -138,11 +154,13 @@ class Child:
         while True:
             await asyncio.sleep(EXCHANGE_SECONDS)
             self._silent_intervals += 1
+            # `names` returns the names of all masters. With only one, there is no other to turn to.
             if self._silent_intervals == _REDIRECT_INTERVALS and len(backend.names()) > 1:
                 log.warning(_PARENT_SILENT)
                 backend.contact.set_problem(_PARENT_SILENT)
             elif self._silent_intervals == _STEP_DOWN_INTERVALS and len(backend.names()) > 1:
                 backend.election.leadership_uncertain.set()
+                # None means that no leader is known.
                 backend.election.update(None)
 
     async def _all_metrics(self) -> Metrics:
@@ -173,7 +191,7 @@ class Child:
         return self._gate.usage.take_unshared()
 
     async def wait_for_trust_version(self, version: int) -> None:
-        """Waits until this process uses the cluster's keys of at least this version of the Trust record."""
+        """Waits until this process has at least this version of Trust, the record of the cluster's keys."""
         await self._gate.keys.wait_for_newer(version - 1)
 
     async def scrape(self) -> Metrics:
@@ -201,6 +219,8 @@ async def _run(name: str, descriptors: list[int]) -> None:
     _configure_log(name, startup.state.log_level)
     revision = SharedRevision(mmap.mmap(revision_descriptor, REVISION_BYTES, access=mmap.ACCESS_READ))
     child = link.service = Child(name, link, revision, startup)
+    # `tune_process` configures the limit on open files, the allocator and the interpreter. `CycleCollector`
+    # schedules the garbage collections, and `LoopMonitor` logs slow iterations of the event loop.
     tune_process()
     with (
         CycleCollector(),

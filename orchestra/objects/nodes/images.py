@@ -1,6 +1,6 @@
 """Limits the size of a node's reports about its container images, as the kubelet's nodeStatusMaxImages does.
 
-The agent applies the limits before it reports, and the master applies them again to the report it receives.
+The node applies the limits before it reports, and the control plane applies them again to what it receives.
 """
 
 from collections.abc import Iterable

@@ -6,6 +6,9 @@ Start with `recording`, which is the entry point for the store's write path.
 - `field_sets` has set operations on field paths (FieldsV1).
 - `layouts` describes how a kind's JSON divides into fields, and `values` compares and merges JSON by it.
 - `entries` has each manager's set of fields, and `packing` the compact form in which the store keeps them.
-- `updates` and `applies` compute the ownership after a write, which `scopes` describes.
-- `scales`, `last_applied` and `hidden_annotations` handle special cases.
+- `updates` and `applies` compute the ownership after an update and after an apply.
+- `scopes` describes a write, and decides which fields that write may own.
+- `scales` translates ownership between an object and its scale subresource.
+- `last_applied` migrates an object from client-side apply to server-side apply.
+- `hidden_annotations` decides which annotations to hide from Terraform, which would otherwise remove them.
 """

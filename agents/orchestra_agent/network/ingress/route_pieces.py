@@ -1,9 +1,12 @@
-"""The node's copy of the routes for its ingress proxy, as the leading master has sent them.
+"""The node's copy of the routes for its ingress proxy, as the master (the control plane) has sent them.
 
 The master translates Ingresses and Gateway API objects into pieces (`Piece` in `routes_v1.proto`). A piece is
-a front (a listening port), a host name with its rules, or a certificate. Pieces arrive in the master's
-batches of updates (`Orders` messages), and each session with a master begins with a full list. `manager.py`
-uses this module, which does no I/O.
+a front (a listening port), a host name with its rules, or a certificate. `manager.py` uses this module, which
+does no I/O.
+
+The agent (the node daemon) keeps a gRPC stream to the master, its "session". Pieces arrive on it in batches
+of updates (`Orders` messages), in which each order adds, replaces or removes one object. A session begins
+with a full list of all objects, and `Orders.synced` marks the batch that completes that list.
 """
 
 from collections import Counter
@@ -14,7 +17,8 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import HostKey, ServicePort, host_key, service_ports
 
-# The type of a piece, followed by its name or, for a host, by its HostKey.
+# The type of a piece, followed by its name or, for a host, by its HostKey: the front's name, the host name,
+# and whether a wildcard in it matches exactly one DNS label.
 _Key = tuple[str, str] | tuple[str, str, str, bool]
 
 
@@ -33,8 +37,8 @@ class RoutePieces:
         self._listed: dict[_Key, bytes] | None = None
         # Whether the session's initial snapshot of all other objects is complete.
         self.is_synced = False
-        # Whether the master is a new leader that is still computing its routes, and will complete the list
-        # later.
+        # Whether the master has just taken over from another, and is still computing its routes. It then
+        # sends a placeholder object with `routes_pending`, and removes it once the list is complete.
         self._is_pending = False
 
     def __bool__(self) -> bool:
@@ -76,7 +80,7 @@ class RoutePieces:
         return changed
 
     def dump(self) -> bytes:
-        """Encodes the pieces as an `Orders` message, which the next agent can pass to `handle`."""
+        """Encodes the pieces as an `Orders` message, which the agent can pass to `handle` after a restart."""
         objects = (wire.OrderedObject(route=self._encoded[key]) for key in sorted(self._encoded))
         return wire.Orders(orders=[wire.Order(object=each) for each in objects]).SerializeToString()
 

@@ -1,7 +1,8 @@
 """Sends the HTTP GET request of a container's probe or lifecycle hook, for `handlers.py`.
 
 The size of everything that it reads is limited. The library h11 parses the responses. It is imported at the
-first request, so a node agent without HTTP probes never loads it.
+first request, so the agent (the node daemon, like the kubelet) never loads it on a node without HTTP probes.
+Likewise, `lazy_pattern` is a `re.compile` that compiles at the first use.
 
 Source: Kubernetes' pkg/probe/http, also for the messages.
 """
@@ -162,8 +163,8 @@ async def connect(host: str, port: int) -> socket.socket:
 
     Raises: HttpFailure.
     """
-    # A rootless agent reaches pods only from a separate network namespace. `socket_towards` creates the
-    # socket in the namespace from which `host` is reachable.
+    # An agent that runs without root reaches pods only from a separate network namespace. `socket_towards`
+    # creates the socket in the namespace from which `host` is reachable.
     connection = netns.socket_towards(host, socket.SOCK_STREAM)
     try:
         await asyncio.get_running_loop().sock_connect(connection, (host, port))

@@ -1,8 +1,11 @@
-"""The reboot controller: drains a node, has its agent reboot the machine, and waits until its pods are back.
+"""The reboot controller: drains a node, has it rebooted, and waits until as many pods run as before.
 
 This is an Orchestra feature (docs/maintenance.md). A user requests a reboot, or a node reports that it needs
 one and is rebooted automatically during a maintenance window. The progress is a `Reboot` record in an
-annotation of the Node. `plans.reboots` decides each step.
+annotation of the Node. `plans.reboots` decides each step from a `RebootObserved`, the state of the cluster.
+
+A node's agent is its daemon, like the kubelet. The masters are the control plane servers, and the one that
+leads runs the controllers. A master may run on a machine that is rebooted.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -75,6 +78,7 @@ class RebootsReconciler:
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("reboot-controller")
+        # Remembers this controller's writes, so that a reconcile can wait until the informers show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._master_liveness = master_liveness
         self._send_reboot = send_reboot
@@ -118,6 +122,7 @@ class RebootsReconciler:
         steps = plan(self._observe(running, masters_down))
         for step in steps:
             await self._carry_out(step)
+        # The result says when to reconcile again at the latest, and at the earliest.
         return ReconcileResult(_ACTIVE_POLL_NS if steps else _IDLE_POLL_NS, _COOLDOWN_NS)
 
     def _observe(self, masters: int, masters_down: Sequence[str]) -> RebootObserved:
@@ -135,6 +140,7 @@ class RebootsReconciler:
         )
 
     def _workload(self, uid: str) -> Workload | None:
+        """Returns the ReplicaSet, ReplicationController or StatefulSet of this uid, with its pods."""
         for informer in self._owners:
             for owner in informer.by_index(_BY_UID, uid):
                 return Workload(owner, self._pods.by_index(BY_CONTROLLER, uid))
@@ -161,6 +167,7 @@ class RebootsReconciler:
 
     async def _evict(self, pod: core.Pod) -> str:
         """Evicts a pod. Returns the reason if a disruption budget refuses, and otherwise ""."""
+        # `delete_options` requires the pod's uid. `unless_gone` returns None if that pod no longer exists.
         try:
             evicted = await unless_gone(
                 self._objects.evict(*key_of(pod), delete_options(pod), _EVICTION_CAUSE)

@@ -2,6 +2,9 @@
 
 The status depends on the pods that a budget selects and, for some budgets, on the desired replicas of the
 workloads that own these pods. `orchestra.objects.policies.budgets` computes it.
+
+A `Key` is a budget's namespace and name. `budgets.needs_replicas` tells whether a budget depends on those
+desired replicas: it does if it sets maxUnavailable, or minAvailable as a percentage.
 """
 
 from typing import Any, cast
@@ -47,6 +50,7 @@ class BudgetsReconciler:
             kind: context.informers.of(kind) for kind in KINDS if kind.scalable
         }
         # Tracks the pods that each budget selects, and queues the budget when one of them changes.
+        # `context.selections` is the index of label selectors that all controllers share.
         self._selectors = ControllerSelectors(context.selections, lambda key, old, new: self.queue.add(key))
         self._budgets.subscribe(self._budget_changed)
         for owners in self._owners.values():
@@ -61,6 +65,7 @@ class BudgetsReconciler:
     def _budget_changed(
         self, old: policy.PodDisruptionBudget | None, new: policy.PodDisruptionBudget | None
     ) -> None:
+        # `latest` returns `new`, or `old` after a deletion. NOTHING is the selector that matches no pod.
         key = key_of(latest(old, new))
         self._selectors.set(key, NOTHING if new is None else budgets.selector_of(new))
         self.queue.add(key)
@@ -78,9 +83,11 @@ class BudgetsReconciler:
             return DONE
         # An eviction writes the budget and the pod in one transaction. Wait until the pod cache shows it too.
         await self._pods.wait_revision(int(budget.metadata.resourceVersion))
+        # The iteration pauses now and then, so that other tasks can run.
         selected = [pod async for pod in iterate_time_sliced(self._selectors.pods(key))]
         now_ns = self._clock.wall_ns()
-        # The desired replicas of the pods' owners that are custom objects.
+        # The desired replicas of the pods' owners that are custom objects. `unless_gone` turns NotFound into
+        # None.
         custom_owner_replicas = await custom_replicas(
             selected if budgets.needs_replicas(budget) else (),
             self._objects.kinds,
@@ -99,8 +106,9 @@ class BudgetsReconciler:
             await self._objects.update(updated, subresource="status")
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
-        # An entry of disruptedPods counts its pod as unhealthy for DISRUPTED_NS. With many pods, the cooldown
-        # delays the next reconcile, so that it handles several changes together.
+        # An entry of disruptedPods counts its pod as unhealthy for DISRUPTED_NS, so reconcile again when the
+        # first one expires. The cooldown is the least time until the next reconcile. It grows with the number
+        # of pods, so that one reconcile handles several changes.
         expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
         return requeue_at(min(expiries, default=None), now_ns, cooldown_ns=cooldown_ns_for(len(selected)))
 
@@ -109,4 +117,5 @@ def _budget_inputs(owner: ApiObject) -> object:
     """Returns a value that changes whenever a workload changes in a way that can affect a budget."""
     if not kind_of(owner).is_built_in:
         return owner.metadata.generation
+    # The second value is the workload's own controller, such as the Deployment of a ReplicaSet.
     return cast("ScalableObject", owner).spec.replicas, budgets.scalable_controller(owner)

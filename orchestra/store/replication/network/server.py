@@ -1,8 +1,12 @@
 """The gRPC service Peers, with which a member of the store's Raft group receives messages from the others.
 
-`grpc_transport.py` runs it. Talk is the stream of messages from one peer (see `peer_link.py`). Busy reports
-that the caller is alive but overloaded. Hello asks for this member's view of the cluster. `frm` ("from") is
-the caller's member id, and an "incarnation" is a random id for one run of a member's process.
+Each member is a master (a control plane server). The transport (`grpc_transport.py`), which sends and
+receives a member's Raft messages, runs this service. Talk is the stream of messages from one peer (see
+`peer_link.py`). Busy reports that the caller is alive but overloaded. Hello asks for the cluster's id, its
+members and its leader, as this member knows them.
+
+`frm` ("from") is the caller's member id, and an "incarnation" is a random id for one run of a member's
+process. The constants `*_KEY` are keys of a call's gRPC metadata.
 """
 
 import asyncio
@@ -48,7 +52,8 @@ class PeerCallbacks:
 class PeersServer:
     """Accepts one stream from each peer; a new stream replaces the old one.
 
-    Until `serve` is called it answers only Hello, with the result of the `hello` function.
+    Until `serve` is called it answers only Hello, with the result of the `hello` function. `guard`
+    authenticates and authorizes the callers, and supplies the TLS settings.
     """
 
     def __init__(self, hello: Callable[[], pb.HelloResponse], guard: AccessGuard | None = None) -> None:

@@ -1,1 +1,4 @@
-"""Pure functions, without I/O, for the network controllers: endpoints, hints and load balancer addresses."""
+"""Pure functions, without I/O, for the network controllers.
+
+They compute EndpointSlices, their topology hints, and the addresses of LoadBalancer Services.
+"""
