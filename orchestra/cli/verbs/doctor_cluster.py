@@ -3,7 +3,8 @@
 The checks themselves are pure functions in `objects/findings` and `hosts/doctor`. Each returns "findings": a
 problem with its remedy. A "master" is a control plane server, and a "member" is a master in the Raft group. A
 master's "actors" are its long-running tasks, a "detour" is a connected node that cannot reach one of the
-masters, and the "edge" is the nodes' proxy for Ingresses and Gateways.
+masters, and the "edge" is the nodes' proxy for Ingresses and Gateways. An "application" is a workload as the
+dashboard lists it, and a "site" is a host name that the cluster serves.
 """
 
 import asyncio
@@ -78,6 +79,7 @@ class ClusterChecks:
             self._members = members_list
             views = await self._fetch_views(members_list)
             self.findings += masters.master_findings(members_list, views)
+            # Reports the masters that cannot reach other masters, although those are running.
             self.findings += masters.link_findings(views)
             if members_list and not any(each.leader for each in members_list):
                 self.skipped.append("nodes and pods (no master leads)")
@@ -92,6 +94,7 @@ class ClusterChecks:
         except OrchestraError as error:
             self._record_failure(error)
             return
+        # `session.now_ns()` is the time by the master's clock.
         offset_seconds = session.now_ns() / NS_PER_SECOND - time.time()
         # The master's clock was read at some moment during the calls above. One more second is a margin.
         uncertainty_seconds = time.monotonic() - started_at + 1
@@ -127,7 +130,7 @@ class ClusterChecks:
         self.findings.append(Finding(str(error), remedy, is_fatal=is_fatal))
 
     async def _check_cluster_state(self, versions: dict[str, str]) -> None:
-        """Runs the checks that need a leader. `versions` maps each master's name to its Orchestra version."""
+        """Runs the checks that need a Raft leader. `versions` has each master's Orchestra version by name."""
         client = self._session.client
         # With `try_masters`, the nodes first dial every master, so that the detours are up to date.
         if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
@@ -151,12 +154,14 @@ class ClusterChecks:
                 "routes and network policies", self._check_routes_and_policies(nodes.items if nodes else ())
             )
         security = await self._fetch_or_skip("the cluster's security", client.security_status())
+        # The stage is the cluster's progress from open to SECURE, at which every caller needs credentials.
         if security and security.stage != SECURE:
             self.findings.append(_INSECURE_CLUSTER)
 
     async def _check_routes_and_policies(self, nodes: Sequence[core.Node]) -> None:
         client = self._session.client
         if (await client.list(NETWORK_POLICY, "", limit=1)).items:
+            # Reports the Ready nodes that cannot enforce NetworkPolicies.
             self.findings += edge.policy_findings(nodes)
         # The names of the IngressClasses that Orchestra's own ingress controller serves.
         classes = served_names([*(await client.list(INGRESS_CLASS)).items])
@@ -164,7 +169,8 @@ class ClusterChecks:
         self.has_routes = bool(ingresses)
         events = await client.list(EVENT, "", fields="involvedObject.kind=Node")
         self.findings += edge.proxy_findings(nodes, events.items)
-        # The proxy's HTTP and HTTPS ports are probed at the first address of any Ingress that has one.
+        # This machine tries to connect to the proxy's HTTP and HTTPS ports, at the first address in the
+        # status of any Ingress that has one. Each attempt gives the reason why it failed, or "".
         if published := next(filter(addresses_of, ingresses), None):
             address = addresses_of(published)[0]
             ports = [port_of(published, has_tls=each) for each in (False, True)]
@@ -185,6 +191,7 @@ class ClusterChecks:
 
     async def _fetch_version(self, member: api.ClusterMember) -> tuple[str, str] | None:
         """Returns a master's name and Orchestra version, or None if the master does not answer."""
+        # `active` is whether the Raft leader has heard from the member lately. Only the leader sets it.
         if not member.api_address or (member.HasField("active") and not member.active):
             return None
         credentials = self._session.credentials

@@ -70,6 +70,7 @@ def parse_condition(text: str) -> Callable[[ApiObject], bool]:
         end = rest.rfind("}")
         if not rest.startswith("{") or end < 0 or rest[end + 1 : end + 2] not in ("", "="):
             raise UsageError("jsonpath wait format must be --for=jsonpath='{.status.readyReplicas}'=3")
+        # The parsed JSONPath. It is evaluated on the object's manifest, in the form of plain JSON data.
         steps = relaxed_path(rest[: end + 1])
         has_expected_value = end + 1 < len(rest)
         wanted = rest[end + 2 :]
@@ -109,7 +110,7 @@ def _is_status_current(obj: ApiObject) -> bool:
 
 
 async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: str, wanted: str) -> str:
-    """Waits until one object meets `wanted`, the value of --for. Returns the line to print."""
+    """Waits until one object meets `wanted`, the value of --for. Returns `KIND/NAME condition met`."""
     if wanted == "create":
         obj = await watch_object_until(
             session.client, kind, request_namespace(kind, namespace), name, lambda found: found is not None
@@ -125,9 +126,9 @@ async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: s
             return True
         if kind is JOB and wanted.startswith("condition="):
             # The conditions of a finished Job are final, so waiting any longer is useless.
-            outcome = outcome_of(cast("batch.Job", found))
-            if outcome:
-                raise OrchestraError(outcome)
+            end_message = outcome_of(cast("batch.Job", found))
+            if end_message:
+                raise OrchestraError(end_message)
         return False
 
     await watch_object_until(session.client, kind, request_namespace(kind, namespace), name, is_met)
@@ -185,6 +186,7 @@ async def _wait(session: Session) -> int:
     lines = []
     for (kind, name, obj), answer in zip(names, answers, strict=True):
         if isinstance(answer, TimeoutError):
+            # `resource` is the plural with the API group, such as `deployments.apps`.
             plural = kind.resource if kind.is_built_in else kind.plural
             lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
             if obj is not None and wanted.startswith("condition=") and len(names) <= _EXPLAINED_MAX:
@@ -208,10 +210,12 @@ async def _find_targets(
 ) -> tuple[FoundObjects, list[tuple[Kind, str, str]]]:
     """Returns the existing objects to wait for, and for --for=create each awaited kind, namespace and name.
 
-    For --for=create with a selector, it waits until an object matches.
+    For --for=create with a selector, it waits until an object matches. `custom=True` makes the lookups accept
+    custom resources as well as built-in kinds.
     """
     if wanted == "create" and session.arguments:
         selection = await select_with_custom_kinds(session, session.arguments)
+        # The targets are the objects that the arguments give by name. There are none if they give only kinds.
         if selection.targets:
             return FoundObjects(), [(kind, session.namespace, name) for kind, name in selection.targets]
         return await _poll_until_found(session, timeout_seconds), []

@@ -1,7 +1,8 @@
 """Finds the URLs and addresses of an application, for its card in the dashboard's overview. It does no I/O.
 
-An "application" is a top-level workload, or a pod without one. Its addresses come from the Services that
-select its pods, and from the Ingresses and HTTPRoutes that lead to those Services.
+An "application" is a workload that no other workload owns, such as a Deployment, or a pod without a workload.
+Its addresses come from the Services that select its pods, and from the Ingresses and HTTPRoutes that lead to
+those Services.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -19,7 +20,10 @@ GatewayUrlLookup = Callable[[str, Collection[str]], Iterable[str]]
 
 
 class Addresses(NamedTuple):
-    """The addresses of an application. Gateway URLs are separate, because they need other permissions."""
+    """The addresses of an application.
+
+    Gateway URLs are separate, because only users who may list HTTPRoutes and Gateways get to see them.
+    """
 
     # The addresses from Ingresses and Services: first the URLs of Ingresses and load balancers, then the
     # addresses inside the cluster.
@@ -61,8 +65,10 @@ def _ingress_urls(services: set[str], ingresses: Sequence[networking.Ingress]) -
     if not services:
         return
     for ingress in ingresses:
-        # No controller serves an Ingress without an address, so it gets no URL.
+        # The addresses and ports are those in the Ingress's status.loadBalancer. No controller serves an
+        # Ingress without an address, so it gets no URL.
         for address in addresses_of(ingress)[:1]:
+            # A route is one path of one of the Ingress's rules, or its default backend.
             for route in routes_of(ingress):
                 if route.service in services and "*" not in route.host:
                     host = route.host or (f"[{address}]" if ":" in address else address)

@@ -1,8 +1,11 @@
 """Reads and writes images as files: OCI layouts, in folders or archives, and the output of `docker save`.
 
-The command line imports and exports images with it, and `dockerfiles.py` reads a builder's result.
+The command line imports and exports images with it, and `dockerfiles.py` reads the image that docker, podman
+or buildah has built.
 
-An `ImageTree` is a manifest with its blobs (the config, then the layers), or an index with its images.
+An `ImageTree` is a manifest with its blobs (the config, then the layers), or an index with its images. Its
+`data` is the bytes of that manifest or index. `image_of` makes one from a config and layers, and `index_of`
+makes an index of images. A `BuildWorkspace` provides the scratch folder for unpacked files.
 `member` and `members` read a value or a list from a JSON object, and check its type.
 """
 
@@ -30,7 +33,7 @@ from orchestra.images.building.images import (
     index_of,
     load_tree,
 )
-from orchestra.images.building.programs import header_of
+from orchestra.images.building.programs import first_bytes_of
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.documents import load_object, member, members
@@ -186,6 +189,7 @@ async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
         # Some tools put a whole reference into this annotation, and others only a tag.
         ref = each.annotations.get(_REF, "")
         name = each.annotations.get(_NAME) or (ref if ":" in ref or "/" in ref else "")
+        # `load_tree` follows the descriptor to everything that it refers to, with the two lookup functions.
         if (image := await load_tree(each, manifest, lambda blob: files.get(_blob_name(blob)))) is None:
             raise FormatError(f"it lacks parts of {name or each.digest!r:.300}")
         found.append(NamedImage(name, image))
@@ -199,7 +203,7 @@ def _read_docker_archive(files: dict[str, Path]) -> list[NamedImage]:
     def layer(path: Path) -> Blob:
         with path.open("rb") as file:
             digest = f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}"
-        media_type = _LAYER_TYPES.get(header_of(path)[:3], media_types.OCI_LAYER)
+        media_type = _LAYER_TYPES.get(first_bytes_of(path)[:3], media_types.OCI_LAYER)
         return Blob(Descriptor(media_type, digest, path.stat().st_size), path)
 
     # The file is a JSON list. It is wrapped, because `load_object` accepts only objects.
@@ -248,7 +252,8 @@ async def write_archive(images: Sequence[NamedImage], file: IO[bytes]) -> None:
         for blob in index.all_blobs():
             contents = await blob.get()
             _add(archive, _blob_name(blob.descriptor), contents)
-            # Callable contents were made or fetched only for this archive. Delete them to save disk space.
+            # A blob's `contents` can be a function that makes or fetches its file. Such a file exists only
+            # for this archive, so it is deleted to save disk space.
             if callable(blob.contents) and isinstance(contents, Path):
                 contents.unlink()
 

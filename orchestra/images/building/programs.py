@@ -42,7 +42,7 @@ _LINE_BYTES_MAX: Final = 4096
 _FOREIGN: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 
 
-def header_of(file: Path) -> bytes:
+def first_bytes_of(file: Path) -> bytes:
     """Returns the first bytes of a file, which identify its format."""
     with file.open("rb") as opened:
         return opened.read(_HEADER_BYTES)
@@ -50,12 +50,12 @@ def header_of(file: Path) -> bytes:
 
 def is_program(file: Path) -> bool:
     """Whether a file is a script, or a binary for any operating system."""
-    return file.suffix == ".py" or header_of(file).startswith((b"\x7fELF", b"#!", *_FOREIGN))
+    return file.suffix == ".py" or first_bytes_of(file).startswith((b"\x7fELF", b"#!", *_FOREIGN))
 
 
 def platform_of_program(file: Path) -> Platform | None:
     """Returns the platform that a binary is built for, or None for a script. Raises: BuildError."""
-    header = header_of(file).ljust(_HEADER_BYTES, b"\0")
+    header = first_bytes_of(file).ljust(_HEADER_BYTES, b"\0")
     if header.startswith(_FOREIGN):
         raise BuildError(f"{file} is a program for Windows or macOS: build it for Linux")
     if not header.startswith(b"\x7fELF"):

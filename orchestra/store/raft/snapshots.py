@@ -3,7 +3,11 @@
 The snapshot travels in numbered chunks. The leader keeps a window of unacknowledged chunks, and resends them
 after a timeout. The follower accepts chunks only in order, and starts over when a newer "stream" begins,
 which is one attempt to send a snapshot. A "mark" is the snapshot's metadata: its last index and term, and the
-members there.
+Raft group's membership at that index.
+
+A `Progress` is the leader's record of one follower. Its state is SNAPSHOT while the follower needs a
+snapshot, PROBE while the leader searches for the last entry that both logs share, and REPLICATE after that.
+Its `match` is the last index that the follower is known to have.
 
 `RaftCore` and `output.py` call these functions. They do no I/O: received chunks go into the next Ready, the
 batch of work for the code that runs Raft. Sources: the Raft paper, §7; Ongaro's thesis, §5.
@@ -30,8 +34,8 @@ _RESEND_BACKOFF_MAX = 4
 # The delay before the next snapshot doubles each time that a follower with a full disk refuses one, up to
 # this many times.
 _REFUSAL_BACKOFF_MAX = 4
-# The transfer to a silent follower ends after this many election timeouts, because it keeps the snapshot's
-# state in the leader's memory.
+# The transfer to a silent follower ends after this many election timeouts, because the leader has to keep the
+# snapshot's data in memory for as long as the transfer lasts.
 _SILENT_TIMEOUTS_MAX = 60
 
 # The follower.
@@ -39,7 +43,8 @@ _SILENT_TIMEOUTS_MAX = 60
 
 def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
     """Accepts the chunk if it is the next one expected. The last chunk starts the installation."""
-    # A member is "stalled" while its disk is full or hangs.
+    # `pending_snapshot` is a snapshot that has arrived completely, and is not installed yet. A member is
+    # "stalled" while its disk is full or hangs.
     if state.pending_snapshot is not None or state.stalled:
         return
     log = state.log
@@ -81,6 +86,7 @@ def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
         raise AssertionError("this Ready has no chunks")
     newest = ready.chunks[-1]
     dropped_types: list[type[Message]] = [SnapshotResponse]
+    # The term, vote and commit index to write to disk, or None if they need not be written.
     hard_state = ready.hard_state
     # This also drops the chunks that have arrived since `ready` was built.
     state.incoming_snapshot = None
@@ -91,7 +97,9 @@ def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
         state.log.undo_install()
         dropped_types.append(AppendResponse)
         if hard_state is not None:
+            # `durable` is the index of the last entry that is on this member's disk.
             hard_state = replace(hard_state, commit=min(state.log.commit, state.log.durable))
+    # `send_after_sync` has the messages that are sent once the Ready's writes are on disk.
     answers = [message for message in ready.send_after_sync if not isinstance(message, tuple(dropped_types))]
     index = newest.mark.index
     stream = newest.stream
@@ -211,7 +219,11 @@ def _send_chunk(state: RaftState, node: int, outgoing: OutgoingSnapshot, chunk: 
 
 
 def tick_snapshots(state: RaftState) -> None:
-    """Resends unacknowledged chunks to active followers after an election timeout, then less often."""
+    """Resends unacknowledged chunks to active followers after an election timeout, then less often.
+
+    A follower is active if the leader has heard from it within the last one or two election timeouts. Each
+    response records that in `recent_active`.
+    """
     for node, progress in state.followers.items():
         outgoing = progress.outgoing_snapshot
         if outgoing is None:

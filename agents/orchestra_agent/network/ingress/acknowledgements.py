@@ -14,7 +14,7 @@ _WAIT_S: Final = 2.0
 
 
 class ProxyProgress:
-    """Counts the changes that the proxy has to apply, and how many of them it has applied."""
+    """Counts the changes to the proxy's configuration that were requested, and how many it has applied."""
 
     def __init__(self) -> None:
         # The caller increments this for each change. `_applied_changes` is never greater.
@@ -29,7 +29,10 @@ class ProxyProgress:
         self._background_steps: set[asyncio.Task[None]] = set()
 
     def finish_in_background(self, last_step: Coroutine[Any, Any, None]) -> None:
-        """Runs a change's last step in the background. Acknowledgements wait for it, new changes do not."""
+        """Runs a change's last step in the background. Acknowledgements wait for it, new changes do not.
+
+        That step waits until the proxy has no open request to the endpoints that the change has removed.
+        """
         _start(last_step, self._background_steps)
 
     def mark_applied(self, count: int) -> None:
@@ -42,7 +45,8 @@ class ProxyProgress:
     def task_until_applied(self, other: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Returns a task that ends once `other` has ended and the proxy has applied all changes so far.
 
-        It waits at most 2 s for the proxy. If there is no need to wait for the proxy, the result is `other`.
+        `other` is other work that the acknowledgement has to wait for. The task waits at most 2 s for the
+        proxy. If there is no need to wait for the proxy, the result is `other`.
         """
         if (self._applied_changes == self.requested_changes and not self._background_steps) or self._is_slow:
             return other

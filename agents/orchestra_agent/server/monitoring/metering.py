@@ -4,7 +4,9 @@ Masters send them for the metrics API, the kubelet's monitoring endpoints and th
 `detail` selects what to measure, and the other modules of this package measure it:
 
 - RATES: the pods' usage over a recent window.
-- HEALTH, TOTALS and COUNTERS: no cumulative counters, those of CPU and memory, or all of them.
+- HEALTH: nothing. The answer only shows that the agent is connected.
+- TOTALS: the cumulative counters of CPU time and memory.
+- COUNTERS: those, and also the cgroups' statistics and the usage of disks and the network.
 - SUMMARY: the rates and all counters.
 - EXPOSITION: the agent's metrics in Prometheus' text format.
 - READINGS: each pod's usage since the previous such request, for the history that the masters keep.
@@ -40,7 +42,7 @@ _WINDOW_S_MAX = 60.0
 
 
 class PodMeter:
-    """Measures the pods on request. Concurrent measurements of rates run one after another."""
+    """Measures the pods through the container runtime. Concurrent measurements of rates take turns."""
 
     def __init__(self, runtime: Runtime, clock: Clock) -> None:
         self.runtime = runtime
@@ -74,7 +76,11 @@ class PodMeter:
     def answer(
         self, request: wire.Measure, stub: "AgentsAsyncStub", context: "WorkerContext", pods: "PodRegistry"
     ) -> None:
-        """Starts a task that measures, and sends the result to the master in a separate PushUsage call."""
+        """Starts a task that measures, and sends the result to the master in a separate PushUsage call.
+
+        `stub` is the gRPC client for that master. `context` has the objects that the agent's pod workers
+        share, such as the agent's settings. `pods` has the pods of this node.
+        """
         task = asyncio.get_running_loop().create_task(
             self._answer(request, stub, context, pods), name="usage"
         )
@@ -88,7 +94,7 @@ class PodMeter:
             report = wire.UsageReport(id=request.id)
             if request.detail in (metrics.RATES, metrics.SUMMARY):
                 report.pods.extend(await self.measure())
-                # Adds each pod's peak memory usage.
+                # Adds each pod's peak memory usage, which is read below the agent's top cgroup directory.
                 add_peaks(report.pods, await self.runtime.cgroup_folders())
             # These modules are imported lazily, to keep an agent small that is never asked for them.
             if request.sockets_of:
@@ -98,7 +104,8 @@ class PodMeter:
             elif request.detail == metrics.EXPOSITION:
                 from orchestra_agent.server.monitoring.prometheus import agent_metrics
 
-                report.exposition = (await agent_metrics(context.settings.name, self.runtime, pods)).text()
+                node_name = context.settings.name
+                report.exposition = (await agent_metrics(node_name, self.runtime, pods)).text()
             elif request.detail == metrics.READINGS:
                 from orchestra_agent.server.monitoring.history_readings import HistoryMeter
 

@@ -62,6 +62,7 @@ def plan_claim(claim: Claim, observed: ClaimObserved) -> BinderStep:
     volume = observed.named_volume
     if volume is not None and volumes.are_bound(claim, volume):
         return _plan_bound(claim, volume, observed.storage_class)
+    # Why the claim cannot be bound to this volume, or "" if it can.
     why = "does not exist" if volume is None else matching.mismatch(claim, volume)
     if volume is not None and not why:
         return _reserve(claim, volume)
@@ -81,6 +82,7 @@ def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
             event=("Normal", "InUse", f"the claim stays until the pod {min(observed.users)} is gone")
         )
     # Record the deletion on the volume before the claim disappears. Only that record allows erasing the data.
+    # The record is an annotation with the uids of both, so that it never applies to another volume or claim.
     for volume in observed.reserved:
         is_recorded = volume.metadata.annotations.get(CLAIM_DELETED) == claim_deleted_value(volume)
         if volume.spec.claimRef.uid == claim.metadata.uid and not is_recorded:
@@ -106,6 +108,8 @@ def _candidates(claim: Claim, observed: ClaimObserved) -> list[Volume]:
     """Returns the existing volumes that the claim may be bound to, the best first."""
     if reserved := matching.suitable_volumes(claim, observed.reserved):
         return reserved
+    # A class that "waits for a pod" binds a claim only after the scheduler has chosen a node for its pod. The
+    # volume must then be "reachable", which means that this node satisfies its node affinity.
     if not matching.waits_for_pod(observed.storage_class):
         return matching.suitable_volumes(claim, observed.free)
     if observed.node is None:
@@ -163,6 +167,7 @@ def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) ->
     name = volume.metadata.name = f"pvc-{claim.metadata.uid}"
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
+    # The directory on the node under which the volumes of this class are kept.
     folder = volumes.folder_of(storage_class)
     spec = volume.spec
     spec.persistentVolumeSource.local.path = f"{folder}/{name}/{volumes.DATA_FOLDER}"
@@ -171,6 +176,7 @@ def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) ->
     spec.storageClassName = storage_class.metadata.name
     spec.persistentVolumeReclaimPolicy = storage_class.reclaimPolicy
     spec.claimRef.CopyFrom(_reference(claim))
+    # Gives the volume a node affinity for this node alone.
     volumes.set_node(volume, node)
     return volume
 
@@ -199,6 +205,7 @@ def _plan_bound(claim: Claim, volume: Volume, storage_class: storage.StorageClas
     if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
         return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
     requests = claim.spec.resources.requests
+    # Only the volumes that the built-in provisioner has created are resized here.
     may_grow = (
         volumes.is_provisioned(volume) and storage_class is not None and storage_class.allowVolumeExpansion
     )
