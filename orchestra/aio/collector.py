@@ -5,9 +5,10 @@ threads while it visits the objects of its generations. So the generations are k
 are frozen with `gc.freeze()`, and no later collection visits them.
 
 Reference counting still frees a frozen object, but not a cycle of frozen objects. To bound that leak, one
-full pass over the heap runs when the heap stays 50% larger than the growth in store keys, connections and
-tasks explains. A large heap has to triple, because its full pass takes seconds and costs a Raft leader its
-leadership. A process whose old objects form no garbage cycles never needs a full pass.
+full pass over the heap runs when the heap stays 50% larger than expected from the number of network
+connections, asyncio tasks and keys in the master's key-value store. A large heap has to triple, because its
+full pass takes seconds and costs a Raft leader its leadership. A process whose old objects form no garbage
+cycles never needs a full pass.
 """
 
 import asyncio
@@ -39,8 +40,8 @@ _MEASURE_EVERY: Final = 20
 _GROWTH_FACTOR: Final = 1.5
 # Even on a small heap a full pass takes 0.1 s, which is not worth it for less than about 50 MB of garbage.
 _GROWTH_BLOCKS_MIN: Final = 600_000
-# A large request fills the heap for some seconds. So a full pass waits for this many consecutive measurements
-# above the limit, unless the excess is more than _REQUEST_BLOCKS, which is what the largest request needs.
+# A large API request fills the heap for some seconds. So a full pass waits for this many consecutive
+# measurements above the limit, unless the excess is more than the _REQUEST_BLOCKS of the largest request.
 _HIGH_MEASUREMENTS: Final = 8
 _REQUEST_BLOCKS: Final = 1_500_000
 # A heap that is expected to have more blocks than this may grow by the larger factor.
@@ -49,7 +50,8 @@ _LARGE_GROWTH_FACTOR: Final = 3.0
 # Estimates of legitimate heap growth, in blocks. A record is an item that `count_records` counts.
 _BLOCKS_PER_RECORD: Final = 12
 _BLOCKS_PER_CONNECTION: Final = 400
-# Tasks count too, because a node agent whose stream is relayed by another master has no connection here.
+# Tasks count too, because some clients have no connection of their own here: another master may relay the
+# gRPC stream of a node's agent (the counterpart of the kubelet).
 _BLOCKS_PER_TASK: Final = 100
 
 
@@ -57,8 +59,8 @@ class CycleCollector:
     """Takes over the scheduling of the process's garbage collections during a `with` block."""
 
     def __init__(self) -> None:
-        # Returns how many records the process legitimately holds, such as the keys of a store. The owner sets
-        # it.
+        # Returns how many records the process legitimately holds. A master replaces this function with one
+        # that counts the keys of its store and the entries of the store's history.
         self.count_records: Callable[[], int] = lambda: 0
         self.full_passes = 0
         self._loop = asyncio.get_running_loop()

@@ -53,8 +53,11 @@ class Certificate:
 def parse_certificate(encoded: bytes) -> Certificate:
     """Parses a certificate. Raises: Malformed.
 
-    `DerReader.enter` returns a reader for the contents of the next element, and a reader is true while it has
-    unread bytes. The context-specific tag [n] is CONSTRUCTED + n or PRIMITIVE + n.
+    A `DerReader` is a cursor in a series of DER elements, and is true while it has unread bytes. The text
+    that it is given (`what`) names the part for error messages. `enter` returns a reader whose `data` is the
+    contents of the next element, by default a SEQUENCE. `read` returns those contents as bytes, and
+    `read_encoded` includes the tag and the length. `is_at` checks the next tag without consuming it. The
+    context-specific tag [n] is CONSTRUCTED + n or PRIMITIVE + n.
     """
     whole = DerReader(encoded, "certificate")
     outer = whole.enter()
@@ -97,6 +100,7 @@ def parse_certificate(encoded: bytes) -> Certificate:
         public_key=parse_public_key(DerReader(encoded_key, "public key").enter()),
         extensions=extensions,
         algorithm=parse_algorithm(algorithm),
+        # This reads a BIT STRING, and moves its padding bits to the front.
         signature=outer.read_aligned_bits(),
         signed=signed,
     )

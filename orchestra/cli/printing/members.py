@@ -1,6 +1,8 @@
 """Formats the members of the cluster's Raft group, for `orchestra member` and `orchestra cluster-info`.
 
-Each member is a master (control plane server).
+Each member is a master (control plane server). It is `started` if it has run at least once. It has addresses
+for the other masters (`peer_addresses`), for the cluster's API, and for etcd's API if it serves that too. If
+it has a problem, `reason` is a code for programs, and `problem` is a sentence for people.
 """
 
 from collections.abc import Sequence
@@ -63,6 +65,7 @@ def sorted_members(members: Sequence[api.ClusterMember]) -> list[api.ClusterMemb
 def members_data(response: api.MembersResponse) -> dict[str, Any]:
     """The data of -o yaml and -o json."""
     return {
+        # The cluster's id.
         "cluster": response.cluster,
         "members": [
             {

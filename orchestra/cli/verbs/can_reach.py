@@ -6,7 +6,7 @@ It sends no packets: it reads the cluster's objects, and evaluates the policies 
 - A "party" is what the SOURCE or the DESTINATION argument names, such as a workload or a Service.
 - An "end" is a single network peer, such as one pod, one node or one external address.
 - A "target" is an end and a port at which connections to the destination arrive. Its `entry` is set if the
-  client connects through a node port or a hostPort.
+  client connects through a node port or a hostPort, and its `service` if it connects through a Service.
 - A "path" is one possible connection from an end to a target.
 - An "outcome" is the policies' verdict on a path, with the rule that decides it.
 """
@@ -31,9 +31,10 @@ async def _can_reach(session: Session) -> int:
     if output_format and output_format not in FORMATTERS:
         raise UsageError("--output must be 'yaml' or 'json'")
     port = parse_port(session.arguments[2])
-    # Holds the objects that are read, and the notes that qualify the answer.
+    # Holds the objects that are read, and the notes: caveats that are printed with the answer.
     cluster = ReachabilityReader(session)
     await cluster.read_nodes()
+    # These are the endpoints of the `kubernetes` Service.
     await cluster.read_api_servers()
     source = await resolve_party(cluster, session.arguments[0], is_source=True)
     targets = await targets_of(
@@ -51,11 +52,13 @@ async def _can_reach(session: Session) -> int:
             cluster.note("The two have no IP family in common, or that node has no endpoint of its own.")
         else:
             cluster.note("The two have no IP family in common.")
+    # An end with the role OUTSIDE is an address outside the cluster.
     if any(each.service and not each.entry for each in targets) and source.ends[0].role is Role.OUTSIDE:
         cluster.note("The answer assumes that the client has a route to an address of the service.")
     if output_format:
         session.write(FORMATTERS[output_format](report_data(outcomes, cluster.notes)))
     elif not session.options.quiet:
+        # `printable` escapes the characters with which an object's content could control the terminal.
         session.write(printable(report_text(outcomes, cluster.notes)))
     return 0 if overall_answer(outcomes) == "yes" else 1
 

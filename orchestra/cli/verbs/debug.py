@@ -1,6 +1,8 @@
 """Implements `orchestra debug`, which works like `kubectl debug`.
 
 It adds an ephemeral container to a running pod, or creates a pod with access to a node, and can attach to it.
+The module `generated` builds API objects from the values of flags. `session.hint` prints a message on
+standard error, unless the flag QUIET (--quiet) is given.
 """
 
 import secrets
@@ -28,7 +30,7 @@ def _random_suffix() -> str:
 
 
 def _container_from_flags(session: Session, name: str) -> core.Container:
-    """Builds the debug container. Without an image and a command, it runs the node's shell."""
+    """Builds the debug container. Without an image and a command, it runs `sh` from the node's own files."""
     options = session.options
     words = session.trailing_arguments or ([] if options.image else [_SHELL])
     container = generated.container(
@@ -48,6 +50,7 @@ async def _debug(session: Session) -> int:
     if options.tty and not options.stdin:
         raise UsageError("-i/--stdin is required for containers with -t/--tty=true")
     word = session.arguments[0]
+    # `select` parses TYPE/NAME arguments into `targets`, which are pairs of a kind and a name.
     kind, node_name = select([word]).targets[0] if "/" in word else (None, "")
     if kind is NODE:
         pod, name = await _create_node_debug_pod(session, node_name)
@@ -64,6 +67,7 @@ async def _debug(session: Session) -> int:
 async def _add_ephemeral_container(session: Session, word: str) -> tuple[core.Pod, str]:
     """Adds an ephemeral container to the pod that `word` names. Returns the pod and the container's name."""
     options = session.options
+    # `word` may name a workload or a Service instead, which is the second result. One of its pods is used.
     pod, _ = await pod_named(session, word)
     name = options.container
     if not name:
@@ -135,6 +139,7 @@ COMMANDS = (
         orchestra debug -it node/pi-kitchen
         """,
         _debug,
+        # The arguments after `--` become `session.trailing_arguments`.
         takes_command=True,
     ),
 )

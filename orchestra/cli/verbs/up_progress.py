@@ -1,7 +1,8 @@
 """Prints the progress of `orchestra up`, and stops its local cluster at the end.
 
-`up.py` uses this module, and so does `up_resume.py`, as which the command continues after it has hibernated
-(unloaded itself from memory while idle).
+`orchestra up` runs a whole cluster on this machine, as child processes. While idle, the command frees its
+memory by replacing itself with a tiny waiting program, which later executes `up_resume.py`. Both `up.py` and
+`up_resume.py` use this module.
 """
 
 import os
@@ -64,10 +65,12 @@ async def run_and_report(
         progress.clear()
         print(f"error: {error}", file=sys.stderr)
         failed = True
-    # A cluster whose data directory was temporary is gone permanently, so its kubeconfig entries are removed.
+    # A cluster whose data directory was temporary is gone permanently, so its kubeconfig entries are removed,
+    # if any kubeconfig file has entries that Orchestra wrote.
     if not cluster.data_dir.exists() and paths_with_orchestra_entries(os.environ):
         from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries
 
+        # The entries are identified by the addresses of the cluster's API servers.
         remove_entries(KnownCluster(list(cluster.servers.values())), progress.say)
     progress.say("stopped" if cluster.data_dir.exists() else "stopped: no process, port or file is left")
     return 1 if failed else 0

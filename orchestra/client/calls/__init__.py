@@ -1,1 +1,1 @@
-"""The methods of `orchestra.client.Client`, grouped by subject. Each module has one base class of Client."""
+"""The methods of `orchestra.client.Client`, grouped by subject. Most modules have one base class of it."""

@@ -1,7 +1,9 @@
 """The client's calls to Insight, the diagnostic gRPC service behind the dashboard and `orchestra why`.
 
 These are functions, and not a base class of `Client`, so that `Client` can import this module at first use.
-An `Endpoint` is the channel to one API server, and a `pb.Ref` names an object.
+An `Endpoint` has the channel to one API server, and the gRPC metadata to send with each call. A `Connection`
+chooses among the endpoints, and its `unary` makes a call with retries. With `write=False` the call changes
+nothing, so it is always safe to repeat. A `pb.Ref` names an object.
 """
 
 from typing import TYPE_CHECKING, cast
@@ -26,12 +28,12 @@ def _insight(endpoint: Endpoint) -> "InsightAsyncStub":
 
 
 async def explain(connection: Connection, ref: pb.Ref, timeout: float | None) -> pb.Explanation:
-    """Implements Client.explain."""
+    """Implements Client.explain, which returns the causes of an object's state."""
     return await connection.unary(lambda endpoint: _insight(endpoint).Why, ref, write=False, timeout=timeout)
 
 
 async def explain_url(connection: Connection, url: str, timeout: float | None) -> pb.Explanation:
-    """Implements Client.explain_url."""
+    """Implements Client.explain_url, which returns why requests to a URL do or do not reach pods."""
     request = pb.UrlRequest(url=url)
     return await connection.unary(
         lambda endpoint: _insight(endpoint).WhyUrl, request, write=False, timeout=timeout
@@ -45,6 +47,7 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
     only one message here, because the request does not set `watch`.
     """
     request = pb.OverviewRequest(namespace=namespace, problems=problems)
+    # Tracks the call's deadline and its retries.
     attempts = connection.attempts(timeout or _OVERVIEW_SECONDS)
     while True:
         endpoint = await connection.endpoint(attempts)
@@ -58,6 +61,8 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
             if not isinstance(error, Unavailable):
                 raise error from None
             connection.fail_over(endpoint)
+            # The next attempt goes to the next API server. `sent` is false if the request has certainly not
+            # been processed, and `answered` tells `attempts` that a server was reached.
             if not await attempts.wait_for_retry(answered=failure.sent):
                 raise error from None
         else:

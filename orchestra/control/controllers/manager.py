@@ -1,7 +1,8 @@
-"""Creates and starts all controllers of the leading master, like kube-controller-manager's main function.
+"""Creates and starts all controllers, like kube-controller-manager's main function.
 
-The master's control plane (`orchestra.master.control_plane`) creates one `ControllerGroup`. To add a
-controller, write a reconciler and add a `Controller(name, reconciler, number of workers)` to the list below.
+A *master* is a control plane server, and an *agent* is a node's daemon, like the kubelet. The master that is
+the Raft leader creates one `ControllerGroup`, in `orchestra.master.control_plane`. To add a controller, write
+a reconciler and add a `Controller(name, reconciler, number of workers)` to the list below.
 """
 
 from collections.abc import Callable
@@ -101,6 +102,7 @@ class ControllerGroup:
         why_unplaced: WhyUnplaced = lambda pods, node, present: "",
     ) -> None:
         settings = settings or ControllerSettings()
+        # `PodLoads` holds the CPU and memory usage that the agents report for autoscaled pods.
         self.context = context = ControllerContext(
             objects, informers, liveness, recorder, clock, settings, PodLoads(clock)
         )
@@ -108,6 +110,7 @@ class ControllerGroup:
         self.nodes = NodeLifecycleReconciler(context)
         self._apis = apis = AggregatedApis(context)
         garbage_collector = GarbageCollector(context, apis)
+        # Imports and starts the HorizontalPodAutoscaler controller once the cluster has an autoscaler.
         self.autoscaling = AutoscalingLoader(context, apis)
         # For scale to zero: the workloads that may be scaled to zero replicas while their Services are
         # unused, and the agents' reports about the use of those Services.
@@ -118,8 +121,10 @@ class ControllerGroup:
         # A controller that is given this function reconciles each key less often while many pods change.
         burst_cooldown_ns = context.bursts.cooldown_ns
         self.controllers: tuple[AnyController, ...] = (
-            # A lost node needs two consecutive writes, and hundreds of nodes may be lost at once.
+            # A lost node (one whose agent has disconnected) needs two consecutive writes, for its condition
+            # and its taints, and hundreds of nodes may be lost at once.
             Controller("node-lifecycle", self.nodes, 4 * workers),
+            # `evictions` is the reconciler that deletes the pods of tainted nodes.
             Controller("taint-eviction", self.nodes.evictions, workers),
             # `cut_off` has the lost nodes whose pods must leave all EndpointSlices.
             Controller(
@@ -127,11 +132,14 @@ class ControllerGroup:
                 EndpointSlicesReconciler(context, self.scale_to_zero_index, self.nodes.cut_off),
                 workers,
             ),
+            # Keeps each Service's Endpoints object and its EndpointSlices in sync.
             Controller("endpoints", MirroringReconciler(context), workers, burst_cooldown_ns),
+            # Repairs inconsistencies between Services and their IPAddress objects.
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
+            # Assigns addresses from a configured pool to Services of type LoadBalancer.
             Controller("load-balancer", LoadBalancersReconciler(context), 2),
             Controller("daemonset", DaemonSetReconciler(context), workers),
-            # Thousands of ReplicaSets may each lack a pod or two, and a worker waits for each commit.
+            # Thousands of ReplicaSets may each lack a pod or two, and a worker waits for each Raft commit.
             Controller(
                 "replicaset", ReplicasReconciler(context, REPLICA_SET), 4 * workers, burst_cooldown_ns
             ),
@@ -139,6 +147,7 @@ class ControllerGroup:
             Controller("statefulset", StatefulSetReconciler(context), workers),
             Controller("deployment", DeploymentReconciler(context), workers, burst_cooldown_ns),
             Controller("job", JobsReconciler(context), workers),
+            # Removes the Job tracking finalizer from pods that no Job will ever count.
             Controller("job-stray-pods", StrayPodsReconciler(context), workers),
             Controller("ttl-after-finished", ExpiredJobsReconciler(context), 2),
             Controller("cronjob", CronJobsReconciler(context), workers),
@@ -152,6 +161,7 @@ class ControllerGroup:
             Controller("disruption", BudgetsReconciler(context), 2),
             Controller("resourcequota", QuotasReconciler(context), 2),
             Controller("validatingadmissionpolicy-status", PolicyStatusReconciler(context), 1),
+            # Records warnings about NetworkPolicies that select a pod whose node cannot enforce them.
             Controller("network-policy", UnenforcedPoliciesReconciler(context), 1),
             Controller("namespace", NamespacesReconciler(context, apis), 2),
             Controller(
@@ -165,10 +175,13 @@ class ControllerGroup:
             self.controllers += (
                 Controller("storageclass", StorageClassesReconciler(context), 1),
                 Controller("ingressclass", IngressClassReconciler(context), 1),
+                # Creates the system PriorityClasses, and the namespaces kube-node-lease and kube-public.
                 Controller("system-objects", SystemObjectsReconciler(context), 1),
+                # Maintains the default objects of API Priority and Fairness.
                 Controller("flow-control", FlowControlReconciler(context), 1),
                 Controller("clusterrole", RolesReconciler(context), 1),
                 Controller("serviceaccount", ServiceAccountsReconciler(context), 2),
+                # Maintains the APIServices of the API groups that the masters serve themselves.
                 Controller("local-apiservice", LocalApisReconciler(context), 1),
             )
         if authority is not None:
@@ -180,6 +193,7 @@ class ControllerGroup:
         if api_endpoints is not None:
             self.controllers += (
                 Controller("api-service", KubernetesServiceReconciler(context, api_endpoints), 1),
+                # Creates the Service kube-dns, whose queries the agents answer.
                 Controller("dns-service", DnsServiceReconciler(context), 1),
             )
         if run_commands is not None:

@@ -3,7 +3,12 @@
 The REST API and the manifest loader use it. It does not stop at the first problem, but collects all of them,
 each with its path and often with a hint for the user. A `Schema` (see `schema.py`) describes the JSON fields
 of a message type, and a `Shape` is the JSON form of one value. `shown` describes a value for an error
-message, as in `5 (a number)`.
+message, as in `5 (a number)`. A path consists of field names, list indexes and `MapKey`s, which are printed
+in brackets, as in `labels[app]`. TYPE_INVALID and UNKNOWN are the reason codes of problems.
+
+A `Field` has a `schema` only if its value, or each of its items, is a nested object. It is `sensitive` if its
+values are secret. It has an `inline_path` if protobuf keeps it in a sub-message that JSON flattens into the
+parent, like an embedded Go struct. `Field.holder` returns that sub-message.
 """
 
 from base64 import b64decode
@@ -40,6 +45,7 @@ _SURROGATE_ERROR = "expected a string of Unicode characters, got half of a surro
 # After this many problems, unknown fields get no "did you mean": looking for similar names takes time.
 SUGGESTIONS_MAX = 100
 
+# Like json.dumps, but in a worker thread it lets other threads run while it writes a large value.
 _dumps = large_json.encoder(allow_nan=False, check_circular=False)
 # A table for str.translate that deletes line breaks.
 _LINE_ENDS = dict.fromkeys(map(ord, "\r\n"))
@@ -71,6 +77,7 @@ def decode(message_type: type[M], data: Any, *, strict: bool = True, null_items:
         decoder.report_wrong_type(None, "an object", data)
     else:
         schema = schema_of(message_type)
+        # The message type CustomObject holds the objects of all CustomResourceDefinitions.
         if schema.is_custom:
             decoder.fill_custom(schema, message, data)
         else:
@@ -113,6 +120,7 @@ class _Decoder:
 
     def fill(self, schema: Schema, message: Any, data: dict[Any, Any], path: _PathLink) -> None:
         fields = schema.by_name
+        # The Python type of each field that takes a JSON value without conversion, by the field's name.
         scalars = schema.scalars
         for key, value in data.items():
             # The fast path for a string, an integer or a boolean that needs no conversion.
@@ -145,6 +153,7 @@ class _Decoder:
 
     def fill_custom(self, schema: Schema, message: Any, data: dict[Any, Any]) -> None:
         """Fills a CustomObject, which keeps all fields except apiVersion, kind and metadata as JSON text."""
+        # ENVELOPE has the names of those three fields.
         envelope = {name: data[name] for name in ENVELOPE if name in data}
         self.fill(schema, message, envelope, None)
         try:
@@ -237,6 +246,7 @@ class _Decoder:
                 self.add(path, f"expected an object, got {shown(value)}{hint}")
             return
         if field.shape is Shape.JSON_SCHEMA:
+            # The value is an OpenAPI schema in a CustomResourceDefinition, which has its own decoder.
             SchemaReader(self.add, self.strict).fill(message, value, path)
             return
         try:
@@ -366,6 +376,7 @@ def _write_quantity(message: Any, value: Any) -> None:
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise _InvalidValue(f"expected a quantity such as 500m or 128Mi, got {shown(value)}")
     try:
+        # The quantity is stored in Kubernetes' canonical form, such as 500m for 0.5.
         message.string = canonical(value if isinstance(value, str) else repr(value))
     except ValueError as problem:
         raise _InvalidValue(str(problem)) from None

@@ -1,4 +1,4 @@
-"""Field selectors on custom objects, which may use the `selectableFields` of the requested version (`form`).
+"""Field selectors on custom objects, which may use the `selectableFields` of the requested API version.
 
 `orchestra.store.objects.custom.reading` uses this for lists and watches. Requirements on the metadata can be
 checked on the stored object. Those on the "content" (all other fields) are checked after the object has been
@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 def split(form: CustomVersion, selector: FieldSelector | None) -> tuple[FieldSelector | None, FieldSelector]:
     """Splits a selector into its requirements on the metadata and on the content.
 
+    `form` is the requested version of the CustomResourceDefinition, and `form.selectable` has the paths of
+    its `selectableFields`.
+
     Raises: BadRequest for a field that is not selectable.
     """
     if selector is None:
@@ -39,7 +42,8 @@ def split(form: CustomVersion, selector: FieldSelector | None) -> tuple[FieldSel
 def matches_content(obj: "custom.CustomObject", selector: FieldSelector) -> bool:
     """Whether the content of an object, already in the requested version, meets all requirements."""
     content = content_of(obj)
-    # `excluded` has, by path, the values that `!=` requirements rule out.
+    # `equalities` has the `=` requirements, and `excluded` has, by path, the values that `!=` rules out.
+    # A field is compared as the text that a table column would show for it, which is "" if it is missing.
     equalities, excluded = selector.grouped
     if any(
         format_cell_value(_value_at(content, requirement.path)) != requirement.value

@@ -5,7 +5,7 @@ attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes just get
 a warning, because Orchestra 0.4.0 accepted such objects. `errors.with_kubernetes_*` records the field path or
-reason that Kubernetes reports, where ours differs.
+reason that Kubernetes reports, where ours differs. FINISHED has the pod phases Succeeded and Failed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -42,6 +42,7 @@ class Resize(Subresource[core.Pod]):
     """The subresource `resize`, which updates the resources and resize policies of containers."""
 
     def copy(self, target: core.Pod, source: core.Pod) -> None:
+        """Copies the resources and resize policies from the client's pod into a copy of the stored pod."""
         for field in ("containers", "initContainers"):
             stored = getattr(target.spec, field)
             written = getattr(source.spec, field)
@@ -128,8 +129,8 @@ class PodStrategy(Strategy[core.Pod]):
             )
 
     def prepare_update(self, new: core.Pod, old: core.Pod, now_ns: int) -> None:
-        # Admission adds this annotation to pods in a namespace that enforces Pod Security. An update cannot
-        # remove it.
+        # Admission adds the annotation CONFINED to pods in a namespace that enforces Pod Security, and
+        # `is_confined` checks for it. An update cannot remove it.
         if is_confined(old):
             new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
         if new.spec != old.spec:
@@ -158,6 +159,7 @@ class PodStrategy(Strategy[core.Pod]):
         grace = (
             options.gracePeriodSeconds
             if options.HasField("gracePeriodSeconds")
+            # This is terminationGracePeriodSeconds, but at least 1 for a pod that must never run twice.
             else default_grace_seconds(obj)
         )
         # Kubernetes treats a negative grace period as one second.
@@ -167,6 +169,7 @@ class PodStrategy(Strategy[core.Pod]):
         for index, volume in enumerate(obj.spec.volumes):
             if volume.volumeSource.HasField("ephemeral"):
                 path = f"spec.volumes[{index}].ephemeral.volumeClaimTemplate.spec"
+                # An explicit "" is rejected, since Kubernetes defaults volumeMode only when it is unset.
                 errors.not_empty_if_set(
                     path, volume.volumeSource.ephemeral.volumeClaimTemplate.spec, "volumeMode"
                 )
@@ -203,6 +206,7 @@ class PodStrategy(Strategy[core.Pod]):
     def warnings(self, obj: core.Pod) -> "Iterable[Violation]":
         from orchestra.objects.validation.pod.warnings import template_warnings
 
+        # This function checks pods and pod templates. The "" is the field path of the template: here, none.
         return template_warnings(obj, "")
 
     def update_warnings(self, new: core.Pod, old: core.Pod) -> "Iterable[Violation]":
@@ -241,6 +245,7 @@ class PodStrategy(Strategy[core.Pod]):
         ]
 
     def describe(self, out: "Description", obj: core.Pod, related: Sequence[ApiObject]) -> None:
+        """Writes the text of `describe` to `out`. `related`, other objects read for it, is not needed."""
         from orchestra.objects.pods.qos import qos_class
         from orchestra.objects.printers.containers import describe_containers, toleration_texts
         from orchestra.objects.printers.description import timestamp_text

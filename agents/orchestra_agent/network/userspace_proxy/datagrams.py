@@ -1,4 +1,7 @@
-"""The UDP part of the agent's userspace proxy for Services. `proxy.py` creates its objects.
+"""The UDP part of the userspace proxy for Services. `proxy.py` creates its objects.
+
+The proxy runs in the agent (the node daemon, like the kubelet). Each of its ports has a *balancer*, which
+knows the port's current endpoints (`route.addresses`) and counts the connections to each.
 
 Each client address gets a *flow*: a socket of its own towards one endpoint, which the port's balancer
 chooses. The endpoint's replies arrive at that socket, and are sent on to the client.
@@ -42,6 +45,7 @@ class FlowTable:
 
     def touch(self, flow: "_Flow") -> None:
         """Records that a flow has just carried a datagram."""
+        # The balancer records the time too, so that a Service in use is not scaled to zero replicas.
         self._used[flow] = flow.balancer.used_at = asyncio.get_running_loop().time()
         self._used.move_to_end(flow)
         if len(self._used) > FLOWS_MAX:
@@ -94,7 +98,7 @@ class DatagramPort:
             return
         balancer = self._balancer()
         is_held = False
-        # Only the balancer of a Service that can scale to zero has a `gate`.
+        # A `gate` holds traffic back until a pod has started. Only a Service that can scale to zero has one.
         if balancer is not None and balancer.gate is not None:
             is_held = self._hold(balancer, len(data), partial(self._send, data, client))
         if not is_held:
@@ -121,6 +125,7 @@ class DatagramPort:
             # The flow to a removed endpoint is closed only now, at the client's next datagram, so that the
             # endpoint's last reply could still arrive.
             flow.close()
+        # The client's IP address is for session affinity. `tried` would have the endpoints to exclude.
         endpoint = balancer.choose(client[0], tried=set(), now=asyncio.get_running_loop().time())
         return None if endpoint is None else _Flow(self, client, balancer, endpoint)
 
@@ -152,6 +157,7 @@ class _Flow:
         self._client = client
         self.balancer = balancer
         port.clients[client] = self
+        # The balancer counts the flow as a connection from `connecting` until `disconnected`.
         balancer.connecting(endpoint)
         # A terminating pod is not stopped until it has answered its new connections. Many UDP protocols never
         # answer, so a flow counts as answered at once.

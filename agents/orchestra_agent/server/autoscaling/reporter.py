@@ -1,7 +1,8 @@
-"""The loop that samples the load of autoscaled pods, and sends the reports to the leading master.
+"""The loop that samples the CPU and memory usage (the *load*) of a node's autoscaled pods, and reports it.
 
-The master sends the list of pods that HorizontalPodAutoscalers target, the *followed* pods. `sampler.py`
-reads their counters, and `load_watch.py` decides what to report.
+The reports go to the master: the control plane server that runs the controllers. It sends the list of pods
+that HorizontalPodAutoscalers target, the *followed* pods. `sampler.py` reads their usage counters, and the
+`LoadWatch` keeps the recent samples and decides what to report.
 """
 
 import asyncio
@@ -26,7 +27,7 @@ class LoadSampler(Protocol):
 
 
 class LoadReporter:
-    """Handles the master's messages FollowLoads and LoadQuery.
+    """Handles the master's messages FollowLoads (the followed pods) and LoadQuery (a request for loads).
 
     The caller runs `run` as a background task, which is idle while there are no pods to sample.
     """
@@ -55,6 +56,7 @@ class LoadReporter:
                 # One last sample of no pods is still taken, so that the sampler closes its files.
                 self._followed.clear()
             samples = await self._sampler.sample(uids)
+            # `step` adds the samples, and returns the report to send without a query. It is usually empty.
             report = self._watch.step(self._clock.monotonic_ns(), samples)
             if report.pods:
                 self._send(report)

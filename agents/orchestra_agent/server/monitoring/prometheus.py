@@ -1,6 +1,8 @@
-"""The agent's Prometheus metrics, named as in the kubelet and cAdvisor.
+"""The Prometheus metrics of the agent (the node daemon), named as in the kubelet and cAdvisor.
 
-`serve` offers them on the agent's own metrics port, and `metering.py` sends them to a master on request.
+`serve` offers them on the agent's own metrics port, and `metering.py` sends them to the control plane on
+request. The `PodRegistry` has one *worker* for each pod of the node, which runs the pod and holds its state.
+The `Runtime` is the container runtime.
 """
 
 import asyncio
@@ -31,13 +33,15 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
             metrics.counter("pod_cpu_usage_seconds_total", _CPU, total.cpu_millis_total / 1000, **pod)
             metrics.gauge("pod_memory_working_set_bytes", _MEMORY, total.memory_bytes, **pod)
         for state in worker.state.containers:
+            # An active container is starting, running or stopping. A DONE one has ended and is not restarted.
             if state.is_active:
                 states["running"] += 1
             elif state.phase is Phase.DONE:
                 states["exited"] += 1
             else:
                 states["created"] += 1
-            # `plan` is the container's fixed description, and `run` numbers its starts.
+            # `plan` is the container's fixed description, and `run` numbers its starts. `runner.name` builds
+            # the runtime's name for this run of the container.
             found = usage.get(worker.runner.name(state.plan.name, state.run))
             if found is None:
                 continue
@@ -56,8 +60,8 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
     metrics.gauge("kubelet_node_name", "The node's name; always 1.", 1, node=name)
     metrics.gauge("machine_cpu_cores", "Processors that may be used.", facts.cpu_count())
     metrics.gauge("machine_memory_bytes", "All of the machine's memory.", facts.memory_bytes())
-    memory, free = facts.memory()
-    metrics.gauge("node_memory_working_set_bytes", _MEMORY, memory - free)
+    total_bytes, available_bytes = facts.memory()
+    metrics.gauge("node_memory_working_set_bytes", _MEMORY, total_bytes - available_bytes)
     add_process_metrics(metrics)
     return metrics
 

@@ -4,8 +4,9 @@
 `runner` takes keys from a controller's work queue and retries failures. `writes` lets a controller wait until
 the caches show its own writes, like Kubernetes' controller expectations.
 
-The context also carries state that is only in the leader's memory. The server of the agents' sessions fills
-`liveness` (which agents are connected) and `pod_loads` (CPU and memory usage for autoscalers). The pod
-informer feeds `selector_index` (which selectors match which pods) and `pod_bursts` (whether many pods are
-changing).
+The context also carries state that is only in the memory of the leader (the control plane server that runs
+the controllers). Each node's agent, the counterpart of the kubelet, keeps a gRPC stream open to the leader.
+The server of those streams fills `liveness` (which agents are connected) and `pod_loads` (CPU and memory
+usage for autoscalers). The pod informer feeds `selector_index` (which selectors match which pods) and
+`pod_bursts` (whether many pods are changing).
 """

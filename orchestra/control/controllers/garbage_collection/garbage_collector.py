@@ -6,6 +6,8 @@ two sorts of objects: dependents whose owner may be gone, and owners whose delet
 (foreground or orphan deletion). `plans/garbage_collector.py` decides what to do with each.
 
 Unlike Kubernetes, it builds no separate graph. It finds dependents through the informers' index by owner uid.
+The informers are also called *caches*. *The store* is the authoritative source of an object: the cluster's
+database (`self._objects`), or an aggregated API server. `self._apis` watches and caches the remote objects.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -86,9 +88,11 @@ class GarbageCollector:
         # The dependents that name an owner of an unknown kind, as ordered sets by the owner's (group, kind).
         # They are queued again when that kind is defined.
         self._with_unknown_owner: dict[tuple[str, str], dict[ObjectKey, None]] = {}
+        # With METADATA, the handler is not called for changes that affect only the spec or the status.
         self._caches = context.informers.subscribe_all(
             lambda kind: kind is not EVENT, self._changed, METADATA
         )
+        # This listener is called whenever a custom kind is added, replaced or removed.
         context.informers.follow_kinds(self._kind_changed)
 
     @property
@@ -154,11 +158,13 @@ class GarbageCollector:
 
     def _kind_named(self, reference: meta.OwnerReference) -> Kind | RemoteKind | None:
         """Returns the kind that an owner reference names, or None if no such kind is known."""
+        # `serves` is true if the API version belongs to an aggregated server, even to an unavailable one.
         if self._apis.serves(reference.apiVersion):
             return self._apis.kind_named(*_group_and_kind(reference))
+        # The registry of the built-in and custom kinds.
         kinds = self._objects.kinds
         if (resource := kinds.named(reference.apiVersion, reference.kind)) is not None:
-            # The kind under which objects of this version are stored.
+            # A kind may be served in several API versions. `stored` is the one in which the store keeps it.
             return resource.stored
         # The reference may name a version of a custom kind that is no longer served.
         kind = kinds.in_group(*_group_and_kind(reference))
@@ -252,7 +258,7 @@ class GarbageCollector:
             return state
         kind = self._kind_named(reference)
         if kind is None:
-            # The kind belongs to another system, or this master has not seen its definition yet.
+            # The kind belongs to another system, or this process has not seen its definition yet.
             self._with_unknown_owner.setdefault(_group_and_kind(reference), {})[_key(obj)] = None
             return OwnerState.PRESENT
         if kind.namespaced and not obj.metadata.namespace:
@@ -285,8 +291,8 @@ class GarbageCollector:
             return DONE
         if awaits_dependents(obj.metadata):
             await self._reconcile_owner(obj)
-            # Each removed dependent queues the owner, whose plan reads all dependents. A cooldown limits the
-            # rate of these reconciles.
+            # Each removed dependent queues the owner, whose plan reads all dependents. So a cooldown delays
+            # the owner's next reconcile, and the more dependents it has, the longer.
             return ReconcileResult(cooldown_ns=cooldown_ns_for(self._count_dependents(obj.metadata.uid)))
         owners = {
             reference.uid: await self._confirmed_state(obj, reference)
@@ -297,6 +303,7 @@ class GarbageCollector:
         if plan.remove_owners:
             await run_in_batches([partial(self._remove_owner, obj, uid) for uid in plan.remove_owners])
         elif plan.delete:
+            # `plan.delete` is the propagation policy for deleting the object.
             await self._delete(obj, plan.delete)
         return DONE
 
@@ -307,6 +314,7 @@ class GarbageCollector:
         if plan.finish:
             # Before the finalizer is removed, all caches must catch up, including the list of custom kinds.
             # Otherwise a dependent that they do not show yet would later be deleted instead of orphaned.
+            # `defined` keeps that list in step with the CustomResourceDefinitions.
             await self._objects.defined.catch_up()
             if isinstance(obj, RemoteObject):
                 # A remote object's resourceVersion is not from our store. Any list returns our revision.
@@ -314,6 +322,7 @@ class GarbageCollector:
             else:
                 revision = int(obj.metadata.resourceVersion)
             caches = tuple(self._caches.values())
+            # The batch size is the number of caches, so all the waits run concurrently.
             await run_in_batches([partial(cache.wait_revision, revision) for cache in caches], len(caches))
             plan = self._plan_owner(obj)
         orphans = [each for each in plan.orphan if not isinstance(each, RemoteObject)]
@@ -335,6 +344,7 @@ class GarbageCollector:
         await self._mutate(obj, lambda live: remove_owner(live.metadata, owner_uid))
 
     async def _mutate(self, obj: ApiObject, change: Callable[[ApiObject], bool]) -> None:
+        """Applies `change` to the stored object. Does nothing if it is gone or has been replaced."""
         kind, namespace, name = _key(obj)
         await unless_gone(self._store_for(kind).mutate(kind, namespace, name, change, uid=obj.metadata.uid))
 

@@ -1,12 +1,18 @@
-"""Explains an unhealthy object by following it down to the causes, through the leader's informers.
+"""Explains an unhealthy object by following it down to the causes, such as from a Deployment to a container.
 
-It answers Insight.Why for the dashboard, `orchestra why` and `orchestra doctor`. This module covers
-workloads, pods, nodes and PersistentVolumeClaims. `route_chain.py` extends it to routes and Services.
+It reads the informers of the leader (the control plane server that runs the controllers), and answers the
+gRPC method Insight.Why for the web dashboard and the diagnostic commands `orchestra why` and `orchestra
+doctor`. This module covers workloads (including Jobs and CronJobs), pods, nodes and PersistentVolumeClaims.
+`route_chain.py` extends it to Services, Ingresses, Gateways and Gateway API routes.
 
 An explanation is a tree, stored as a list of "steps" with their depth. A step has one object's state, some
-sentences, advice, and its Events as "marks". The states are WELL (healthy), BUSY (making progress), BAD
-(needs attention), IDLE (intentionally inactive), LEAVING (being deleted) and FAILED (a failed pod). A
-"finding" is a problem that `orchestra doctor` reports.
+sentences, advice, and its Events as "marks", whose `subject` is the Event's involved object. The states are
+WELL (healthy), BUSY (making progress), BAD (needs attention), IDLE (intentionally inactive), LEAVING (being
+deleted) and FAILED (a failed pod). A "finding" is a problem that `orchestra doctor` reports.
+
+The functions `health.of_*` return an object's `state`, a short `status` text such as "3 of 4 ready", and the
+time at which that result expires. `sentence` capitalizes a message and adds a full stop, `count_text` returns
+a text such as "2 pods", and `command` returns an `orchestra` command line for an object.
 """
 
 from collections import Counter, defaultdict
@@ -89,6 +95,7 @@ class CauseChain:
         )
 
     async def _controlled_by(self, owner: ApiObject, kind: Kind[ObjectT]) -> list[ObjectT]:
+        """Returns the objects whose controller reference names `owner`, if the caller may list them."""
         if not await self._permissions.may_list(kind, owner.metadata.namespace):
             return []
         return [
@@ -113,6 +120,7 @@ class CauseChain:
         )
 
     async def _add_step(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
+        # `ref` is the protobuf message with the object's kind, namespace and name.
         step = pb.Step(depth=depth, ref=ObjectName.of(obj).ref, state=state, text=text.strip())
         self._steps.append(step)
         if state in _UNHEALTHY:
@@ -128,6 +136,7 @@ class CauseChain:
     async def _evaluate_pods(self, pods: Iterable[core.Pod]) -> PodsWithHealth:
         evaluated = []
         for pod in pods:
+            # Lets other tasks run if long API responses have used up their share of the event loop's time.
             await yield_if_due(for_response=True)
             evaluated.append((pod, health.of_pod(pod, self._now_ns)))
         return evaluated
@@ -200,6 +209,7 @@ class CauseChain:
         events = await self._events(pod)
         if not pod.spec.nodeName:
             await self._explain_unscheduled(pod, step, events)
+        # The pod is marked if the control plane has set it to not ready because its node stopped responding.
         elif is_marked_node_lost(pod) or step.state == pb.LEAVING:
             node = await self._find_if_visible(kinds.NODE, "", pod.spec.nodeName)
             if node is not None and health.of_node(node).state == pb.BAD:
@@ -245,6 +255,7 @@ class CauseChain:
     async def _explain_claim(self, claim: storage.PersistentVolumeClaim, depth: int) -> None:
         volume = self._volume_of(claim)
         state, status, _ = health.of_claim(claim, volume)
+        # A claim is IDLE while it is not bound to a volume.
         if state == pb.IDLE:
             events = await self._events(claim)
             text = "It has no volume yet."
@@ -280,6 +291,7 @@ def _workload_text(obj: WorkloadOrCronJob, object_health: health.Health, ready: 
             return f"It has failed. {sentence(end.message or end.reason)}"
     if isinstance(obj, (batch.Job, batch.CronJob)) or object_health.state in (pb.IDLE, pb.LEAVING):
         return f"{object_health.status}."
+    # The desired number of pods.
     wanted = progress_of(obj).wanted
     updated = health.updated_pods(obj)
     subject = (
@@ -291,6 +303,7 @@ def _workload_text(obj: WorkloadOrCronJob, object_health: health.Health, ready: 
         sentences.append(f"A rollout has updated {updated}.")
     if isinstance(obj, apps.Deployment) and obj.spec.paused:
         sentences.append("It is paused.")
+    # The failure message is that of a ReplicaFailure condition or an exceeded progress deadline, or "".
     return " ".join((*sentences, sentence(health.failure_message(obj))))
 
 

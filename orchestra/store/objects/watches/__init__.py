@@ -1,7 +1,8 @@
-"""Watches of objects.
+"""Watches of API objects.
 
-Start with `object_watch.py`, which is one client's watch. While it keeps up, it reads from `watch_cache.py`.
-Like kube-apiserver's cacher, that has one watch of the key-value store for each kind, and uses
-`watcher_index.py` to find the watchers that a change concerns. `events.py` turns the store's changes into
-ADDED, MODIFIED and DELETED events. `coalescing.py` merges bursts of events for informers.
+Start with `object_watch.py`, which is one client's watch. Unless the client has fallen behind, it reads from
+the cache in `watch_cache.py`. Like kube-apiserver's cacher, this cache has one watch of the key-value store
+for each kind, and uses `watcher_index.py` to find the watchers that a change concerns. `events.py` turns the
+store's changes into ADDED, MODIFIED and DELETED events. `coalescing.py` merges bursts of events for
+informers.
 """
