@@ -8,11 +8,13 @@ A provisioned volume has a *home folder*, and its path is the subfolder `data`. 
 agent's data directory, unless the StorageClass has the parameter `folder`. The rest of the home folder, such
 as snapshots, belongs to the volume too, and is erased with it.
 
-The *holders* of a volume are the nodes that have its data or a copy. The leading master sends a volume to the
-agents of its holders, and to those whose pods use it.
+The *holders* of a volume are the nodes that have its data or a copy. The master that runs the controllers
+sends a PersistentVolume object to the agents of its holders, and of the nodes whose pods use it.
 
-In the submodules, `matching` binds claims to volumes; `copies` and `failover_readiness` describe snapshots
-and replicas; `versions` and `backups` serve backups and their restoration.
+In the submodules, `matching` binds claims to volumes. `copies` describes a volume's snapshots and its replica
+(a periodic copy on another node), and `failover_readiness` says whether that replica is up to date. `backups`
+selects the volumes of a cluster backup. `versions` shows, after the cluster is restored from a backup,
+whether a node has saved a newer PersistentVolume object than the restored one.
 """
 
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""Implements the `Store` protocol on the key-value state machine in this process.
+"""Implements `Store`, the interface of an etcd-like key-value store, on the state machine in this process.
 
 Reads and watches are served from the state machine. Writes go through a `CommandProposer`, which appends them
 to the Raft log and waits until they are applied. A member of the masters' Raft group and the tests'
@@ -58,6 +58,7 @@ class LocalStore:
     def __init__(self, machine: KvStateMachine, proposer: CommandProposer) -> None:
         self._machine = machine
         self._proposer = proposer
+        # Holds all open watches, and wakes those that match newly applied events.
         self._watches = WatchHub(machine)
 
     @property
@@ -124,7 +125,8 @@ class LocalStore:
     ) -> HistoryWatch:
         """Watches a range from start_revision on (0: from the next one). Raises: EmptyKey.
 
-        ready: called when the watch's `take` method has a batch, for readers that do not iterate.
+        ready: for a reader that does not iterate over the watch. It is called when a batch of events is
+            waiting, which the reader then gets from the watch's `take` method.
         """
         if not key:
             raise EmptyKey

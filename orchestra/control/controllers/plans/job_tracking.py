@@ -1,7 +1,7 @@
 """The tracking finalizer, which keeps a Job's pod in the store until the Job has counted it.
 
-The Job controller adds and removes the finalizer. Other controllers check for it before they delete a pod,
-because the Job's pod failure policy needs to know the reason.
+The Job controller adds and removes the finalizer. Other controllers check for it before they delete a pod: if
+it is present, they set the DisruptionTarget condition, on which the Job's pod failure policy may match.
 
 Source: Kubernetes' pkg/controller/job/tracking_utils.go.
 """
@@ -33,7 +33,7 @@ def remove_tracking_finalizer(pod: core.Pod) -> bool:
 
 
 def has_ended(pod: core.Pod) -> bool:
-    """Whether the pod has finished, or is deleted and kept only by finalizers.
+    """Whether the pod has succeeded or failed, or is deleted and kept only by finalizers.
 
     In the second case the Job must not wait for a final phase, because the pod's node may never report one.
     """

@@ -3,6 +3,10 @@
 `chain.py` calls it for the dashboard and `orchestra why`. A "step" is one entry of an explanation. Its state
 is BAD if the container needs attention, and BUSY if it is still starting. A "mark" is an Event. The
 "application" is the pod's top-level workload, which is the object that the suggested commands change.
+
+An `ObjectName` is an object's kind, namespace and name, and its `ref` is the same as a protobuf message.
+`command` builds the command line `orchestra VERB KIND/NAME WORDS...`. `sentence` capitalizes a message, and
+ends it with a full stop.
 """
 
 import signal
@@ -76,7 +80,7 @@ def _explain(
     elif state.HasField("running") and not status.ready and (probe or not status.restartCount):
         step.text = f"It runs, and is not ready. {sentence(probe)}".strip()
         step.state = pb.BAD if probe else pb.BUSY
-        # Asks the client to show the end of this log.
+        # Asks the client to show the end of the container's current log.
         step.log = "current"
     elif state.HasField("terminated") or status.lastState.HasField("terminated"):
         _explain_end(step, pod, spec, status, ended, application)
@@ -124,6 +128,7 @@ def _explain_end(
 
 def _explain_oom_kill(step: pb.Step, pod: core.Pod, spec: core.Container, application: ObjectName) -> None:
     """Names the memory limits that can have caused the kill: the container's and the pod-level one."""
+    # Both limits are in bytes.
     limit = amounts_of(spec.resources.limits).get("memory", 0)
     pod_limit = amounts_of(pod.spec.resources.limits).get("memory", 0)
     causes = []

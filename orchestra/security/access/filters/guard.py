@@ -5,7 +5,16 @@
 the request, runs the handler and writes the audit record.
 
 The `Gate` holds the state that all calls share. A right is one permission, expressed as `Attributes`, and a
-method's `AccessRule` returns the rights that a request needs.
+method's `AccessRule` returns the rights that a request needs. The rule `any_user` needs only authentication,
+and `no_credentials` not even that.
+
+`gate.keys` has the master's cryptographic keys, and `gate.keys.trust` the cluster's security settings.
+`orchestra cluster secure` takes a cluster through several stages from OPEN (no TLS, no access control) to
+SECURE, and each master confirms the stage that it has reached. `gate.flows` is API Priority and Fairness
+("flow control"), and `gate.usage` limits each user's request rate and open streams.
+
+An `AuthenticatedCaller` has the `identity` whose credentials were presented, the effective `user` after any
+impersonation, the `impersonation_rights` that this needs, and the caller's network address as `source`.
 """
 
 import asyncio
@@ -71,7 +80,7 @@ _PUBLIC_SECONDS: Final = 0.2
 
 
 class PortGuard:
-    """The `AccessGuard` of a gRPC server.
+    """Authenticates and authorizes the callers of a gRPC server, and supplies its TLS settings.
 
     `rules` has the access rule of each method by its path, except for health checks and reflection.
     """
@@ -94,7 +103,7 @@ class PortGuard:
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
         """Calls `renew` whenever the master's TLS settings change.
 
-        If the server cannot apply them, this master keeps confirming only the stage OPEN, which blocks
+        If the server cannot apply them, this master confirms no stage above OPEN (`stage_max`), which blocks
         `orchestra cluster secure`.
         """
         keys = self._gate.keys
@@ -157,12 +166,14 @@ async def run_guarded(
         CALLER.set(call)
         if caller.is_exempt:
             # A superuser that does not impersonate, and whose credential never expires, skips authorization
-            # and all limits. Flow control only notes the call, so that no other flow counts as the only one.
+            # and all limits. Flow control only notes the call, so that it does not treat another caller's
+            # flow as the only active one.
             for attributes in access_rule(request):
                 call.audit_allowed(attributes)
             gate.flows.pacing.note_exempt(time.monotonic())
             if classify is not None:
                 # The result is unused, but the REST API's `classify` also sets the response's headers.
+                # EVERYTHING is the right to use all verbs on all resources.
                 classify(caller.user, EVERYTHING)
             response = await (call.stream(handler, request) if is_stream else handler(request, context))
         else:
@@ -177,6 +188,7 @@ async def run_guarded(
         if isinstance(error, Unauthorized):
             gate.log_refusal(path, context.peer(), error)
         elif isinstance(error, TooManyRequests) and call is not None and not call.is_served:
+            # Keeps a client that retries immediately from occupying the event loop with rejections.
             await gate.delay_rejection(call.actor)
         await refuse(context, error)
     except Exception as error:
@@ -237,10 +249,12 @@ class _GuardedCall(Caller):
 
     @property
     def actor(self) -> User:
+        """The authenticated user, before any impersonation."""
         return self._caller.identity.user
 
     @property
     def credential(self) -> str:
+        """The ID of the stored credential that authenticated `user`, or "" if there is none."""
         return "" if self._caller.impersonation_rights else self._caller.identity.credential
 
     @property
@@ -274,7 +288,7 @@ class _GuardedCall(Caller):
         self.is_served = True
         self._verb = rights[0].verb if rights else ""
         if not rights and AUTHENTICATED not in self.user.groups:
-            # A user that is in neither group has presented a join token.
+            # A user that is in neither group has presented the token with which a machine joins the cluster.
             if UNAUTHENTICATED in self.user.groups:
                 raise Denied(f'forbidden: User "{self.user.name}" is not authenticated')
             raise Denied("a join token lets a machine join, and nothing else")
@@ -330,7 +344,8 @@ class _GuardedCall(Caller):
         gate = self._gate
         task = cast("asyncio.Task[Any]", asyncio.current_task())
         release = self.count_stream()
-        # The epoch shows the Gate whether rights may have been removed since the caller was authenticated.
+        # The Gate's epoch is a counter that grows whenever a right may have been removed. The caller's is the
+        # value at its authentication, so the Gate can tell whether it has to check the stream again.
         gate.track_stream(task, self, self._caller.epoch)
         try:
             return await handler(request, self._context)
@@ -346,7 +361,9 @@ class _GuardedCall(Caller):
     @property
     def depends_on_objects(self) -> bool:
         """Whether a change to a role or a pod, or the passing of time, can end this stream."""
-        # An agent's session, possibly relayed by a master, needs only the node's own credential.
+        # An agent's session is the stream that connects it to a master, possibly relayed by another master.
+        # It needs only the right CONNECT_AGENT, which comes with the node's own credential. `user.node` is
+        # the node's name if the user is an agent, and otherwise "".
         is_session = (
             self.user.node
             and (not self._caller.impersonation_rights or self.actor.is_superuser)

@@ -1,8 +1,8 @@
 """Connects the "reviewers", which are admission webhooks and admission policies, to the write chain.
 
-`writes/chain.py` calls `ReviewDispatcher.begin` for each write, and gets a `WriteReview` if a reviewer
-matches. Requests whose object is not stored, such as a Binding or an exec, use
-`ReviewDispatcher.review_subresource`.
+The write chain (`writes/chain.py`) takes each write through defaulting, admission, validation and the commit.
+It calls `ReviewDispatcher.begin`, and gets a `WriteReview` if a reviewer matches. Requests whose object is
+not stored, such as a Binding or an exec, use `ReviewDispatcher.review_subresource`.
 
 The order is that of Kubernetes. The built-in plugins mutate, then the reviewers, and then both once more if a
 reviewer has changed the object. After validation the built-in plugins check the object, then the reviewers,
@@ -184,6 +184,7 @@ class WriteReview:
                     metadata, request.packed_managed_fields or b""
                 )
             request.obj = obj
+            # Sets the object's defaults again, because the patch may have added or removed fields.
             request.default_again()
         self._expose_object(request.packed_managed_fields)
 
@@ -201,7 +202,8 @@ class WriteReview:
 class ReviewDispatcher:
     """Finds the reviewers for each request to one ObjectStore.
 
-    `author` returns the current request's user.
+    `author` returns the current request's `Author`: its user, and the settings for reviewing its writes.
+    `convert` converts objects to another form, and `lookups` caches the other objects that admission reads.
     """
 
     def __init__(
@@ -229,7 +231,7 @@ class ReviewDispatcher:
         snapshot = self.configurations.current
         if kind in CONFIGURATION_KINDS:
             if not request.subresource:
-                # Adds the write of STAMP_KEY to the request's transaction.
+                # `reservations` holds what the transaction writes besides the object. This adds STAMP_KEY.
                 request.reservations += STAMP_WRITE
             return None
         request.preconditions[STAMP_KEY] = snapshot.comparisons
@@ -237,6 +239,7 @@ class ReviewDispatcher:
         if snapshot.is_empty or request.is_reviewed:
             return None
         author = self._author()
+        # Some of Orchestra's own writes bypass all webhooks and policies.
         if author.is_exempt:
             return None
         name = (request.old or request.obj).metadata.name
@@ -244,6 +247,7 @@ class ReviewDispatcher:
         attributes = self._attributes(
             operation,
             request.write_options.view or self._default_form(kind, request.obj),
+            # An author can have its updates of a whole object reviewed as updates of a subresource.
             "" if request.operation is DELETE else request.subresource or author.subresource,
             name if kind is NAMESPACE else request.namespace,
             name,
@@ -338,6 +342,7 @@ class ReviewDispatcher:
         lookup_request: LookupRequest,
     ) -> Attributes:
         snapshot = self.configurations.current
+        # If it is set, this limits the total time of all webhooks for one write.
         budget_seconds = author.webhook_budget_seconds
         deadline = math.inf if budget_seconds is None else asyncio.get_running_loop().time() + budget_seconds
         return Attributes(
@@ -361,7 +366,8 @@ def _set_options(
 ) -> None:
     """Copies a request's options into its attributes. `options` is None except for a delete.
 
-    `write_options.parameters` has the query parameters fieldManager and fieldValidation.
+    `write_options.parameters` has the query parameters fieldManager and fieldValidation, and
+    `write_options.warn` sends a warning to the client. `served_json` gives the JSON that Kubernetes would.
     """
     attributes.dry_run = dry_run
     attributes.warn = write_options.warn

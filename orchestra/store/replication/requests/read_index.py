@@ -1,8 +1,8 @@
-"""The linearizable reads that wait on one member, by etcd's ReadIndex protocol.
+"""The linearizable reads that wait on one member of the Raft group, by etcd's ReadIndex protocol.
 
 The member asks the Raft algorithm (the "core") for a read index: the leader's commit index, confirmed by a
-majority. A read may proceed once the member has applied that index. `ReplicatedLog` adds reads, and the Raft
-loop (`raft_loop/driver.py`) sends the requests and delivers the answers.
+majority. A read may proceed once the member has applied that index. The store adds reads, and the Raft loop
+(`raft_loop/driver.py`) sends the requests and delivers the answers. A "tick" is one step of Raft's timer.
 
 All waiting reads share one request, and later reads wait for the next. An unanswered request is repeated
 under a new id. The answer to any of these requests serves the reads that were waiting when it was sent, so

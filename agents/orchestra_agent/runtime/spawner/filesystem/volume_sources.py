@@ -32,7 +32,7 @@ _FLAGS = {"nosuid": syscalls.MS_NOSUID, "nodev": syscalls.MS_NODEV, "noexec": sy
 
 
 class MountSpec:
-    """A volume, or a path in it, that is to be mounted. The arguments are those of `protocol.MountRow`."""
+    """A volume, or a path in it, to be mounted. The agent sends the arguments as a list, in this order."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class MountSpec:
         self.follows_host = follows_host
         # `node` for a hostPath, `remote` for a file system that is mounted for the pod, `disk` and `memory`
         # for an emptyDir, `files` and `secrets` for volumes whose files the agent writes, `token` for the
-        # automatically mounted service account token, `image_volumes.KIND`, or "" for anything else.
+        # automatically mounted service account token, `of image` for an image volume, or "" for any other.
         self.kind = kind
         # mountPropagation: Bidirectional.
         self.is_bidirectional = is_bidirectional
@@ -76,13 +76,16 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
     mounts = []
     for row in config["mounts"]:
         mount = MountSpec(*row)
+        # `base` says what the container's root file system is made of.
         mount.in_image = config["base"] == "image"
         if mount.kind == "node":
             # A hostPath. The value is the agent's directory in /proc, or "" unless it is root on the host.
             mount.source_proc = config["agent"]
         elif mount.is_bidirectional and mount.kind in _SHARED_IN_POD:
+            # The spawner's directory in /proc, which `share_volumes` has recorded.
             mount.source_proc = config["spawner_proc"]
-        # Only a volume in /dev, or one that is a single file, is meant to give the container devices.
+        # `no_devices_in_volumes` is set if no cgroup restricts the container's devices. Only a volume in
+        # /dev, or one that is a single file, is meant to give the container devices.
         if config["no_devices_in_volumes"] and not device_rules.gives_devices(mount.source, mount.volume):
             mount.flags |= syscalls.MS_NODEV
         mounts.append(mount)
@@ -153,9 +156,10 @@ def _open_source(mount: MountSpec) -> int:
 
 
 def share_volumes(config: ProcessConfig, shared: list[str]) -> None:
-    """Lets mounts propagate in the pod's own volumes, if a container asks for that. Runs before the fork.
+    """Lets mounts propagate in the pod's own volumes, if a container asks for that.
 
-    `shared` lists the pod's volumes that are shared already, and gets the new ones. Raises: OSError.
+    The spawner calls this before it forks the container. `shared` lists the pod's volumes that are shared
+    already, and gets the new ones. Raises: OSError.
     """
     for row in config["mounts"]:
         mount = MountSpec(*row)
