@@ -56,8 +56,9 @@ class WorkQueue(Generic[K]):
     def pause(self) -> None:
         """Collects added keys in a low-priority backlog until the next `get()`, while no worker runs.
 
-        The backlog is served newest first, and keys that are added after the pause overtake it. Most keys in
-        the backlog need no work, so they must not delay the keys that do.
+        A master pauses its controllers' queues while another master runs the controllers. That master
+        reconciles the same changes, so most keys in the backlog need no work, and must not delay those that
+        do. The backlog is served newest first, and keys that are added after the pause overtake it.
         """
         self._is_paused = True
 
@@ -120,7 +121,7 @@ class WorkQueue(Generic[K]):
     async def get(self) -> K:
         """Waits for the next key and returns it. Call `done()` after processing it.
 
-        Raises: MailboxClosed once the queue is closed.
+        Raises: MailboxClosed once the queue is closed. The error is borrowed from `Mailbox`, a FIFO queue.
         """
         self._is_paused = False
         while not self._ready and not self._backlog:

@@ -1,9 +1,9 @@
 """Runs a validation on the event loop, and aborts it early if it is so expensive that it needs a thread.
 
 Most validations take microseconds, less than a handover to a thread. But a few take seconds: those against a
-custom resource's schema, and those that compile CEL expressions. So the write path first calls `run_inline`.
-The schema validator and the CEL compiler read IS_INLINE, and raise TooSlowForInline when they exceed a small
-budget. The write path then repeats the validation in a thread.
+custom resource's schema, and those that compile CEL expressions. So the code that writes API objects to the
+store first calls `run_inline`. The schema validator and the CEL compiler read IS_INLINE, and raise
+TooSlowForInline when they exceed a small budget. The caller then repeats the validation in a thread.
 """
 
 from collections.abc import Callable

@@ -4,6 +4,9 @@
 a set of hosts that Orchestra manages over SSH. A "release" is one build of Orchestra, which is installed on a
 host beside earlier ones. A host's "roles" are its services, "master" and "agent", and each role's "settings"
 are the flags in its configuration file.
+
+A `RemoteHost` is one host of the fleet. Its `installed` describes the release, roles and settings that it
+has now.
 """
 
 import asyncio
@@ -26,6 +29,8 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 async def copy_release(bundles: BundleBuilder, remote: RemoteHost) -> str:
     """Copies a release to a host, without switching to it. Returns the release's name.
 
+    `bundles` packs the release for the host's platform, which it reads from `remote.facts`.
+
     Raises: OrchestraError.
     """
     release = await bundles.release()
@@ -41,6 +46,8 @@ class RollingChanges:
     All methods raise OrchestraError.
     """
 
+    # The state of the running command. Its `run_on` runs a function for one host, shows any error, and
+    # returns whether the function succeeded. Its `cluster` is a client of the cluster's API.
     fleet: FleetOperation
     # How long a changed host must keep running to count as healthy.
     settle_seconds: float
@@ -60,6 +67,7 @@ class RollingChanges:
         fleet = self.fleet
         # Each upgraded host, with the release that it ran before.
         upgraded = list[tuple[RemoteHost, str]]()
+        # Hosts with only an agent come first, then the masters, and the one that leads them last.
         for remote in await fleet.in_restart_order(targets):
             # If an earlier upgrade was interrupted, the last release known to be healthy is the fallback.
             former_release = remote.installed.fallback or remote.installed.release
@@ -70,6 +78,7 @@ class RollingChanges:
                 for earlier, release in reversed(upgraded):
                     await fleet.run_on(earlier, partial(self.apply, release=release))
             return
+        # Remove old releases. Each host keeps the current one, the previous one and any that still runs.
         await fleet.run_on_each(targets, lambda each: releases.prune(each.shell))
 
     async def apply(
@@ -116,6 +125,7 @@ class RollingChanges:
         for role in settings:
             remote.show_step(f"restarting its {role} with {release}")
             await remote.restart(role)
+            # This waits until the master is a running Raft voter, or until the agent's node is Ready.
             await self.fleet.cluster.wait_until_in_cluster(remote.name, role)
 
     async def _ready_pods(self, remote: RemoteHost) -> set[str]:

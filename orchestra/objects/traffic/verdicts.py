@@ -1,8 +1,12 @@
 """Decides whether NetworkPolicies allow a connection, and reports which rule is responsible.
 
-`orchestra can-reach` and the route checks use it to explain traffic; it plays no part in enforcement. It
-evaluates the policies as they are written, and shares no logic with `compiling`, so tests can compare the two
-implementations. Start with `PolicyEvaluator`. `Role` lists the types of endpoint that a connection can have.
+`orchestra can-reach` and the diagnosis of unreachable Ingresses and Services use it to explain traffic; it
+plays no part in enforcement. It shares no logic with the module `compiling`, which converts policies to the
+form that nodes enforce, so tests can compare the two implementations. Start with `PolicyEvaluator`.
+
+An endpoint is either end of a connection. Its `Role` says whether it is a pod, a node, an address outside the
+cluster, or a node's ingress proxy or DNS server. The last two run on every node and are not pods, but
+selectors match them as if they were pods in kube-system.
 
 Source: Kubernetes, "Network Policies".
 """
@@ -131,7 +135,11 @@ class ConnectionVerdict:
 
 
 class PolicyEvaluator:
-    """Evaluates a set of policies. `pods` and `nodes` are needed only to find endpoints by their address."""
+    """Evaluates a set of policies.
+
+    `pods` and `nodes` are needed only to find endpoints by their address. `api_servers` has the IP address
+    and the port of each master's API.
+    """
 
     def __init__(
         self,
@@ -145,6 +153,7 @@ class PolicyEvaluator:
         self._policies = sorted(policies, key=lambda each: each.metadata.name)
         # The labels of each namespace.
         self._labels = {each.metadata.name: dict(each.metadata.labels) for each in namespaces}
+        # A pod is selectable unless it has finished or uses hostNetwork.
         endpoints = [pod_endpoint(pod) for pod in pods if is_selectable(pod) and pod.spec.nodeName]
         for node in nodes:
             name = node.metadata.name
@@ -156,7 +165,7 @@ class PolicyEvaluator:
                 *proxy_and_dns_endpoints(node),
                 *(TrafficEndpoint(Role.NODE, name, name, (address,)) for address in own),
             )
-        # The endpoints that claim each IP address.
+        # The endpoints that claim each IP address. An old pod's status may still list a newer pod's address.
         self._claimants: dict[str, list[TrafficEndpoint]] = {}
         for endpoint in endpoints:
             for address in endpoint.addresses:
@@ -233,7 +242,8 @@ class PolicyEvaluator:
     ) -> Iterator[RuleMatch]:
         rules: Sequence[Rule] = policy.spec.ingress if direction == INGRESS else policy.spec.egress
         address = address_of(other, connection.version)
-        # A connection to a master's API port also counts as one to port 443 or 6443; see `api_access`.
+        # A connection to a master's API port also counts as one to port 443 or 6443, because those are the
+        # ports that policies written for Kubernetes allow for its API.
         equivalents = [connection]
         if (
             direction == EGRESS
@@ -300,6 +310,7 @@ def _matches_port(port: networking.NetworkPolicyPort, connection: PolicyConnecti
         return True
     first = intstr.value_of(port.port)
     if isinstance(first, str):
+        # The policy gives the port by name. An endpoint's `ports` has the numbers of its named ports.
         return connection.destination.ports.get((connection.protocol, first)) == connection.port
     return first <= connection.port <= (port.endPort or first)
 

@@ -33,6 +33,7 @@ def current_replica_set(
     deployment: apps.Deployment, sets: Sequence[apps.ReplicaSet]
 ) -> apps.ReplicaSet | None:
     """Returns the ReplicaSet that has the Deployment's current pod template, or None."""
+    # The comparison ignores the label pod-template-hash, which only the ReplicaSet's template has.
     return next((s for s in sets if same_template(s.spec.template, deployment.spec.template)), None)
 
 

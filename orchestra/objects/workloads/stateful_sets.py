@@ -9,6 +9,7 @@ from orchestra.pb import apps, core, storage
 POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"
 POD_INDEX_LABEL: Final = "apps.kubernetes.io/pod-index"
 
+# A name that ends in an ordinal. `lazy_pattern` is like `re.compile`, but compiles at the first use.
 _NUMBERED: Final = lazy_pattern(r"(.+)-(0|[1-9][0-9]{0,9})")
 
 

@@ -5,6 +5,9 @@ another table drops. So each built-in iptables chain that drops by default gets 
 agent. The jump is placed just before the default drop, which is the chain's policy or a rule that drops
 everything. Packets that the administrator's rules drop explicitly therefore stay dropped.
 
+Several nodes may share a machine, so each has its own chains, whose names come from its `KernelNames`. A
+node's `NetworkLayout` holds these names and, in one `FamilyRanges` for each IP version, its address ranges.
+
 `routing/firewall.py` adds the rules, and `devices.py` removes them. `accept_commands` and `removal_commands`
 only compute commands. The other public functions block, and raise OSError.
 """
@@ -69,8 +72,8 @@ def accept_commands(
 ) -> list[str]:
     """Returns the iptables-restore commands that let pods' packets through the filter table.
 
-    `listing` is the lines of `iptables -S`. `ports` are the TCP ports of the node's ingress proxy, which are
-    opened to all clients. With None, the ports that are open now stay open.
+    `listing` is the lines of `iptables -S`. `ports` are the TCP ports on which the node serves Ingresses and
+    Gateways. They are opened to all clients. With None, the ports that are open now stay open.
     """
     commands = []
     for hook in _HOOKS:

@@ -1,8 +1,9 @@
 """Limits how many agents register at the same time, so that thousands of them cannot stall a new leader.
 
-The leading master's `AgentHub`, which serves the sessions of the nodes' agents, acquires a *slot* for each
-connecting agent. It releases the slot when the agent has applied its initial snapshot of objects, or has
-disconnected.
+The leader is the master that runs the controllers. Every node's agent keeps a session with it, so all of them
+reconnect when the leader changes. `AgentHub`, which serves these sessions, acquires a *slot* for each
+connecting agent. It releases the slot when the agent has applied the initial snapshot of the API objects that
+its node needs, or has disconnected.
 """
 
 import asyncio
@@ -33,7 +34,10 @@ class RegistrationSlot:
 
 
 class RegistrationQueue:
-    """Hands out slots in the order of arrival. Only the server's limit of calls bounds the queue's length."""
+    """Hands out slots in the order of arrival.
+
+    Only the gRPC server's limit of concurrent calls bounds the queue's length.
+    """
 
     def __init__(self) -> None:
         self.slots = asyncio.Semaphore(SLOTS)

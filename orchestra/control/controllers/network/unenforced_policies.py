@@ -38,6 +38,7 @@ class UnenforcedPoliciesReconciler:
         self._pods = context.informers.of(POD)
         self._nodes = context.informers.of(NODE)
         self.informers = (self._policies, self._pods, self._nodes)
+        # Finds the NetworkPolicies that select a pod.
         self._policy_index = PolicySelections()
         # The ready nodes that cannot enforce policies, each with the reason.
         self._unenforcing_nodes: dict[str, str] = {}
@@ -53,6 +54,7 @@ class UnenforcedPoliciesReconciler:
         return list(self._unenforcing_nodes) if self._policies else []
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        # `latest` returns `new`, or `old` if the node was deleted.
         name = latest(old, new).metadata.name
         why = why_no_policies(new) if new is not None and is_ready(new) else ""
         if not why:
@@ -90,6 +92,7 @@ class UnenforcedPoliciesReconciler:
         if not warned:
             return DONE
         self._warned[key] = repeat_ns, warned
+        # The cooldown limits the node to one reconcile a second, however often its pods change.
         return requeue_at(repeat_ns, now_ns, cooldown_ns=NS_PER_SECOND)
 
     def _warn(self, pod: core.Pod, why: str, warned: set[str]) -> None:

@@ -1,8 +1,8 @@
 """Field documentation for the volume types of storage drivers.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. Manifests may use these volume types, but Orchestra's
-nodes cannot mount them.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
+(an API type) and then a field name. The field name "" describes the message itself. Manifests may use these
+volume types, but Orchestra's nodes cannot mount them.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,7 @@
 """Encodes and decodes the continue tokens of paginated lists, for `lister.py`.
 
-A token is base64-encoded JSON with the key and the revision at which the next page begins.
+A token is base64-encoded JSON with the key and the store's revision (the list's resourceVersion) at which the
+next page begins. The reader of the first page chooses whether the list's tokens expire by age.
 """
 
 import base64
@@ -56,6 +57,7 @@ class ListPosition:
             "list - objects that were created, modified, or deleted between the time the first chunk was "
             "returned and now may show up in the list."
         )
+        # The client receives this as `metadata.continue` of the error's Status.
         error.continue_ = replace(self, revision=NEWEST, began=0).token()
         return error
 
