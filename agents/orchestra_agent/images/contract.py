@@ -1,6 +1,7 @@
 """The interface through which pods and the rest of the agent use the node's container images.
 
-This module has only types and functions without I/O. `store.py` and `in_cluster.py` implement `Images`.
+The agent is the node's daemon, like the kubelet. This module has only types and functions without I/O. The
+node's image store in `store.py` implements `Images`, and `in_cluster.py` adds what needs the control plane.
 
 The masters (the control plane) run a built-in registry, which holds the images of `orchestra push`. The names
 of these images have no registry host. A *pushed folder* is such an image without a base image: it contains
@@ -53,7 +54,7 @@ class NotAPushedFolder(ImageFailure):
 class ImageConfig:
     """An image's defaults for running a container. Source: the OCI image specification, config.md.
 
-    The field names are stored on disk, as keys in each image's facts.json.
+    The field names are keys in facts.json, the file in which the node keeps each image's metadata.
     """
 
     entrypoint: tuple[str, ...] = ()
@@ -85,8 +86,8 @@ class UnpackedImage:
 def is_pushed_folder(image: UnpackedImage) -> bool:
     """Returns whether an image is a pushed folder, which takes all files except /app from the node.
 
-    The label counts only on images from the masters' registry. Otherwise any third-party image could get
-    access to the node's files by setting it.
+    A pushed folder has the image label orchestra.dev/base=node. The label counts only on images from the
+    masters' registry. Otherwise any third-party image could get access to the node's files by setting it.
     """
     return image.config.labels.get(labels.BASE) == labels.NODE and not has_registry_host(image.id)
 

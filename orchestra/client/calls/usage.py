@@ -7,7 +7,11 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 
 
 class UsageCalls:
-    """A base class of Client."""
+    """A base class of `Client`, the Python client of the cluster's gRPC API.
+
+    `_connection.unary` makes a call with retries. Its first argument picks the method from the gRPC stubs of
+    an endpoint (one API server). `write=False` says that the call changes nothing, and so may be repeated.
+    """
 
     _connection: Connection
 

@@ -1,11 +1,12 @@
 """The checks of `orchestra fleet up` that compare hosts with each other, before anything is installed.
 
-They find duplicate names and addresses, clocks that differ, and ports that one host cannot reach on another.
-Each returns findings: a problem with its remedy. All functions are pure. `orchestra.hosts.fleet` sends the
-packets that `paths_to_probe` asks for.
+That command installs a cluster over SSH on the hosts that a file, the "inventory", lists. The checks find
+duplicate names and addresses, clocks that differ, and ports that one host cannot reach on another. Each
+returns findings: a problem with its remedy. All functions are pure. `orchestra.hosts.fleet` sends the packets
+that `paths_to_probe` asks for.
 
-Hosts are identified by their index in the list `hosts`. A "master" runs the control plane, and an "agent"
-makes its host a node.
+Hosts are identified by their index in the list `hosts`. A host has one or both of two roles: a "master" runs
+the control plane, and an "agent" (like the kubelet) makes its host a node.
 """
 
 from collections import defaultdict
@@ -28,8 +29,9 @@ class ExaminedHost(NamedTuple):
     name: str
     # The address at which the other hosts are to reach it, or "" if that is unknown.
     address: str
+    # What was read from the machine itself, such as its machine id, networks and firewalls.
     facts: MachineFacts
-    # The roles that it is meant to have, and their flags.
+    # The roles that it is meant to have, and the command-line flags of their daemons.
     purpose: MachinePurpose
 
 
@@ -38,6 +40,7 @@ class ProbePath(NamedTuple):
 
     source: int
     target: int
+    # The protocol and number of a port on which one of the target's roles listens. Its `use` says what for.
     port: RolePort
 
 
@@ -56,7 +59,9 @@ def between_hosts_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int,
         yield index, Finding(problem, remedy, is_fatal=True)
     for index, first in _duplicates(hosts, (host.facts.machine_id for host in hosts)):
         problem = f"the machine id is a copy of {first.name}'s, so DHCP may give both one address"
+        # NEW_MACHINE_ID is the text of the remedy.
         yield index, Finding(problem, NEW_MACHINE_ID, is_fatal=False)
+    # `facts.clock` is the offset of a host's clock from that of the machine on which the command runs.
     median = median_offset([host.facts.clock for host in hosts])
     reference_name = "those of the other hosts" if len(hosts) > 1 else "that of the machine that you type on"
     for index, host in enumerate(hosts):
@@ -107,12 +112,14 @@ def blocked_port_findings(
         sources[path.target, path.port].append(hosts[path.source])
     for (index, port), callers in sources.items():
         host = hosts[index]
+        # A long list is shortened, as in "a, b, c, d and 3 more".
         names = join_first_names([each.name for each in callers])
         problem = f"{names} cannot reach {port} at {host.address}, which {port.use} needs"
         is_fatal = port != VXLAN_PORT or any(_needs_tunnel(host, each) for each in callers)
         if not is_fatal:
             problem += " once nodes are on different networks"
         remedy = open_port_remedy(host.facts.firewalls, port)
+        # If the address is certainly not one of the machine's, the firewall is not the cause.
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
         yield index, Finding(problem, remedy, is_fatal)

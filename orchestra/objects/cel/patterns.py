@@ -4,10 +4,10 @@ CEL's `matches` and `find`, the `pattern` of a custom resource's schema, and the
 routes all call `compile_pattern`. RE2 is imported for the first pattern. Each compiled pattern has a memory
 limit, and so has the cache. A pattern's size is the number of "instructions" in RE2's compiled program.
 
-RE2 holds the GIL while it compiles, which stops all threads. So a master sends patterns that may be slow to
-compile to "the worker", a child process (see `orchestra.objects.pattern_worker_hook`). Waiting for the worker
-blocks, so it should happen in a thread. `YIELD_HOOK.get() is None` means that the code is running on the
-event loop instead.
+RE2 holds the GIL while it compiles, which stops all threads. So a master (a control plane server) sends
+patterns that may be slow to compile to "the worker", a child process, by calling `PatternWorker.ask`. That is
+None in other programs, which have no worker. Waiting for the worker blocks, so it should happen in a thread.
+`YIELD_HOOK.get() is None` means that the code is running on the event loop instead.
 
 A "budget" limits the CPU time of one CEL evaluation or one validation.
 """
@@ -234,6 +234,7 @@ def _compile_in_worker(pattern: str, memory_bytes: int) -> Pattern | str:
 
 def _compile(pattern: str, memory_bytes: int) -> Pattern | str:
     result = compile_with_re2(utf8(pattern), memory_bytes)
+    # RE2 may have held the GIL for long. If this is not the event loop's thread, let the loop run now.
     yield_to_loop_thread()
     return result if isinstance(result, str) else Pattern(result)
 

@@ -29,7 +29,8 @@ _Convert: TypeAlias = Callable[[Any], Any] | None
 _Form: TypeAlias = Literal["set", "required", "served"]
 # The only field whose items Kubernetes writes with their apiVersion and kind.
 FIELD_WITH_TYPE_META = "volumeClaimTemplates"
-# Serializes a JSON value to text without spaces, as the API sends it.
+# Serializes a JSON value to text without spaces, as the API sends it. In a worker thread, `large_json` lets
+# other threads run while it writes a large value.
 compact = large_json.encoder(ensure_ascii=False)
 
 
@@ -74,7 +75,10 @@ class _Encoder:
 
 
 class _CustomObjectEncoder(_Encoder):
-    """Encodes a CustomObject: its metadata, and beside it the fields of its content."""
+    """Encodes a CustomObject, the one message type for all custom resources (`Schema.is_custom`).
+
+    It has metadata, and "content": the JSON text of the other fields, which `content_of` parses.
+    """
 
     __slots__ = ()
 
@@ -87,7 +91,7 @@ def to_json(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
     """Returns the message as Kubernetes' JSON, without apiVersion and kind.
 
     fill_required: also writes unset required fields, as 0, "", [], {} or, for a time, null. Without this
-    option, from_json() of the result returns an equal message.
+    option, decoding the result returns an equal message.
     """
     return _encoder_of(schema_of(type(obj)), "required" if fill_required else "set").encode(obj)
 
@@ -132,7 +136,8 @@ def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     served = form == "served"
     # `direct` has the message's own protobuf fields, in which an inlined sub-message is one field.
     for number, field in schema.direct.items():
-        # A plain field is no pointer in Go, so Go's `omitempty` leaves out its zero value.
+        # A plain field is no pointer in Go, so Go's `omitempty` leaves out its zero value. `always_written`
+        # means that Kubernetes writes the field even when it is unset.
         omits_zero = served and field.plain and not field.always_written
         encoder.fields[number] = (field.name, field.inline, omits_zero, _converter(field, form))
     encoder.order = tuple(schema.by_name)
@@ -161,6 +166,7 @@ def _converter(field: Field, form: _Form) -> _Convert:
 
 def _item_converter(field: Field, form: _Form) -> _Convert:
     """Returns the conversion of one value: of the field itself, or of an item of its list or map."""
+    # A field has a schema if its value is a message that is written as a JSON object, field by field.
     if field.schema is not None:
         encode = _encoder_of(field.schema, form).encode
         if form == "served" and field.name == FIELD_WITH_TYPE_META:
@@ -229,6 +235,7 @@ _CONVERTERS: dict[Shape, Callable[[Any], Any]] = {
     Shape.QUANTITY: _quantity,
     Shape.INT_OR_STRING: intstr.value_of,
     Shape.DURATION: lambda value: format_duration(value.duration),
+    # A message that only wraps a list of strings.
     Shape.STRINGS: lambda value: list(value.items),
     Shape.RAW: _raw,
     Shape.JSON_SCHEMA: schema_to_json,

@@ -1,7 +1,11 @@
 """Encodes and decodes whole manifests: an object's JSON with its apiVersion and kind.
 
 Decoding finds the built-in kind by those two fields. They may also name a view, which is another API version
-of a stored kind, such as `autoscaling/v1` for HorizontalPodAutoscalers.
+of a stored kind, such as `autoscaling/v1` for HorizontalPodAutoscalers. A view's `stored` is the kind in the
+version that the database holds, and `to_stored` converts an object to that.
+
+A `FieldProblem` locates an error by a tuple of keys and indexes. A `Violation` is the form for API errors,
+like Kubernetes' StatusCause, with a path such as `spec.containers[0]`.
 """
 
 from typing import Any
@@ -39,8 +43,12 @@ def type_meta(message_type: type[Message]) -> tuple[str, str] | None:
 
 
 def to_manifest(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
-    """Like to_json(), but with apiVersion and kind first if the type has them."""
+    """Returns an object's JSON, with apiVersion and kind first if the type has them.
+
+    With `fill_required`, required fields that are unset are written with their zero values.
+    """
     body = to_json(obj, fill_required=fill_required)
+    # All custom resources share one message type, so each such object holds its own apiVersion and kind.
     custom: Any = obj
     type_names = (custom.apiVersion, custom.kind) if schema_of(type(obj)).is_custom else type_meta(type(obj))
     if type_names is None:
@@ -101,6 +109,7 @@ def _check_type_field(field: str, value: Any) -> FieldProblem | None:
 def _unknown_kind(name: str) -> str:
     # `shown` quotes a value and adds its type, as in `"Pood" (a string)`.
     unknown = f"unknown kind {shown(name).removesuffix(' (a string)')}"
+    # `kind_named` also knows plurals and short names, and `nearest` finds the most similar spelling.
     exact = kinds.kind_named(name)
     similar = exact.kind if exact is not None else nearest(name, list(kinds.BY_NAME))
     if similar is not None:

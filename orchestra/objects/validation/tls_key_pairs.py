@@ -1,4 +1,4 @@
-"""Checks that a TLS Secret holds a certificate and its private key. The Secret strategy warns if not.
+"""Checks that a TLS Secret holds a certificate and its private key. If not, writing it causes a warning.
 
 The texts are those of Go's `tls.X509KeyPair`, which kube-apiserver passes on.
 """
@@ -8,7 +8,8 @@ from contextlib import suppress
 
 from orchestra.base.lazy_patterns import lazy_pattern
 
-# A line that begins or ends a PEM block. The groups are BEGIN or END, and the block's type.
+# A line that begins or ends a PEM block. The groups are BEGIN or END, and the block's type. `lazy_pattern`
+# is like `re.compile`, but compiles at the first use.
 _BOUNDARY = lazy_pattern(r"(?m)^-----(BEGIN|END) ([ -,.-~]{0,100})-----[ \t\r]*$")
 _PRIVATE_KEY = "PRIVATE KEY"
 _TYPES_SHOWN_MAX = 10
@@ -74,7 +75,7 @@ def _key_mismatch(certificate: bytes, private: bytes) -> str | None:
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         return "x509: malformed certificate"
     try:
-        # The full check of an RSA key would block the master for a tenth of a second or more.
+        # The full check of an RSA key would block the API server for a tenth of a second or more.
         public = load_der_private_key(private, None, unsafe_skip_rsa_key_validation=True).public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm):
         return "tls: failed to parse private key"

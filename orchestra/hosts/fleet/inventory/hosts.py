@@ -40,8 +40,8 @@ class InventoryHost:
     roles: frozenset[str] = frozenset()
     # Further arguments for ssh.
     ssh_options: tuple[str, ...] = ()
-    # The flags of its master and of its agent by name, including those that are set for all hosts. The flag
-    # "labels" of the agent is a mapping with the node's labels.
+    # The command-line flags, by name, of the daemon that it runs for each role. They include those that are
+    # set for all hosts. The flag "labels" of the agent is a mapping with the node's labels.
     master: Mapping[str, object] = field(default_factory=dict, hash=False)
     agent: Mapping[str, object] = field(default_factory=dict, hash=False)
 
@@ -60,7 +60,7 @@ class Inventory:
     name: str = ""
     hosts: tuple[InventoryHost, ...] = ()
     # The hosts of an Ansible inventory that were skipped because they have no role, for a warning. Each key
-    # lists the groups that those hosts are in.
+    # is a comma-separated list of Ansible groups, and its value has the targets of the hosts in those groups.
     left_out: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
 
 

@@ -1,10 +1,11 @@
 """Login sessions of browsers for the dashboard.
 
 `orchestra dashboard` asks for a single-use code and puts it into a link. The browser then exchanges the code
-for a bearer token. The code and the token have the same format and the same ID, but different secrets.
+for a bearer token. Both have the form ID.SECRET, with the same ID but different secrets.
 
-A session is a stored credential with its user's name and groups, so every master accepts it, and it ends when
-the user is revoked. It never outlasts the credential that requested it.
+A session is a `Credential`, a record in the cluster's database, with its user's name and groups. So every
+master (control plane server) accepts it, and it ends when the user is revoked. It never outlasts the
+credential that requested it.
 """
 
 import hmac
@@ -43,7 +44,8 @@ def _new_token(id_: str = "") -> str:
 class BrowserSessions:
     """Creates, starts and ends sessions. Every method may raise ApiError.
 
-    The nested functions named `plan` return (credentials to write, credentials to remove).
+    `cache` is this master's copy of all credentials. Its `change_credentials` runs a nested function `plan`,
+    which returns (credentials to write, credentials to remove), and stores that change atomically.
     """
 
     def __init__(self, cache: CredentialCache) -> None:
@@ -62,6 +64,7 @@ class BrowserSessions:
             id=token_id(code),
             type=Credential.USER,
             name=user.name,
+            # AUTHENTICATED is the group system:authenticated.
             groups=[group for group in user.groups if group != AUTHENTICATED],
             token_hash=token_hash(code),
             created_seconds=now,
@@ -74,6 +77,7 @@ class BrowserSessions:
             expired = [each for each in sessions if each.expires_seconds <= now][:_EXPIRED_MAX]
             own = [each for each in sessions if each.name == user.name and each.expires_seconds > now]
             own.sort(key=lambda each: (each.session.has_begun, each.created_seconds), reverse=True)
+            # This adds `new` and removes the listed sessions, after checking the limit on all credentials.
             return CredentialManager(cache).plan_addition(new, [*expired, *own[SESSIONS_MAX - 1 :]])
 
         await cache.change_credentials(plan)
@@ -85,6 +89,7 @@ class BrowserSessions:
         Raises: Forbidden unless the caller is a person with a user credential, or needs no credential.
         """
         user = caller.user
+        # `caller.credential` is the ID of the credential with which the caller has authenticated.
         own = self._cache.by_id.get(caller.credential)
         # Two callers need no credential, unless they are impersonated (`actor` is the authenticated user):
         # anyone in a cluster without access control, and a local user of the master's machine.
@@ -110,6 +115,7 @@ class BrowserSessions:
     async def _find(self, token: str) -> Credential | None:
         """Returns the session of a token or a code. Another master may have stored it a moment ago."""
         if token_id(token) and self._cached_session(token) is None:
+            # Waits until the cache has every change that was stored so far.
             await self._cache.catch_up()
         return self._cached_session(token)
 
