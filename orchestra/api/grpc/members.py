@@ -49,6 +49,7 @@ _API_ERRORS: Final[Mapping[type[MembershipRefused], Callable[[str], ApiError]]] 
     LearnerNotReady: PreconditionFailed,
     TooManyLearners: PreconditionFailed,
     UnhealthyCluster: PreconditionFailed,
+    # `not_done` tells the client that the request has had no effect, so it is safe to send it again.
     ChangeUnderWay: lambda why: Unavailable(why, retry_after_ms=RETRY_AFTER_MS, not_done=True),
     InvalidMember: BadRequest,
 }
@@ -99,8 +100,10 @@ class Members:
     ) -> None:
         """Uses `member`, which is this master's own member.
 
-        `conditions` returns the problems of the unhealthy members, by ID. `connected` returns the IDs of the
-        members to which this member has a connection.
+        `election` tells which master runs the controllers, which is the master whose member leads the Raft
+        group. `conditions` returns the problems of the unhealthy members, by ID: each has a code (`reason`)
+        and a sentence (`problem`). `connected` returns the IDs of the members to which this member has a
+        connection.
         """
         self._connected = connected
         self._member = member
@@ -119,9 +122,11 @@ class Members:
                 name=info.name,
                 peer_addresses=info.peer_addresses,
                 api_address=info.api_address,
+                # The address at which the master serves an etcd-compatible API, if it does.
                 etcd_address=info.etcd_address,
                 learner=info.is_learner,
                 leader=info.id == leader,
+                # Whether the member has ever run.
                 started=info.started,
             )
             if active is not None:

@@ -1,7 +1,10 @@
 """The data that a master's parent process sends to its children, if the master runs as several processes.
 
+The parent runs the store. One child runs the "control plane", which here means the scheduler and the
+controllers, and the other children serve the API.
+
 A child gets a `StartupInfo` once, and then the current `MasterState` with every heartbeat and after important
-changes. Both are pickled over the link (`link.py`).
+changes. Both are pickled and sent over the "link", a private socket pair between parent and child.
 """
 
 from typing import Final, NamedTuple
@@ -21,8 +24,12 @@ EXCHANGE_SECONDS: Final = 0.1
 
 
 class MasterState(NamedTuple):
-    """The state of the master that is not in the store. Most fields are those of a StoreBackend."""
+    """The state of the master that is not in the store. Most of it is from the parent's `StoreBackend`.
 
+    That object consists of the open store and the leader election among the masters.
+    """
+
+    # The master that is elected to run the control plane, or None if it is unknown.
     leader: Leader | None
     # Why the master has lost contact with the other masters, or "".
     problem: str
@@ -30,7 +37,9 @@ class MasterState(NamedTuple):
     # The API addresses and the names of all masters.
     addresses: tuple[str, ...]
     names: tuple[str, ...]
+    # The members of the masters' Raft group.
     members: api.MembersResponse
+    # How many bytes this master's store has written to disk.
     disk_bytes_written: int
     # The cluster's address ranges for pods and Services.
     ranges: ClusterRanges
@@ -45,6 +54,7 @@ class StartupInfo(NamedTuple):
     """Everything that a child needs to start. It has secret keys, so it must only be sent over the link."""
 
     settings: MasterSettings
+    # The master's private key, the cluster's CAs, and the keys that sign tokens and encrypt Secrets.
     keys: trust.MasterKeys
     # The names and addresses in the master's certificate.
     hosts: tuple[str, ...]

@@ -2,7 +2,7 @@
 
 They run with or without a connection to the control plane. The node agent has one `StaticPodManager`, which
 watches the folder. A changed file gives a new pod with a new uid, which starts after the old pod has ended. A
-worker is the task that runs one pod.
+worker is the task that runs one pod, and the `PodRegistry` has all workers of the node, by their pod's uid.
 """
 
 import asyncio
@@ -218,7 +218,7 @@ class StaticPodManager:
             log.warning("ignoring the manifest of a static pod", why=why)
             self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, container=""))
         wanted = {pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._duplicates}
-        # The node's ingress proxy is a static pod too, but has no file in this folder.
+        # Orchestra's built-in proxy for Ingresses runs as static pods too, but has no file in this folder.
         workers = [
             worker for worker in self._registry if is_static(worker.pod) and not is_ingress_proxy(worker.pod)
         ]
@@ -232,11 +232,13 @@ class StaticPodManager:
             unwanted = worker.uid not in wanted and worker.uid not in self._protected_uids
             if unwanted and not worker.state.deleted:
                 log.info("stopping a static pod: its file was removed or changed", pod=worker.title)
-                # The usual drain before a stop needs a confirmation by the control plane, which will not
-                # come.
+                # A deleted pod is usually "drained": it keeps running until the control plane confirms that
+                # no node routes new connections to it. For a static pod, that confirmation will not come.
+                # `grace_ns` is the pod's termination grace period.
                 await self._registry.tell(
                     worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True)
                 )
+        # A worker's `title` is its pod's "namespace/name".
         titles = {worker.title for worker in workers}
         for uid, pod in wanted.items():
             # An old pod of the same name has to end first. Its removal triggers another sync.

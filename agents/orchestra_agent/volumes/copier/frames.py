@@ -2,6 +2,9 @@
 
 They exchange `Frame` messages of trees_v1.proto over a pair of byte streams. Each message is preceded by its
 length, as four bytes in big-endian order. A frame with the field `end` ends one side's turn to send.
+
+First the receiver lists what it already has, with one `Entry` for each path. Then the sender sends the
+differences and an `end` with its checksum of the files, and the receiver answers with its own checksum.
 """
 
 import stat
@@ -12,7 +15,7 @@ from google.protobuf.message import DecodeError
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.trees_v1_pb2 import Entry, Frame
 
-# The largest frame. It has room for the block hashes of a file of 2.6 TiB.
+# The largest frame. A file's Entry has a hash of each block of the file, and this is enough for 2.6 TiB.
 FRAME_BYTES_MAX: Final = 1 << 30
 
 

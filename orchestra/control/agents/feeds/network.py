@@ -1,8 +1,9 @@
 """Sends every agent the cluster's address ranges, and each node's address and pod ranges.
 
 An agent needs them to route traffic to the pods of other nodes. `dispatcher.ObjectFeed` owns this feed. The
-updates go through `Rounds`, which sends objects to all agents, in rate-limited rounds in a large cluster. In
-the protobuf messages, an update is called an `Order`. A session is an agent's stream to this master.
+updates go through `Rounds`, which keeps the latest update of each object in its `table` and sends it to all
+agents, in rate-limited rounds in a large cluster. In the protobuf messages, an update is called an `Order`. A
+session is an agent's stream to this master, and its `outbox` queues the updates for that agent alone.
 """
 
 from collections.abc import Callable, Hashable
@@ -35,7 +36,10 @@ def _encode_update(obj: agent.OrderedObject, *, removed: bool = False) -> bytes:
 
 
 def answers_probes(node: core.Node) -> bool:
-    """Whether other nodes may expect a node to answer their probes of the pod network."""
+    """Whether a node should answer the test packets with which other nodes check the path to its pods.
+
+    That requires that its pods get their own IP addresses.
+    """
     conditions = {each.type: each for each in node.status.conditions}
     is_ready = "Ready" in conditions and conditions["Ready"].status == "True"
     # Agents of Orchestra 0.3 and 0.4 do not answer probes.
@@ -49,9 +53,11 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         name=node.metadata.name,
         address=next((each.address for each in node.status.addresses if each.type == "InternalIP"), ""),
         pod_cidrs=node.spec.podCIDRs,
+        # The agent sets this label to the kind of network that it can give to pods.
         vxlan=labels.get(NETWORK_LABEL) == VXLAN,
         zone=labels.get(ZONE_LABEL, ""),
         why_no_cidrs=why_no_cidrs,
+        # If this is true, other nodes treat an unanswered test packet as a network fault.
         is_awake=answers_probes(node),
         # Only an agent that does not run as root sets the label with its range of user ids.
         is_rootless=IDS_LABEL in labels and labels.get(NETWORK_LABEL) == VXLAN,
@@ -106,12 +112,14 @@ class NetworkFeed:
                 domain=ranges.domain,
                 load_balancer_pool=ranges.pool,
             )
-            # ALWAYS_NEW: every new session gets it. ALL_PODS: it reaches a node before any later pod.
+            # ALWAYS_NEW takes the place of a resourceVersion, and makes every new session get the update.
+            # ALL_PODS makes the update reach a node before any later pod.
             self._rounds.put(
                 _CLUSTER, _encode_update(agent.OrderedObject(cluster_network=network)), ALWAYS_NEW, ALL_PODS
             )
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        # `latest` returns `new`, or `old` if the Node was deleted.
         name = latest(old, new).metadata.name
         if new is not None and new.spec.podCIDRs:
             update = _encode_update(_network_of(new))

@@ -3,11 +3,13 @@
 An agent is Orchestra's kubelet. It sends the reports in its session, a gRPC stream to the leading master
 (control plane server).
 
-A node *holds* a volume if the volume's data, or a copy, is on its disk. Its agent reports that it has
-*provided* the volume (created its folder at the requested size), that it has erased it, or why it has failed.
+A node *holds* a volume if the volume's data, or a copy, is on its disk. `volumes.node_of` returns the one
+node on which pods use the volume. An agent reports that it has *provided* the volume (created its folder at
+the requested size), that it has erased it, or why it has failed.
 
-An agent can change nothing else in a volume, with one exception: after the store was restored from a backup,
-it may report its own, newer record of the volume in `VolumeReport.held` (see `volume_recovery.py`).
+An agent can change nothing else in a volume, with one exception. It saves the PersistentVolume object on its
+disk, as its *record* of the volume. After the store was restored from a backup, that record may be newer than
+the stored object, and the agent may report it in `VolumeReport.held` (see `volume_recovery.py`).
 """
 
 import asyncio
@@ -50,6 +52,7 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
         return True
     if node == volumes.node_of(volume) and report.provided == volume.spec.capacity["storage"].string:
         annotations[volumes.PROVIDED] = report.provided
+        # `has_quota` is whether the node's file system enforces the volume's size.
         annotations[volumes.QUOTA] = "enforced" if report.has_quota else "none"
         annotations.pop(FAILURE, None)
         return True
@@ -107,7 +110,7 @@ class VolumeReportWriter:
         self._wake.set()
 
     async def run(self) -> None:
-        """Writes until cancelled; retries what cannot be written."""
+        """Writes with the node's identity (`system:node:NAME`) until cancelled. It retries failed writes."""
         await run_workers(self._step, count=1, author=authors.node_author(self._node))
 
     async def _step(self) -> None:
@@ -121,6 +124,7 @@ class VolumeReportWriter:
         except (NotFound, PreconditionFailed):
             log.debug("report ignored: its volume is gone", node=self._node, volume=name)
         except ApiError as error:
+            # `is_from_review`: an admission webhook or admission policy refused, and may accept it later.
             if isinstance(error, BadRequest | Invalid) and not error.is_from_review:
                 log.warning("a volume report is refused", node=self._node, volume=name, why=error)
             else:
@@ -143,6 +147,7 @@ class VolumeReportWriter:
             return
         before = self._volumes.get("", name)
         if before is not None:
+            # The volume is in the store, so update it from the node's record if that is newer.
             change = partial(
                 adopt_node_record, self._node, report, self._restored_ns, objects.clock.wall_ns()
             )
@@ -150,6 +155,7 @@ class VolumeReportWriter:
             if volumes.node_of(volume) != volumes.node_of(before):
                 await self._remove_pods(volume, volumes.node_of(before))
         elif restored := recreated_volume(self._node, report, self._restored_ns):
+            # The restored store lacks the volume, so it is created again from the node's record.
             volume = await objects.create(restored)
         else:
             return
@@ -164,6 +170,7 @@ class VolumeReportWriter:
         namespace, claim = claim_of(volume)
         for pod in self._pods.by_index(BY_NODE, node):
             if pod.metadata.namespace == namespace and claim in volumes.claim_names(pod):
+                # The options have the pod's uid as a precondition.
                 options = delete_options(pod)
                 options.gracePeriodSeconds = 0
                 await unless_gone(self._objects.delete(POD, namespace, pod.metadata.name, options))

@@ -103,7 +103,7 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
 
 
 class NodeExaminer:
-    """Finds each node's reasons to reject one pod. It is read-only, so it may use the live view.
+    """Finds each node's reasons to reject one pod. It only reads, so it may share the scheduler's state.
 
     cycle: the scheduler's filters, and its "view", which is its model of the nodes and their pods.
     name_of: returns the name of a pod by its uid. If it is None, the reasons are redacted for a user who may
@@ -162,6 +162,7 @@ class NodeExaminer:
         elif "free ports" in message:
             yield from self._ports(node)
         elif message in _RULE_KINDS or message.startswith(spreading.SKEWED):
+            # SKEWED is the message for unmet topology spread constraints.
             found = self._cycle.violations(self._shape, node)
             yield from (self._rule(each) for each in found if each.exclusion.reason == message)
 
@@ -208,6 +209,7 @@ class NodeExaminer:
             yield RejectionReason("label", text, formatted)
 
     def _ports(self, node: NodeView) -> Iterator[RejectionReason]:
+        # `conflicts` yields the host ports of its first argument that collide with one of its second.
         ports = list(islice(conflicts(self._shape.host_ports, node.host_ports), _REASONS_MAX))
         pods = self._view.pods_on(node.name)
         taken_by = {uid: set(conflicts(ports, other.host_ports)) for uid, other in pods.items()}
@@ -225,8 +227,9 @@ class NodeExaminer:
     def _rule(self, violation: RuleViolation) -> RejectionReason:
         """Describes a violated affinity, anti-affinity or spread rule.
 
-        Its `exclusion` has the rule and the filter's message. Its `domain` is the node's value of the rule's
-        topology key, or None if the node lacks that label.
+        Its `exclusion` has the filter's message and the rule, which is None if a selector is invalid. Its
+        `domain` is the node's value of the rule's topology key, or None if the node lacks that label. `count`
+        is the number of pods in that domain that match the rule, and `pods` has the uids of the first few.
         """
         exclusion = violation.exclusion
         rule = violation.exclusion.rule

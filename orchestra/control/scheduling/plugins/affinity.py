@@ -27,16 +27,21 @@ class NodeAffinity:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Sums the weights of the preferred terms that a node matches, as a percentage of the best sum."""
+        # `view` is the scheduler's model of the cluster, and `nodes` is the set that has passed the filters.
         view, shape, nodes, _ = candidates
         if shape.affinity is None:
             return {}
         preferred = shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
         if not preferred:
             return {}
-        # The nodes by their sum of weights. The first argument is the key under which this is cached.
+        # The nodes by their sum of weights. The first argument is the key under which this is cached, and
+        # `affinity_bytes` is the pod's serialized node affinity.
         weights = view.node_index.partition(
             ("preferred", shape.affinity_bytes),
             lambda node: sum(each.weight for each in preferred if term_matches(each.preference, node)),
         )
+        # `value_range` returns the lowest and the highest sum among the nodes that have room for the pod.
         _, highest = candidates.value_range({weight: group & nodes for weight, group in weights.items()})
-        return map_values(weights, lambda weight: MAX_SCORE * weight // highest) if highest else {}
+        if not highest:
+            return {}
+        return map_values(weights, lambda weight_sum: MAX_SCORE * weight_sum // highest)

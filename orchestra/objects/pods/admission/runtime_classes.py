@@ -1,7 +1,8 @@
 """Admission of new pods by RuntimeClass: sets their overhead, node selector and tolerations.
 
-Orchestra's nodes run every pod with their own runtime, whatever the class's handler is. So a pod is rejected
-if its handler promises stronger isolation than that. The store's admission plugin for pods calls `admit`.
+Nodes run every pod with Orchestra's built-in container runtime, whatever the class's handler is. So a pod is
+rejected if its handler promises stronger isolation than that runtime gives. The store's admission plugin for
+pods calls `admit`.
 
 Source: Kubernetes' plugin/pkg/admission/runtimeclass.
 """

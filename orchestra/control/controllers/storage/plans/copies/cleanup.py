@@ -1,13 +1,20 @@
 """Plans the clean-up of a volume's outdated data on nodes. `planner` calls these pure functions.
 
-A *chore* (`Cleanup`) is an entry in the volume's record of copies, and stands for clean-up that a node still
-has to do after a move, a restore or a similar task. It is carried out once that node is connected. A chore
-either removes the folders in `remove`, or renames the node's outdated data to the snapshot or replica in
-`keep`. If it has both, `keep` describes data that an interrupted task may have set aside, which is recorded
-as a snapshot if it exists.
+A volume's data is on one node. It may have *copies*: snapshots, and a *replica*, which is a periodic copy on
+another node for failover. The *record* is the annotation of the PersistentVolume that lists them.
+
+A *chore* (`Cleanup`) is an entry in that record, and stands for clean-up that a node still has to do after a
+move, a restore or a similar task. It is carried out once that node is connected. A chore either removes the
+folders in `remove`, or renames the node's outdated data to the snapshot or replica in `keep`. If it has both,
+`keep` describes data that an interrupted task may have set aside, which is recorded as a snapshot if it
+exists. Its `what` describes the data for Events, such as "snapshot daily".
 
 On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replica or an incoming copy. Every
 deletion of a copy is planned here.
+
+The input is a `VolumeObserved`, which has the volume's current node, its pods, and its record (`copies()`).
+The output is a step for the controller. `RunJob` deletes the given pods, has agents run commands, and passes
+the result to a function. That returns a `Write`, which stores a new record and emits Events.
 """
 
 from functools import partial
@@ -35,6 +42,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the step for the first chore that can be done now, or how long to wait."""
     wake_times_ns = []
     for chore in observed.copies().chores:
+        # This is a Wait if a node of the job is not connected, or if the job is backing off after a failure.
         step = observed.run_or_wait(_job_for(observed, chore))
         if not isinstance(step, Wait):
             return step
@@ -82,7 +90,8 @@ def _record_done(observed: VolumeObserved, chore: Cleanup, result: CopyResult) -
         is_routine = chore.node == observed.node and chore.remove == [COPY_FOLDER]
         return Write(copies, [] if is_routine and not result.removed else [deleted])
     if not result.kept and chore.keep.name.startswith(SET_ASIDE):
-        # This chore was a precaution after a restore of the store, and the node may have had no data.
+        # SET_ASIDE is the name prefix for data that the cluster's store, after a restore from a backup, does
+        # not expect on a node. Such a chore is a precaution, and the node may have had no data.
         return Write(copies)
     if not result.kept:
         return Write(
