@@ -1,7 +1,8 @@
 """The Images gRPC service, which manages the container images on one node.
 
-Each call is passed on to the node's agent as an ImageCommand, through the agent's session (its long-lived
-stream to the leading master). The agent's encoded responses are returned unchanged.
+Each call is passed on as an ImageCommand to the node's agent (its daemon, like the kubelet). That goes
+through the agent's session: its long-lived stream to the leading master, the control plane server that runs
+the controllers. The agent's encoded responses are returned unchanged.
 """
 
 from collections.abc import AsyncGenerator
@@ -30,8 +31,8 @@ _REQUEST_BYTES_MAX = 1 << 20
 class ImagesService:
     """Lists, pulls, removes and prunes the images of a node.
 
-    Only the leading master has the agents' sessions, in its `AgentHub`. Other masters have no hub, and
-    forward each call to the leader.
+    `agents` is the gRPC service to which agents connect. Only on the leading master does it have a `hub`, the
+    object that holds the agents' sessions. Other masters forward each call to the leader.
     """
 
     def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding) -> None:
@@ -85,8 +86,10 @@ class ImagesService:
             # Raises NotFound, which is the better error if the node does not exist.
             await self._objects.get(NODE, "", node)
             why = f'the agent of node "{node}" is not connected'
-            # `not_done` lets the client retry, which helps if the agent is about to reach a new leader.
+            # `not_done` says that the call had no effect, so that the client retries. That helps if the
+            # leader has just changed, and the agent is about to reconnect.
             raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_awaiting_new_leader(node))
+        # `has_images` says whether the agent's release supports image commands.
         if not session.has_images:
             raise BadRequest(f'the agent of node "{node}" is too old for images (0.3.0): upgrade it')
 

@@ -1,9 +1,13 @@
 """Implements `orchestra create`, which works like `kubectl create`.
 
 With -f it creates the objects in manifests. Its subcommands build one object from flags: those for
-Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`.
+Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`. The
+module `generated` builds objects from flag values.
+
+A `Session` has one command's arguments, its parsed flags (`options`), its API client and its output.
 `ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
-`is_server_dry_run`. `Reported` is an exception with error messages that are already formatted.
+`is_server_dry_run`. Its `create` also sends an object to the server. `Reported` is an exception with error
+messages that are already formatted.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError
@@ -43,6 +47,7 @@ async def _create_from_files(session: Session) -> int:
     if not names:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
+    # This reads the manifests, and asks the server about the kinds of custom objects if necessary.
     loaded = await load_with_custom_kinds(session, names, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to create")
@@ -80,7 +85,8 @@ async def _create_object(
     if changes.is_client_dry_run or (changes.is_server_dry_run and await is_kind_pending(session, obj)):
         await validate_locally(session, loaded, obj)
         return obj
-    # The wrapper adds the file and the line to each of the server's validation errors.
+    # `write_manifest` makes the call, and adds the file and the line to each of the server's validation
+    # errors.
     return await write_manifest(
         session,
         loaded,
@@ -102,6 +108,7 @@ async def _create_deployment(session: Session) -> int:
     if options.replicas < 0:
         raise UsageError("--replicas must be 0 or more")
     port = generated.parse_port_number(options.port) if options.port else 0
+    # Orchestra can run a container without an image, on the node's own files.
     containers = [
         generated.container(
             generated.container_name_for_image(image) or name, image=image, command=command, port=port
@@ -138,6 +145,7 @@ async def _create_priority_class(session: Session) -> int:
     return 0
 
 
+# MANAGED_FIELDS is the flag --show-managed-fields.
 _COMMON_FLAGS = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
 _DEPLOYMENT_FLAGS = (
     *_COMMON_FLAGS,
@@ -209,8 +217,10 @@ COMMANDS = (
             SECRET_COMMAND,
             *SERVICE_COMMANDS,
             *INGRESS_COMMANDS,
+            # For ServiceAccounts, their tokens, and RBAC roles and bindings.
             *ACCESS_COMMANDS,
             *JOB_COMMANDS,
+            # For PodDisruptionBudgets and ResourceQuotas.
             *POLICY_COMMANDS,
         ),
     ),

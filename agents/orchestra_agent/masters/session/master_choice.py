@@ -1,7 +1,12 @@
 """Decides which master the agent connects to next, and how long it waits first. It does no I/O.
 
+The agent is the node daemon, like the kubelet. The masters are the control plane servers, and the leader is
+the one that runs the controllers. A session is the agent's long-lived gRPC stream to the leader. The agent
+opens it with a Register message, and a master that accepts it answers with a Welcome. The session is "synced"
+once it has received the complete initial snapshot of the node's objects.
+
 `master_session.py` reports the outcome of each attempt to the `on_*` methods, and takes the next address from
-`take_next_address`. A session is the agent's long-lived gRPC stream to the leading master.
+`take_next_address`.
 
 In a small cluster only the leader accepts sessions, and the other masters redirect the agent to it. After
 losing a session, the agent retries the same master at once, because its process may only have restarted, and
@@ -59,9 +64,8 @@ class MasterChooser:
     """
 
     def __init__(self, configured: Sequence[str], rng: random.Random) -> None:
-        # The master that the agent lost last, or "" once a master has accepted the agent (answered its
-        # Register message with a Welcome). The agent sends it along, so that other masters do not simply
-        # redirect it back there.
+        # The master that the agent lost last, or "" once a master has accepted the agent. The agent sends it
+        # along, so that other masters do not simply redirect it back there.
         self.lost_master = ""
         self._rng = rng
         # Both come from the last `Pace` that a leader sent.
@@ -72,7 +76,7 @@ class MasterChooser:
         self.may_choose_master = True
         # Streams in a row that have ended on the same connection before their initial snapshot was complete.
         self._stream_failures = 0
-        # Extra seconds of patience of a new agent, which grow with each timeout. See `on_timeout`.
+        # The seconds that a newly started agent adds to its timeouts. They grow in `on_timeout`.
         self._startup_extra_seconds = 0
         # All addresses. The first `_configured_count` come from the settings, and the rest from a master.
         self._known = list(dict.fromkeys(configured))
@@ -102,7 +106,7 @@ class MasterChooser:
         self._relayed_to = ""
         # Redirects since a master last accepted the agent.
         self._redirects = 0
-        # Failed registrations since the last complete session.
+        # Failed registrations since a session was last synced.
         self._failures = 0
         self._no_answer_backoff = Backoff(_NO_ANSWER_MS_MIN, _NO_ANSWER_MS_MAX, rng=rng)
         self._election_backoff = Backoff(_ELECTION_MS_MIN, _ELECTION_MS_MAX, rng=rng)
@@ -264,7 +268,8 @@ class MasterChooser:
         """Handles the end of a session that a master had accepted. Returns the delay before a retry."""
         self.lost_master = self._next_address = address
         if self.is_large_cluster:
-            # Any master will do. Retrying a master that has lost power would cost the whole, long timeout.
+            # Every master accepts the session, so try another one. Retrying a master that has lost power
+            # would cost the whole, long timeout.
             self._next_address = next(iter(self.fallback_addresses(address)), address)
         elif self._relayed_to:
             # The relaying master may have lost its connection to the leader, so try another relay first.

@@ -1,7 +1,8 @@
 """Chooses the endpoints to which a node sends a Service's new connections, as kube-proxy does.
 
-`endpoints_of` serves the nftables rules, the ingress proxy and the userspace proxy. The userspace proxy runs
-inside the agent, and forwards connections where nftables cannot. `routes_of` computes its configuration.
+`endpoints_of` serves the nftables rules, the proxy for Ingresses, and the userspace proxy. The userspace
+proxy runs inside the node daemon, and forwards connections where nftables cannot. `routes_of` computes its
+configuration.
 
 A Service scales to zero if its workload is stopped when idle; the imported `service_may_sleep` tests for
 that. While it has no ready endpoint it is asleep, and the nodes hold new connections until a pod has started.

@@ -2,7 +2,8 @@
 
 SPDY runs either directly on an upgraded HTTP connection, or tunnelled in a WebSocket. The client opens
 streams as it needs them, and each becomes a `StreamChannel` for the handlers in `commands.py` and `ports.py`.
-`spdy.py` encodes and decodes the frames.
+Its `inbox` buffers the bytes that the client has sent, and its `reset` is set if the client aborts the
+stream. `spdy.py` encodes frames, and decodes the received ones into "events", such as `spdy.Data`.
 """
 
 import asyncio
@@ -83,7 +84,10 @@ def websocket_transport(socket: WebSocket) -> SpdyTransport:
 
 
 class SpdyConnection:
-    """A MultiplexedConnection whose channels the client opens, at most STREAMS_MAX at a time."""
+    """A connection whose channels the client opens, at most STREAMS_MAX at a time.
+
+    It implements the protocol `channels.MultiplexedConnection`, the interface for a connection with channels.
+    """
 
     def __init__(self, transport: SpdyTransport, accept: Accept) -> None:
         self._transport = transport

@@ -1,8 +1,11 @@
-"""A cache of the other objects that admission plugins read, such as namespaces, ServiceAccounts and classes.
+"""A cache of the other objects that admission plugins read, such as Namespaces and PriorityClasses.
 
 The cache needs no watch. Each lookup adds a precondition to the write request: a comparison that holds while
 the cached result is current. The write's transaction checks it. If it fails, the writer calls `forget` and
-retries. So admission nearly never reads the store, and yet no master acts on an outdated object.
+retries. So admission nearly never reads the store, and yet no API server acts on an outdated object.
+
+The store has etcd's data model: `Compare`, `Range` and `KeyValue` correspond to etcd's messages, and the
+target MOD is a key's mod_revision. `GuardedStore` is the client through which the store is read here.
 """
 
 from collections.abc import Callable, Sequence
@@ -25,9 +28,10 @@ _COMPARED_MAX: Final = 16
 
 
 class LookupRequest(Protocol):
-    """The part of a write request that `LookupCache` uses. `contract.Request` documents the fields."""
+    """The part of a write request that `LookupCache` uses."""
 
     dry_run: bool
+    # The comparisons that the write's transaction must check, by the key or the key prefix that was read.
     preconditions: dict[bytes, Sequence[Compare]]
 
     @property
@@ -71,7 +75,8 @@ class LookupCache:
             found: ObjectT = entry.objects[0]
             return found
         if request.dry_run:
-            # An earlier manifest of the same dry run may create the object, which is then not stored.
+            # An earlier manifest of the same dry run may create the object, which is then not stored. The
+            # client sends such "planned" objects along with the request.
             return request.write_options.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 

@@ -2,10 +2,17 @@
 
 The plan does not depend on what HAProxy runs now; `state.py` compares the two. `proxy.py` calls this module,
 which does no I/O. In the routes (`routes_v1.proto`), a front is a listening port, and a host is a host name
-on a front with its rules. `hosts.py` compiles each host, and explains map entries and steps.
+on a front with its rules. A listener is a front with its addresses on this node. `hosts.py` compiles each
+host.
 
-For a Service that is scaled to zero, HAProxy sends requests to a socket of the agent. The agent holds them,
-and later releases them to a second backend for the same Service (see `request_holder.py`).
+HAProxy routes by look-ups in one map file, routes.map, whose entries lead from a host name and a path to a
+backend's key, which is a hash of the backend's settings. It searches the hosts in "levels", from exact names
+to the shortest wildcard. A `Step` is a frontend's name, a level, and configuration lines for that level. A
+"snippet" is a piece of configuration that contains users' text, and that HAProxy may therefore reject.
+
+For a Service that is scaled to zero, HAProxy sends requests to a socket of the agent (the node daemon). The
+agent holds them until the Service has a pod, and then releases them to a second backend for the same Service
+(see `request_holder.py`).
 """
 
 import hashlib
@@ -59,7 +66,7 @@ class Frontend(NamedTuple):
     addresses: str
     # The file of the default certificate, or "".
     default: str
-    # The substitute port on which the node serves this front, or 0 if it uses `port` itself.
+    # The port on which the node serves this front instead, such as 8443 for 443, or 0 if it uses `port`.
     moved: int = 0
 
 
@@ -120,6 +127,7 @@ class ProxyPlanner:
         """Compiles a plan. `rejected` has the reason for each rejected snippet and certificate digest."""
         plan = ProxyPlan()
         backends = self._add_hosts(desired, rejected, plan)
+        # Some backends always exist, so that a first redirect or ACME response needs no reload.
         for backend in permanent_backends(listener.front for listener in desired.listeners.values()):
             backends[backend.key] = backend
             plan.snippets.discard(backend.rules)
@@ -250,6 +258,7 @@ def _pool(
         # TLS to the pod is left to the backend for released requests, since a handshake with the agent's
         # socket could wait only for `timeout connect`.
         is_http2 = backend.protocol == routes.Backend.H2C or is_grpc(backend)
+        # HELD names both this backup server and the folder of the agent's sockets.
         servers[HELD] = f"unix@../{HELD}/{holder} backup{' proto h2' if is_http2 else ''}"
     return Pool(rules, servers)
 

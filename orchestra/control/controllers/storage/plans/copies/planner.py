@@ -1,8 +1,12 @@
-"""Plans the next step for the copies of a volume: moves, snapshots, restores, replicas and failovers.
+"""Plans the next step for the copies of a PersistentVolume whose data is stored on one node's disk.
 
-The volume copy controller (`storage.volume_copies`) calls `plan`, which is pure. In order of priority, a step
-belongs to a failover, to the clean-up of old copies, to a task that a user has requested, or to the periodic
-replication.
+Users can request "tasks": to move the volume to another node, to take a snapshot, or to restore one. A volume
+may also have a replica, a periodic copy on a second node, to which it fails over if its own node is lost.
+
+The volume copy controller calls `plan`, which is pure, with the volume's current state (`VolumeObserved`). In
+order of priority, a step belongs to a failover, to the clean-up of old copies, to a task, or to the periodic
+replication. The step `Wait` means that there is nothing to do until a given time, or with None until
+something changes.
 
 Three rules keep the data safe:
 
