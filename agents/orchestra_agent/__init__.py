@@ -1,7 +1,7 @@
 """The agent that runs on each node, Orchestra's counterpart of the kubelet and kube-proxy.
 
-It runs the node's pods, implements Services, and reports to the leading master. Restarts, probes and stopping
-of pods work without a master. Start reading at `agent.py`.
+It runs the node's pods, implements Services, and reports to a master (a control plane server). Restarts,
+probes and stopping of pods work without a master. Start reading at `agent.py`.
 
 This package must not import a master's code, such as the controllers or the API server, because the agent has
 to stay small enough for a Raspberry Pi.
@@ -9,8 +9,8 @@ to stay small enough for a Raspberry Pi.
 
 import sys
 
-# Importing `orchestra` installs the hook that finds modules by their released paths (see `orchestra.moved`).
-# The spawner, the small parent process of all containers, is in this package too. It runs with `python -S`,
-# and must import nothing but the standard library.
+# Importing `orchestra` installs an import hook, which finds modules that have moved under the names that they
+# had in earlier releases (see `orchestra.moved`). The spawner, the small parent process of all containers, is
+# in this package too. It runs with `python -S`, and must import nothing but the standard library.
 if not sys.flags.no_site:
     import orchestra  # noqa: F401

@@ -1,9 +1,13 @@
 """Lists the possible connections between a source and a destination, for `orchestra can-reach`.
 
-An "end" is a single network peer, such as a pod or a node. A "target" is an end and a port at which the
-connection arrives; its `entry` is the node and port that the client dials, for a node port or a hostPort.
-Nodes translate addresses on the way, so the egress and the ingress policies may see different connections. A
-node's "gateway" is its own address in the pod network, which it uses as the source of translated connections.
+That command tells whether the NetworkPolicies ("policies") allow a connection. An "end" (`TrafficEndpoint`)
+is a single network peer. Its `Role` is POD, a node's ingress PROXY, a node's DNS server, anything else in a
+NODE's own network namespace, or OUTSIDE. DNS_ENDPOINT stands for the DNS server of no particular node.
+
+A "target" is an end and a port at which the connection arrives; its `entry` is the node and port that the
+client dials, for a node port or a hostPort. Nodes translate addresses on the way, so the egress and the
+ingress policies may see different connections. A node's "gateway" is its own address in the pod network,
+which it uses as the source of translated connections.
 
 Ends that no policy can distinguish are evaluated once, so that two large workloads cost as little as two
 pods.
@@ -103,7 +107,11 @@ class PathFinder:
                     yield Path(source_group, others, leaving, replace(sent, source=seen_source))
 
     def _equivalence_key(self, end: TrafficEndpoint, distinct_nodes: Container[str] = ()) -> Hashable:
-        """Returns a value that is equal for ends that get equal verdicts."""
+        """Returns a value that is equal for ends that the policies treat alike.
+
+        It has the end's labels and named ports, and the IP blocks that contain it. It has the end's node only
+        if that is among `distinct_nodes`, or cannot enforce policies (`why_no_policies` is then not empty).
+        """
         node = self._nodes.get(end.node) if end.role is Role.POD else None
         addresses = list(map(ip_address, end.addresses))
         return (
@@ -159,11 +167,12 @@ class PathFinder:
         if source.node == pod.node or node is None:
             yield source
         elif any(ip_address(each).is_loopback for each in source.addresses):
-            # The nodes of `orchestra up` share one machine, which is every pod's own node.
+            # The nodes of a local cluster (`orchestra up`) share one machine, which is every pod's own node.
             yield self._gateway(pod.node)
         else:
             # This condition's reason names how the node reaches other nodes' pods. "Mixed" means that some
             # routes are direct and others use a tunnel, in which the source is the gateway address.
+            # "UserNamespace" means that the node runs without root, with its pods in a separate network.
             routing = next((each.reason for each in node.status.conditions if each.type == POD_NETWORK), "")
             is_tunnelled = is_translated or not address or routing in ("VXLAN", "UserNamespace")
             if not is_tunnelled:
@@ -172,6 +181,7 @@ class PathFinder:
                 yield self._gateway(source.node)
 
     def _gateway(self, node: str) -> TrafficEndpoint:
+        """Returns an end that is named after the node, and has the node's gateway addresses."""
         return TrafficEndpoint(Role.NODE, node, node, self._gateways.get(node, DNS_ENDPOINT).addresses)
 
 
@@ -185,7 +195,8 @@ def _group_by(items: Iterable[T], key_of: Callable[[T], Hashable]) -> list[list[
 def _versions(source: TrafficEndpoint, target: ConnectionTarget, wanted: int) -> list[int]:
     """Returns the IP versions that both ends have, or just one if neither has known addresses.
 
-    `wanted` is one version, or 0 for any. A node as the source counts as having both, in its pod ranges.
+    `wanted` is one version, or 0 for any. A node as the source counts as having both versions, because it
+    also has a gateway address in each of its pod CIDRs.
     """
     addressed_ends = [
         end for end in (source, target.end) if end.addresses and not (end is source and end.role is Role.NODE)

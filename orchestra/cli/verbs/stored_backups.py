@@ -1,8 +1,11 @@
-"""Lists and downloads scheduled backups, for `orchestra snapshot` and `orchestra fleet up --restore`.
+"""Lists and downloads scheduled backups, for the commands that inspect them or restore a cluster from them.
 
 With --backup-to, the masters (control plane servers) regularly write backups to a "location": a folder, or a
 folder in an S3-compatible bucket. A `BackupDestination` is an opened location. Each backup's file name has
-the time when it was taken, and a "series" ID, which tells the backups of different clusters apart.
+the time when it was taken and a "series" ID, which tells the backups of different clusters apart, and ends
+with SUFFIX. `backups_among` takes the sizes of files by their names, and returns the backups, oldest first.
+
+A `Session` has one command's arguments, its parsed flags (`options`) and its output.
 """
 
 import contextlib

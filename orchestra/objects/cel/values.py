@@ -3,8 +3,9 @@
 bool, int, float, str, bytes, None, list and dict represent themselves, so that JSON needs no conversion.
 `bool` and `Uint` are subclasses of `int`, so code that must distinguish them compares `type(value)`.
 
-A value's "kind" is the name of its CEL type, such as "int" or "map". Functions that take a `run` charge their
-time to that evaluation as units of "work" (see `budget.py`).
+A value's "kind" is the name of its CEL type, such as "int" or "map". A `run` is one evaluation of an
+expression. Functions that take it charge their time to it in units of "work": a measure that Orchestra limits
+in addition to Kubernetes' cost, for operations that are slow but cost little (see `budget.py`).
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -97,10 +98,11 @@ class ListView(Sequence[Any]):
 
 
 class Lazy(MapView):
-    """An object whose fields are computed at first use, once: the `variables` of a policy.
+    """An object whose fields are computed at first use, once: the `variables` of an admission policy.
 
-    A function may return what `Program.evaluate` returned. If it raises EvalError, each use of the field
-    fails with that error. Any other exception ends the evaluation and reaches its caller.
+    Each of the `functions` computes one field, and may return the result of another CEL expression. If it
+    raises EvalError, each use of the field fails with that error. Any other exception ends the evaluation and
+    reaches its caller.
     """
 
     __slots__ = ("_computed", "_functions")
@@ -245,7 +247,7 @@ def equal_maps(run: EvalRun, left: Mapping[Any, Any], right: Mapping[Any, Any]) 
         run.charge_work(2)
         left_value = left.get(key, ABSENT)
         right_value = lookup(right, key)
-        # The view of an object also lists the keys of null fields, whose values are ABSENT.
+        # The MapView of an API object also lists the keys of null fields, whose values are ABSENT.
         if left_value is ABSENT or right_value is ABSENT:
             if left_value is not right_value:
                 return False
@@ -257,7 +259,8 @@ def equal_maps(run: EvalRun, left: Mapping[Any, Any], right: Mapping[Any, Any]) 
 def contains(run: EvalRun, items: Sequence[Any], value: Any) -> bool:
     """Whether a list has an item that equals the value."""
     if type(value) is str and type(items) is list:
-        # Python's own search is fast: one unit of work for 16 items, times the string's blocks of 128.
+        # Python's own search is fast: one unit of work for 16 items, and one more for them for every 128
+        # characters of the string.
         run.charge_work(len(items) * (1 + (len(value) >> 7)) >> 4)
         return value in items
     return index_of(run, items, value) >= 0

@@ -50,8 +50,8 @@ def from_wire(message_type: type[M], data: bytes) -> M:
 def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> int:
     """Counts the values of an encoded message at all levels. It stops once the count exceeds `limit`.
 
-    Two bytes can encode a whole empty container, so the count predicts the memory of the decoded object
-    better than its length does.
+    Two bytes can encode a whole empty message, such as a pod's Container, so the count predicts the memory of
+    the decoded object better than its length does.
     Raises: ValueError if the message is malformed or too deep.
     """
     if depth > _COUNTED_DEPTH_MAX:
@@ -76,10 +76,10 @@ def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> in
             # These are packed numbers, of at least one byte each.
             count += size
             continue
-        # The limit is 2 higher, because 2 may be subtracted below.
+        # The limit is 2 higher, because the key and the value of a map's entry are subtracted below.
         nested_count = count_values(inner, data[start:at], limit - count + 2, depth + 1)
         count += len(inner.fields) // _FIELDS_PER_VALUE
-        # The key and the value of a map's entry are one value together, as in JSON.
+        # A map's entry counts as one value, as in JSON, and the entry itself has been counted already.
         count += (
             max(nested_count - 2, 0)
             if inner.name.endswith("Entry") and len(inner.fields) == 2

@@ -96,6 +96,7 @@ class Resolvers:
         rotation = sorted(self._resolvers, key=lambda each: self._resolvers[each] > now)
         in_flight: dict[asyncio.Task[ResolverReply | None], Resolver] = {}
         try:
+            # `lookup_s` limits the whole lookup. After `retry_s` without a reply, the next resolver is asked.
             async with asyncio.timeout(self._settings.lookup_s):
                 while rotation:
                     in_flight[asyncio.create_task(self._ask_one(rotation[0], question))] = rotation[0]
@@ -123,6 +124,7 @@ class Resolvers:
 
     async def _ask_one(self, resolver: Resolver, question: DnsQuestion) -> ResolverReply | None:
         try:
+            # The module-level `ask` exchanges the messages with one resolver.
             reply = await ask(resolver, question)
         except (OSError, EOFError, MalformedMessage) as error:
             log.debug("a resolver failed", resolver=resolver.address[0], error=error)

@@ -1,13 +1,18 @@
 """The lifecycle of one pod on its node, as a state machine without I/O: events in, instructions out.
 
 The pod's worker (`pods/worker.py`) carries out the instructions, and sends their outcomes back as events. The
-current time is passed with each event, and timers are instructions. `container_machine.py` decides about
-single containers. This module decides about their order and about the whole pod, whose stages are described
-in `states.Stage`.
+current time is passed with each event, as a `Moment` with the wall clock and the monotonic clock, and timers
+are instructions. `container_machine.py` decides about single containers. This module decides about their
+order and about the whole pod.
 
+- A pod's `Stage` is OPENING while its volumes and its sandbox are prepared, and then RUNNING, or RESTARTING
+  while a RestartAllContainers rule is carried out. It ends through DRAINING (only after a deletion),
+  STOPPING, CLOSING while the sandbox is removed, and CLOSED.
+- A `Phase` belongs to a container, which is "active" while it is starting, running or stopping.
 - A run is one start of a container. Events about a container carry the number of its run, so that a late
-  event about an earlier run is ignored. A timer or an Event of the whole pod has the container name "", and
-  such a timer has the run 0.
+  event about an earlier run is ignored. A timer of the whole pod has the container name "" and the run 0.
+- The class `Event` is an input of this machine. In contrast, the instruction `RecordEvent` records a
+  Kubernetes Event, for which the container name "" also means the whole pod.
 - A `plan` holds the settings from the manifest of a pod or a container.
 - A deleted pod is drained before it stops: it keeps running until the master (the control plane) confirms
   that no node routes new connections to it.
@@ -61,7 +66,7 @@ class PodMachine:
         self._containers = ContainerMachine(self.state, self._output)
 
     def begin(self, now: Moment) -> list[Instruction]:
-        """Starts the pod. If an earlier agent has set its start time, the deadline counts from that time."""
+        """Starts the pod. If it has a start time from an earlier start, the deadline counts from that."""
         pod = self.state
         pod.start_time_ns = pod.start_time_ns or now.wall_ns
         pod.start_monotonic_ns = now.monotonic_ns - max(0, now.wall_ns - pod.start_time_ns)
@@ -81,6 +86,7 @@ class PodMachine:
                 self._output.append(SetTimer(Timer.BACKOFF, container.plan.name, container.run, left_ns))
             elif container.is_stopping:
                 self._containers.set_grace_timer(container, now)
+                # Some stopping containers stay ready until they exit or fail their readiness probe.
                 if self._containers.keeps_readiness(container):
                     self._containers.start_probes(container, now)
                 if container.phase is Phase.PRE_STOP:
@@ -102,9 +108,12 @@ class PodMachine:
     def mark_containers_lost(self, now_ns: int, lost: UnknownExit = SPAWNER_LOST) -> None:
         """Marks all containers as ended, because the node has rebooted or its container runtime has died.
 
-        `lost` is the exit status to record for containers that were running. If the pod may run again, it
-        restarts with a new sandbox and its first init container: its stage is then OPENING, and the caller
-        must call `begin`. Otherwise the pod has ended, and the caller must call `resume`.
+        `lost` is the exit status to record for containers that were running. The default says that they were
+        killed with the spawner, the runtime's parent process of all containers.
+
+        If the pod may run again, it restarts with a new sandbox and its first init container: its stage is
+        then OPENING, and the caller must call `begin`. Otherwise the pod has ended, and the caller must call
+        `resume`.
         """
         pod = self.state
         for container in pod.containers:
@@ -147,6 +156,7 @@ class PodMachine:
         if name:
             container = self.state.container(name)
             run = getattr(event, "run", 0)
+            # `handle` returns False if it has ignored the event as outdated.
             if (
                 container is not None
                 and container.run == run
@@ -183,6 +193,7 @@ class PodMachine:
             self.state.sandbox_error = event.message
             reason = "FailedMount" if event.waits_for_volume else "FailedCreatePodSandBox"
             self._output.append(RecordEvent("Warning", reason, event.message, ""))
+            # An opening that waits for a volume continues by itself once that is ready, and needs no retry.
             if not event.waits_for_volume:
                 self._output.append(SetTimer(Timer.POD_BACKOFF, "", 0, self.state.plan.backoff_initial_ns))
             self._output.append(ReportStatus())
@@ -219,6 +230,7 @@ class PodMachine:
         for container in pod.app_containers:
             if container.phase is Phase.WAITING:
                 start(container, now)
+        # A pod is complete once every app container has ended permanently, or can never start.
         if pod.is_complete:
             self._stop_all(now, pod.grace_ns)
 
@@ -266,11 +278,14 @@ class PodMachine:
             if takes_new_grace:
                 self._shorten_grace(event.grace_ns, now)
         elif pod.stage in (Stage.OPENING, Stage.RUNNING, Stage.RESTARTING):
+            # Nodes route to a pod that the API shows as ready, even if it is no longer ready here.
             was_ready = any(
                 container.ready or (event.is_ready_in_api and container.is_active)
                 for container in pod.app_containers
             )
             pod.stage = Stage.DRAINING
+            # `skip_drain` is set if no master is going to confirm. `extra_drain_ns` is the additional time
+            # that the confirmation needs in a large cluster.
             if was_ready and event.grace_ns and not event.skip_drain:
                 self._output.append(AwaitDrain())
                 self._output.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS + event.extra_drain_ns))
@@ -338,6 +353,7 @@ class PodMachine:
         """Signals sidecars in reverse order after the app containers have exited, then closes the sandbox."""
         pod = self.state
         for container in reversed(pod.init_containers):
+            # In this phase a sidecar waits for its stop signal until the containers that need it have exited.
             if container.phase is Phase.SIGNAL_QUEUED and self._containers.may_stop(container):
                 self._containers.send_delayed_signal(container, now)
         if not any(container.is_active for container in pod.containers):

@@ -1,10 +1,11 @@
 """A container's termination message: a file that the container can write, and that is read when it exits.
 
-`container_spec.py` creates the file for each run (each start of a container), and `runner.py` reads it.
+`container_spec.py` creates the file for each run (each start of a container), and `runner.py` reads it. It is
+in the `PodDirectory`, the folder in which the node keeps a pod's files.
 
-If containers get Linux namespaces, the file is mounted at terminationMessagePath. On other nodes nothing can
-be mounted. The environment variable TERMINATION_LOG has the file's path in both cases, so that one manifest
-works on all nodes.
+If containers get Linux namespaces, the file is mounted at terminationMessagePath. On a node that runs
+containers as plain processes, nothing can be mounted. The environment variable TERMINATION_LOG has the file's
+path in both cases, so that one manifest works on all nodes.
 """
 
 import os
@@ -48,13 +49,17 @@ def make_message_file(
         return file, ()
     path = container.terminationMessagePath or _PATH_DEFAULT
     path = path if path.startswith("/") else f"/{path}"
+    # `volume` is the root of the volume that contains `source`. Here the file is the whole volume.
     return path, (VolumeMount(source=file, target=path, read_only=False, volume=file),)
 
 
 def with_termination_message(
     exited: events.Exited, container: core.Container, directory: PodDirectory
 ) -> events.Exited:
-    """Returns the exit event with the file's text, or the log's end under FallbackToLogsOnError, added."""
+    """Returns the event of a container's exit, with the termination message appended to its `message`.
+
+    That is the file's text, or the end of the log under FallbackToLogsOnError.
+    """
     text = _read(message_file(directory, exited.container, exited.run))
     if not text and exited.code and container.terminationMessagePolicy == "FallbackToLogsOnError":
         from orchestra_agent.pods.logs.reader import end_of_log

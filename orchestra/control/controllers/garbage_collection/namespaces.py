@@ -3,6 +3,9 @@
 Each reconcile deletes the objects that `plans/namespaces.py` selects, and asks the aggregated API servers to
 delete theirs. It reports in the namespace's conditions what is left. Once nothing is left, it removes the
 `kubernetes` finalizer, and the store then removes the namespace.
+
+`objects.mutate` reads an object, lets a function change it, and writes it back. `unless_gone` ignores the
+error if the object no longer exists.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,8 +31,8 @@ from orchestra.store.informer import Informer
 # namespace. This periodic check covers Events and the objects of aggregated servers, which are not watched
 # here.
 RECHECK_NS = 5_000_000_000
-# Multiplies the usual cooldown between two reconciles. Each reconcile deletes all remaining objects again,
-# which takes far longer than reading them.
+# Multiplies the usual cooldown, the least time between two reconciles, which grows with the number of
+# objects. Each reconcile deletes all remaining objects again, which takes far longer than reading them.
 _COOLDOWN_FACTOR = 20
 
 
@@ -92,6 +95,8 @@ class NamespacesReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Takes the next step of the deletion. It lists from the store, since caches may miss new objects."""
         if key in self._deleted_at_ns:
+            # `kubectl delete -f` deletes a manifest's namespace first, and reports an error for each later
+            # object that is already gone. So wait a few seconds at most for such deletions to end.
             begin_ns = namespaces.content_deletion_start_ns(self._deleted_at_ns[key], self._last_deletion_ns)
             if (wait_ns := begin_ns - self._clock.monotonic_ns()) > 0:
                 return ReconcileResult(requeue_after_ns=wait_ns)
@@ -99,12 +104,14 @@ class NamespacesReconciler:
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE
-        # Wait until this master knows all custom kinds that have been defined.
+        # Wait until this process knows all CustomResourceDefinitions, so that `kinds.stored`, the list of all
+        # built-in and custom kinds, is complete.
         await self._objects.defined.catch_up()
         counts = {}
         for kind in [kind for kind in self._objects.kinds.stored() if kind.namespaced]:
             page = await self._objects.list(kind, key, limit=1)
             counts[kind] = len(page.items)
+        # The plan has the kinds to `delete` now, and whether to `finalize`, that is, to remove the finalizer.
         plan = namespaces.plan(NamespaceObserved(namespace, counts))
         # An aggregated server that runs in this namespace is asked to delete its objects while its pods still
         # run, and its result is ignored. The other servers are asked only once the namespace's pods are gone.
@@ -114,7 +121,8 @@ class NamespacesReconciler:
             if POD in plan.delete
             else await self._apis.delete_namespace_content(key, from_servers_in_namespace=False)
         )
-        # Whether the aggregated servers have objects left, or have failed.
+        # The result has the objects that remain on the aggregated servers, the errors from discovering their
+        # kinds, and the errors from deleting objects. There is work left unless all three are empty.
         has_remote_work = any(remote)
         deleted = 0
         for kind in plan.delete:

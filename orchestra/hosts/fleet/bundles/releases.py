@@ -1,6 +1,8 @@
 """Installs, switches and removes releases of Orchestra on a host, with shell scripts that run over SSH.
 
-`orchestra fleet` is the caller. All functions raise OrchestraError. A host has this layout in /opt/orchestra:
+The caller is `orchestra fleet`, the command that sets up a cluster on a list of hosts. All functions raise
+OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A `BundlePart` is a .tar.gz archive
+to send, with the name of the folder that it is unpacked into. A host has this layout in /opt/orchestra:
 
     releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
     parts/NAME          a "part" that releases share: a set of libraries, a Python, or an HAProxy
@@ -32,7 +34,8 @@ PROGRAM: Final = f"{CURRENT}/bin/orchestra"
 # The time limit of a script. Tens of megabytes may have to go over a Raspberry Pi's Wi-Fi onto its SD card.
 _SCRIPT_SECONDS: Final = 1200.0
 
-# Every script below runs after this prelude of variables and functions.
+# Every script below runs after this prelude of variables and functions. BUNDLE_LINK is the name of the link
+# to the HAProxy part, and HAPROXY is the program's path within that part.
 _PRELUDE: Final = (
     f"""set -eu
 root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={BUNDLE_LINK} haproxy_program={HAPROXY}
@@ -238,6 +241,7 @@ async def unpack(shell: RemoteShell, bundle: Bundle) -> None:
 
 async def find_haproxies(shell: RemoteShell) -> tuple[str, list[str]]:
     """Returns the name of a host's HAProxy part or "", and `haproxy -vv` of each HAProxy of its system."""
+    # SYSTEM_FOLDERS are the folders in which distributions install HAProxy, such as /usr/sbin.
     part_name, *reports, _ = (await _run(shell, "look for HAProxy", _LIST_HAPROXIES, *SYSTEM_FOLDERS)).split(
         "\0"
     )
