@@ -7,6 +7,6 @@ this package, a machine's "roles" say which of the two it runs. The command line
 - `fleet` installs and upgrades a cluster on other machines over SSH. Start at `launch.py`.
 - `services` runs a master or an agent under the machine's init system. Start at `service.py`.
 - `doctor` checks whether a machine is fit to be a master or a node.
-- `debian` downloads HAProxy for machines that have none.
+- `debian` downloads HAProxy, which serves Ingresses and Gateways, from Debian for machines that have none.
 - `static_pods.py` is a helper program that parses the manifests of static pods for an agent.
 """

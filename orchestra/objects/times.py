@@ -17,6 +17,7 @@ _EPOCH_NAIVE = datetime(1970, 1, 1)
 # The start of the year 1, which is Go's zero time, and the end of the year 9999.
 _SECONDS_MIN = -62_135_596_800
 _SECONDS_MAX = 253_402_300_799
+# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 _RFC3339 = lazy_pattern(
     r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,9})\d*)?(Z|[+-]\d\d:\d\d)", re.ASCII
 )

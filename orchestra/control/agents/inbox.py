@@ -1,8 +1,11 @@
 """Dispatches the messages that agents send to the leading master, each to the component that handles it.
 
-`hub.AgentHub` runs `Inbox.read` for each *session*, which is an agent's gRPC stream. The messages are the
-alternatives of `AgentMessage` in `agent_v1.proto`. A session is *synced* once its agent has acknowledged the
-initial snapshot of the objects that it needs.
+The server for the agents (`hub.AgentHub`) runs `Inbox.read` for each *session*, which is an agent's gRPC
+stream. The messages are the alternatives of `AgentMessage` in `agent_v1.proto`. A session's `outbox` queues
+the messages in the other direction. A session is *synced* once its agent has acknowledged the initial
+snapshot of the objects that it needs.
+
+The *spawner* is the process on a node that starts the containers, and outlives the agent.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -46,14 +49,16 @@ def clamp_wait_seconds(requested_seconds: int) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Inbox:
-    """Handles all messages after the first (Register), for all sessions of a hub."""
+    """Handles the messages of all sessions, except each session's first one (Register)."""
 
     clock: Clock
     # Records which agents are connected, for the node lifecycle controller.
     liveness: Liveness
+    # Tells a crashed agent, whose pods still run, from a lost machine. It waits a moment for the agent.
     crash_detector: CrashDetector
     # Sends the masters' addresses and the heartbeat interval when they change.
     welcomes: WelcomeSender
+    # An agent runs pods that must never run twice, such as those of StatefulSets, only while it has a lease.
     leases: LeaseRenewer
     # Issues digests of a node's pods, with which an agent can reconnect without exchanging them all again.
     receipts: Receipts
@@ -90,6 +95,7 @@ class Inbox:
     def _received(self, session: AgentSession, message: agent.AgentMessage) -> None:
         node = session.node
         kind = message.WhichOneof("message")
+        # Converts the message's timestamps in place, from the node's clock to this master's.
         session.clock.translate_received(message, self.clock.wall_ns())
         if kind == "heartbeat":
             self._heartbeat(session, message.heartbeat)
@@ -104,8 +110,7 @@ class Inbox:
             self.liveness.mark_leaving(node)
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
-                # Whether the node's container runtime will call to confirm that the machine is
-                # still up.
+                # Whether the spawner will call this master to confirm that the machine is still up.
                 session.spawner_calls = goodbye.attended
         elif kind == "leaving":
             self._leaving(node, message.leaving)
@@ -120,6 +125,7 @@ class Inbox:
             for service in message.wake.services:
                 self.service_use.record_use(service)
         elif kind == "idle_report":
+            # Tells for how long this node has carried no connection to each Service that can scale to zero.
             self.service_use.on_report(node, message.idle_report)
         elif kind == "load_report":
             self.loads.record_report(node, message.load_report)
@@ -128,6 +134,7 @@ class Inbox:
         elif kind == "proxy_report":
             self.routes.record_report(node, message.proxy_report)
         elif kind == "event_report":
+            # Finds the pod or proxy at an IP address, for events about traffic that NetworkPolicies denied.
             owner_of_address = self.feed.policies.owner_of_address
             node_object = self.nodes.get("", node)
             uid = "" if node_object is None else node_object.metadata.uid
@@ -139,6 +146,7 @@ class Inbox:
 
     def _heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
         session.heartbeat = heartbeat
+        # The heartbeat has the free space of the node's data directory.
         self.resources.record_heartbeat(session, heartbeat)
         # The agent has answered a request to test its connection to every master.
         if heartbeat.tried_masters and session.has_tried_masters is not None:
@@ -148,6 +156,7 @@ class Inbox:
         self._renew_lease(session)
         if heartbeat.receipt_id:
             self.receipts.issue(session, heartbeat.receipt_id)
+        # Stops the task that stores the node's pod statuses, if it is idle. The next report restarts it.
         session.stop_idle_writer()
 
     def _renew_lease(self, session: AgentSession) -> None:
@@ -162,26 +171,32 @@ class Inbox:
     def _leaving(self, node: str, leaving: agent.Leaving) -> None:
         """Records that a node's machine is shutting down, with the deadlines for its pods to stop."""
         seconds = clamp_wait_seconds(leaving.seconds)
+        # The last part of that time is reserved for the critical pods, which stop last.
         critical_ns = min(max(leaving.critical_seconds, 0), seconds) * NS_PER_SECOND
         log.info("machine shuts down", node=node, within_s=seconds)
         ends_ns = self.clock.monotonic_ns() + seconds * NS_PER_SECOND
         self.liveness.shutting_down(node, ShutdownDeadlines(ends_ns - critical_ns, ends_ns))
 
     def _applied(self, session: AgentSession, version: int) -> None:
-        """Handles the acknowledgement of all updates up to a version (see `feeds.drains.Drains.version`).
+        """Handles the acknowledgement of all updates up to a version, which counts EndpointSlice changes.
 
         The first acknowledgement is that of the initial snapshot. Only then does the node count as connected,
         because a Ready node must be able to serve its node ports.
         """
         if not session.synced:
             session.synced = True
+            # Only a limited number of agents may be registering at once. The next one can now begin.
             session.registration_slot.release()
             now_ns = self.clock.monotonic_ns()
             self.crash_detector.agent_synced(session.node)
+            # `instance` is the id of the agent's process, which changes when the agent restarts.
             self.liveness.connected(session.node, session.instance, now_ns)
+            # From now on, the pod statuses that the agent reports are stored.
             session.pod_reports.begin()
             self._renew_lease(session)
-        self.drain_notifier.notify(self.drain_notifier.drains.applied(session.node, version))
+        # The terminating pods whose removal from the EndpointSlices all agents have now applied.
+        drained_pods = self.drain_notifier.drains.applied(session.node, version)
+        self.drain_notifier.notify(drained_pods)
 
     def _is_own_pod(self, node: str) -> Callable[[str, str], bool]:
         """Returns a function that checks whether a pod is bound to the node. An unknown pod passes."""

@@ -1,4 +1,7 @@
-"""Formats sentences and suggested commands for the explanations of the dashboard and `orchestra why`."""
+"""Formats sentences and suggested commands for the explanations of why a workload or a site is down.
+
+The dashboard and the command `orchestra why` show these explanations. A site is a host name that is served.
+"""
 
 import shlex
 

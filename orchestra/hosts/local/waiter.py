@@ -1,6 +1,7 @@
 """The small program that `orchestra up` replaces itself with (exec) while its local cluster needs nothing.
 
-That frees the memory of `up`; `hibernation.py` has the other half. This program runs with `python -I -S`, and
+`orchestra up` runs a whole cluster on this machine, as child processes. The exec frees the memory of `up`;
+`hibernation.py` saves the state of `up` and makes that call. This program runs with `python -I -S`, and
 imports nothing of Orchestra. It sleeps until there is work, and then executes COMMAND, which is the full
 program again. Its arguments are:
 
@@ -8,7 +9,8 @@ program again. Its arguments are:
 
 TITLE only identifies the process in `ps`. There is work when SIGINT or SIGTERM arrives, when one of the child
 processes with these PIDs has exited, or when one of the FILEs exists. The caller has blocked both signals,
-and they stay blocked.
+and they stay blocked. The FILEs appear when the cluster gets its first Ingress or Gateway route, for which
+`up` has to download HAProxy.
 """
 
 import os

@@ -3,6 +3,9 @@
 Unquoted scalars have the same meaning as for kubectl (sigs.k8s.io/yaml): `yes`, `no`, `on` and `off` are
 booleans, `0777` is octal, and a date stays a string. The trees are built from PyYAML's parser events, because
 events have line numbers, and can be counted against the limits in a `Budget` before they take up memory.
+
+`Unreadable` is an error after which the rest of a document cannot be parsed. That document is still yielded,
+with its errors and without a tree.
 """
 
 import re
@@ -49,6 +52,7 @@ def read_yaml(text: str, budget: Budget) -> Iterator[Document]:
         return
     for line_offset, chunk in _chunks(without_harmless_tabs(text)):
         if chunk and not chunk.isspace():
+            # Resets the limit on the number of values, which applies to each document separately.
             budget.next_document()
             yield from _read_chunk(chunk, line_offset, budget)
         if budget.is_used_up:
@@ -90,13 +94,17 @@ def _read_chunk(text: str, offset: int, budget: Budget) -> Iterator[Document]:
     except Unreadable as problem:
         yield builder.unfinished_document(problem)
     except yaml.MarkedYAMLError as problem:
-        yield builder.unfinished_document(explain(problem, text, offset))
+        error_for_user = explain(problem, text, offset)
+        yield builder.unfinished_document(error_for_user)
     except yaml.YAMLError as problem:
         yield builder.unfinished_document(Unreadable(offset + 1, f"not YAML: {str(problem).splitlines()[0]}"))
 
 
 def _check_first_line(text: str, offset: int) -> None:
-    """Raises Unreadable if the text begins with `//` or the like, which YAML would read as one string."""
+    """Raises Unreadable if the text begins with a C-style comment or a Markdown code fence.
+
+    YAML would read such a text as one string.
+    """
     start = text[: len(text) - len(text.lstrip())].count("\n")
     message = explain_foreign_syntax(text.lstrip()[:3])
     if message:
@@ -125,6 +133,7 @@ def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
         if event.anchor:
             raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')
         _check_visible(invisible.in_key(event.value) if event.implicit[0] else "", line)
+        # `plain` means unquoted. Only such a key can be YAML's merge key `<<`.
         builder.key(event.value, line, plain=event.implicit[0])
         return
     _check_tag(event.tag, ("str", "int", "float", "bool", "null"), line)
@@ -132,6 +141,7 @@ def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
     is_plain = event.implicit[0] or event.tag in _RESOLVED_TAGS
     if is_plain:
         _check_visible(invisible.around_value(event.value) if event.implicit[0] else "", line)
+        # `text` keeps the scalar as it was written, such as `yes` or `0777`.
         builder.scalar(plain_value(event.value), line, text=event.value, anchor=anchor)
     else:
         builder.scalar(event.value, line, anchor=anchor)

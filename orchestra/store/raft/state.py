@@ -40,6 +40,7 @@ class RandomSource(Protocol):
 class RestoredState:
     """The state that the driver has read from disk when the member starts."""
 
+    # The term, the vote and the commit index.
     hard_state: HardState
     # The newest snapshot. A member of a new cluster begins with index 0, term 0 and the cluster's first
     # configuration. A member that joins a cluster may begin with a configuration that has no members.
@@ -128,8 +129,8 @@ class RaftState:
     # Ticks since this member started.
     now_tick: int = 0
     # On the leader: ticks since its last check that a majority is active. On other members: ticks since the
-    # leader's last message or the last restart of the timer. It counts down, even below 0, while a vote is
-    # being written, to give the election more time.
+    # leader's last message or the last restart of the timer. While this member's vote is being written to
+    # disk, it decreases instead, even below 0, since the other voters' disks may be just as slow.
     election_elapsed: int = 0
     # A member that does not lead starts an election when `election_elapsed` reaches this randomized value.
     election_timeout: int = 0
@@ -152,20 +153,20 @@ class RaftState:
     # On a candidate or pre-candidate: the members that have answered the current vote or pre-vote, and
     # whether each granted it.
     votes: dict[int, bool] = field(default_factory=dict)
-    # The real votes on this member's candidacy in `term`. Unlike `votes`, they are kept when the candidate
-    # times out and begins a pre-vote, because a voter with a slow disk answers late. They are cleared when
-    # this member becomes a follower or the leader.
+    # The votes, but not the pre-votes, on this member's candidacy in `term`. Unlike `votes`, they are kept
+    # when the candidate times out and begins a pre-vote, because a voter with a slow disk answers late. They
+    # are cleared when this member becomes a follower or the leader.
     candidacy_votes: dict[int, bool] = field(default_factory=dict)
     # The last term that this member has announced to the other voters while its vote was still being written.
-    # See `election.announce_term`.
+    # The announcement keeps them from becoming candidates in the same term; see `election.announce_term`.
     announced_term: int = 0
 
     # Conditions that the driver sets.
 
     # Whether the disk is full, or hangs. A stalled member does not campaign and accepts no snapshot.
     stalled: bool = False
-    # Whether this member's master is still filling the caches that it would need as the leader. A cold member
-    # lets the others campaign first.
+    # Whether the control plane server that contains this member is still filling the caches that it would
+    # need as the leader. A cold member lets the others campaign first.
     cold: bool = False
 
     # A follower's log.

@@ -28,6 +28,7 @@ Contents = Iterator[tuple[int, memoryview]]
 # Source: the OCI image specification, layer.md.
 _WHITEOUT: Final = b".wh."
 _OPAQUE: Final = b".wh..wh..opq"
+# As many zeros as the archive's decompressor yields in one piece, to recognize parts that can become holes.
 _ZEROS: Final = bytes(PIECE_BYTES)
 _HOLE_BYTES_MIN: Final = 1 << 14
 _NODE_FILE_TYPES: Final = {
@@ -54,6 +55,7 @@ class LayerTree:
         root.mkdir()
         self._root = os.fsencode(root) + b"/"
         self._count_work = count_work
+        # True if this process is root, and its user namespace has other uids as well.
         self._can_change_owners = overlay.can_change_owners()
         # The entry of each directory by its path, with parents before their children.
         self._directories = {b"": _IMPLIED}
@@ -65,7 +67,10 @@ class LayerTree:
         self._memory_bytes = 0
 
     def add(self, entry: TarEntry, contents: Contents) -> None:
-        """Writes one entry of the archive into the tree. Raises: LayerRejected, OSError, ImageFailure."""
+        """Writes one entry of the archive into the tree.
+
+        Raises: LayerRejected, OSError, ImageFailure (the general error for an image that cannot be pulled).
+        """
         try:
             try:
                 self._add(clean_path(entry.path), entry, contents)
@@ -79,10 +84,11 @@ class LayerTree:
     def finish(self) -> dict[str, list[str]]:
         """Sets the directories' times and modes. This comes last, because a mode may forbid writing.
 
-        Returns the lists of directories for the layer's metadata file; see `stacks.UnpackedLayer`.
+        Returns the implied directories and those that contain whiteouts, for the layer's metadata file.
         """
         for path, entry in reversed(self._directories.items()):
-            # An unprivileged agent must still be able to read the directories, to flatten the image later.
+            # An unprivileged agent must still be able to read the directories, because it may later merge the
+            # image's layers into one tree.
             os.chmod(self._root + path, entry.mode if self._can_change_owners else entry.mode | 0o500)
             os.utime(self._root + path, ns=_times(entry))
         return {

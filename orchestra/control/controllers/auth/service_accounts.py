@@ -22,10 +22,12 @@ class ServiceAccountsReconciler:
     """Creates missing `default` ServiceAccounts. The keys are the names of namespaces."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `context.objects` is the store of API objects. Its random generator adds jitter to the retry delays.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._namespaces = context.informers.of(NAMESPACE)
         self._accounts = context.informers.of(SERVICE_ACCOUNT)
+        # The controller's workers start only once these caches are synced.
         self.informers = (self._namespaces, self._accounts)
         for informer in self.informers:
             informer.subscribe(self._changed)
@@ -36,6 +38,7 @@ class ServiceAccountsReconciler:
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         """Handles a change of a ServiceAccount, or of a Namespace, which has no namespace itself."""
+        # `latest` returns `new`, or `old` if the object was deleted.
         metadata = latest(old, new).metadata
         self.queue.add(metadata.namespace or metadata.name)
 

@@ -16,7 +16,8 @@ from orchestra.store.informer import Informer
 class ZoneCapacities:
     """The capacities of the zones, and the Services that ask for hints.
 
-    When a capacity changes, `replan` is called with the key of each of these Services.
+    When a capacity changes, `replan` is called with the key (namespace and name) of each of these Services,
+    so that the controller computes its EndpointSlices again.
     """
 
     def __init__(self, nodes: Informer[core.Node], recorder: Recorder, replan: Callable[[Key], None]) -> None:

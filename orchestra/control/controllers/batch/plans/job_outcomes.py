@@ -40,10 +40,12 @@ def decide_outcome(
 
 def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     """Returns the reason and the message if the Job has failed."""
-    # `new_endings` describes the pods that have ended, and that the Job's status does not record yet.
+    # `new_endings` describes the pods that have ended, and that the Job's status does not record yet. The
+    # verdict is how a pod counts for the Job, and `matched_rule` describes its podFailurePolicy rule.
     for ending in tally.new_endings:
         if ending.verdict is PodVerdict.FAIL_JOB:
             return "PodFailurePolicy", ending.matched_rule
+    # With restartPolicy OnFailure, the failures of containers in running pods also count against the limit.
     if max(tally.failed, sum(map(container_failure_count, active))) > spec.backoffLimit:
         return "BackoffLimitExceeded", "Job has reached the specified backoff limit"
     failed_index_count = len(tally.failed_indexes)
@@ -57,6 +59,7 @@ def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -
 def _success(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     """Returns the reason and the message if the Job has succeeded."""
     for number, rule in enumerate(spec.successPolicy.rules):
+        # A set of completion indexes, parsed from a text such as "1,3-5".
         rule_indexes = Indexes.parse(rule.succeededIndexes)
         succeeded_count = (
             rule_indexes.overlap_count(tally.completed_indexes) if rule_indexes else tally.succeeded

@@ -3,8 +3,9 @@
 `ObjectStore` runs both. They import the CEL modules in a thread when they are first needed, so that a cluster
 without expressions never loads them.
 
-A "form" is one API group and version in which a kind is served. `attributes.snapshot` has the admission
-configurations that apply to a request, and `bound_policies` extracts the policies that have bindings.
+A "form" is one API group and version in which a kind is served. `Attributes` describes one request, as in
+Kubernetes' admission. Its `snapshot` has the admission configurations that apply to the request, and
+`bound_policies` extracts the policies that have bindings. `memoized` does that only once for each snapshot.
 """
 
 from contextlib import suppress
@@ -28,9 +29,11 @@ class PolicyReviewer(Reviewer):
     """Evaluates each policy that matches a request, once for each of its bindings and their parameters."""
 
     def __init__(self, objects: ParameterSource) -> None:
+        """`objects` is the store from which the objects that a binding's paramRef names are read."""
         self._objects = objects
 
     def wants(self, attributes: Attributes) -> bool:
+        """Returns whether the rules of any policy match the request, so that `validate` has to run."""
         return any(
             each.match.matching_form(attributes) for each in attributes.snapshot.memoized(bound_policies)
         )
@@ -56,6 +59,7 @@ class CompiledExpressions(Plugin[Any]):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: Request[Any]) -> None:
+        """Changes nothing. It is a mutating admission step only because those run before the validation."""
         obj = request.obj
         if request.kind is VALIDATING_ADMISSION_POLICY or any(each.matchConditions for each in obj.webhooks):
             compiling = await import_in_thread("orchestra.objects.expressions.compiling")
