@@ -154,6 +154,7 @@ def _run_command_line(arguments: Sequence[str]) -> int:
 
 def _run_request(invocation: Invocation) -> int:
     """Runs a command: on a blocking socket if it only makes a few reads, and otherwise on asyncio."""
+    # `run_blocking` returns None if the blocking client was not sufficient. The command then starts again.
     code = invocation.run_blocking() if invocation.is_short_read else None
     if code is not None:
         return code
@@ -258,10 +259,12 @@ def parse_command_line(
         command, rest = _load_command(verb, rest)
         name = command.name
         parsed = parse((*command.flags, *GLOBALS), rest)
+        # The arguments after `--` are ordinary ones, unless the verb takes a command to run in a container.
         if not command.takes_command:
             parsed.arguments += parsed.trailing_arguments or []
             parsed.trailing_arguments = None
         options = parsed.options
+        # A command that only groups subcommands (its `commands`) has nothing to run.
         is_runnable = command.run is not None or command.run_standalone is not None
         if options.help or not is_runnable:
             write_text(out or sys.stdout, command.help())
@@ -291,6 +294,7 @@ def _unknown_command_message(word: str, known: Iterable[str], command: str) -> s
     from orchestra.cli import kubectl
     from orchestra.objects.kinds import kind_named
 
+    # `kubectl.VERBS` has the verbs of kubectl that Orchestra lacks, each with advice for the user.
     if command == "orchestra" and word in kubectl.VERBS:
         return f'unknown command "{word}" for "{command}": {kubectl.VERBS[word]}'
     kind = kind_named(word) if command == "orchestra create" else None
@@ -369,7 +373,8 @@ if __name__ == "__main__":
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import skip_last_collections
 
-    # All three save time. The "collections" are the runs of Python's cycle collector, now and at the exit.
+    # The "collections" are the runs of Python's cycle collector, now and at the exit. Omitting them saves
+    # time, and so does the shortcut for imports, which loads modules directly from their .pyc files.
     pause_collections()
     use_fast_imports()
     skip_last_collections()

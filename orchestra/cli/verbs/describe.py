@@ -1,6 +1,7 @@
 """Implements `orchestra describe`, which prints objects with their related objects and events, like kubectl.
 
-This module fetches the data. Each kind's printer chooses the related objects and formats the text.
+This module fetches the data. Each kind has a "printer", the code that formats its objects for `get` and
+`describe`. The printer also chooses the related objects.
 
 To start faster, describing a single object runs as a "short read": on a blocking socket, without importing
 asyncio. If that turns out not to be enough, the whole command is run again on an event loop.
@@ -59,6 +60,7 @@ async def _fetch_events(session: Session, obj: ApiObject) -> list[core.Event] | 
 async def _fetch_related(session: Session, obj: ApiObject) -> Sequence[ApiObject]:
     """Lists the other objects that the description shows, such as the pods on a node."""
     queries = printer_of(kind_of(obj)).related_queries(obj)
+    # `gather` runs the requests concurrently, or during a short read one after another.
     answers = await session.gather(
         session.client.list(each.kind, each.namespace, labels=each.labels, fields=each.fields)
         for each in (queries if isinstance(queries, list) else [queries])
@@ -77,7 +79,7 @@ async def _describe_object(session: Session, obj: ApiObject) -> str:
 
 
 async def _scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
-    """Returns a summary of `orchestra why` for an unscheduled pod, or for a workload that has such a pod."""
+    """Returns why a pod, or a pod of a workload, cannot be scheduled. `orchestra why` has the full answer."""
     kind = kind_of(obj)
     may_be_unscheduled = not cast("core.Pod", obj).spec.nodeName if kind is POD else kind in _WORKLOADS
     if not may_be_unscheduled:
@@ -120,6 +122,8 @@ def _is_short_read(session: Session) -> bool:
 
 
 async def _describe(session: Session) -> int:
+    # The selection has the `kinds` in the arguments, and as `targets` the kind and name of each named object.
+    # It is empty if files are given with -f.
     selection = (
         Selection() if filenames(session) else await select_with_custom_kinds(session, session.arguments)
     )
@@ -131,6 +135,7 @@ async def _describe(session: Session) -> int:
         found = await find(session, need_names=False, custom=True)
         found = await _add_prefix_matches(session, selection, found)
     else:
+        # `session.namespace` is "" with --all-namespaces, and otherwise `session.settings.namespace`.
         found = await list_all(session, selection.kinds, session.namespace)
         if not found.objects:
             suffix = f" in {session.settings.namespace} namespace."

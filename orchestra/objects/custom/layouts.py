@@ -1,8 +1,9 @@
 """Server-side apply for custom kinds: derives from a schema which parts of an object field managers can own.
 
 The result is a `Layout` (see `orchestra.objects.ownership.layouts`), which has the type of each value,
-whether it is atomic, and the keys of lists. DEDUCED is the layout of a value without a schema. A `node` is
-the compiled schema of a value. `CustomVersion` calls both functions here.
+whether it is atomic, and the keys of lists. DEDUCED is the layout of a value without a schema, and SCALAR
+accepts any string, number or boolean. A `node` is the compiled schema of a value. `CustomVersion`, which
+represents one API version of a custom kind, calls both public functions here.
 
 Source: k8s.io/kube-openapi/pkg/schemaconv.
 """
@@ -48,6 +49,7 @@ class _LayoutBuilder:
 
     def _for_list(self, node: SchemaNode, keep_unknown: bool) -> Layout:
         fields = node.items.properties if node.items else {}
+        # The fields that identify an item (x-kubernetes-list-map-keys), each with its default or None.
         keys = {name: fields[name].default if name in fields else None for name in node.list_keys}
         return Layout(
             types=(list,),
@@ -59,7 +61,8 @@ class _LayoutBuilder:
 
     def for_object(self, node: SchemaNode, keep_unknown: bool) -> Layout:
         fields = {name: self.for_node(child, keep_unknown) for name, child in node.properties.items()}
-        # Whether the object may have undeclared fields.
+        # Whether the object may have undeclared fields. `allows_additional` is None if the schema has no
+        # `additionalProperties`, and `map_values` is the schema in that keyword, if any.
         is_open = (keep_unknown or not fields) if node.allows_additional is None else node.allows_additional
         if node.is_embedded_resource:
             fields.update(apiVersion=STRING, kind=STRING)
@@ -69,6 +72,7 @@ class _LayoutBuilder:
         types, expected = ((dict,), "map") if node.type else (DEDUCED.types, DEDUCED.expected)
         undeclared = self.for_node(node.map_values, keep_unknown) if is_open else None
         is_atomic = node.map_type == "atomic" and node is not self._root
+        # For an object, `items` is the layout of its undeclared fields. None forbids such fields.
         return Layout(types, expected, atomic=is_atomic, fields=fields, items=undeclared)
 
 
@@ -88,6 +92,7 @@ def disallowed_nulls(node: SchemaNode, applied: Any, merged: Any, path: str) -> 
             yield from disallowed_nulls(node.items, applied_item, item, f"{path}[{index}]")
     elif isinstance(merged, dict) and isinstance(applied, dict):
         for name, value in applied.items():
+            # The schema of the property, or else that of `additionalProperties`, or None.
             child = node.child(name)
             child_path = f"{path}.{name}".removeprefix(".")
             if child is None or name not in merged:

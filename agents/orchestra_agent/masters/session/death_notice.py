@@ -24,17 +24,17 @@ def encode_call(
     authority: str, method: str, message: bytes, metadata: Iterable[tuple[str, str]] = ()
 ) -> bytes:
     """Returns all bytes that a client sends for one unary gRPC call on a new connection."""
-    # The call has no deadline, so its timeout is None.
-    block = fixed_request_block(method, authority, b"http", "orchestra") + per_call_request_block(
-        None, tuple(metadata)
-    )
+    # The HPACK-encoded request headers: those that every call of the method has, then the call's metadata.
+    fixed_headers = fixed_request_block(method, authority, scheme=b"http", user_agent="orchestra")
+    block = fixed_headers + per_call_request_block(timeout_seconds=None, metadata=tuple(metadata))
+    prefixed_message = framed(message, compress=False)
     stream_id = 1
     return b"".join(
         (
             frames.PREFACE,
             frames.settings({}),
             frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, block),
-            frames.frame(frames.DATA, frames.END_STREAM, stream_id, framed(message, compress=False)),
+            frames.frame(frames.DATA, frames.END_STREAM, stream_id, prefixed_message),
         )
     )
 
@@ -52,7 +52,10 @@ class DeathNoticeUpdater:
         request: wire.VouchRequest,
         tls: Callable[[], Sequence[str]],
     ) -> None:
-        """`tls` returns the server name and the files that the spawner needs for TLS, if TLS is used."""
+        """`runtime` is the agent's interface to the spawner.
+
+        `tls` returns the server name and the files that the spawner needs for TLS, if TLS is used.
+        """
         self._tls = tls
         self._session = session
         self._runtime = runtime
@@ -63,7 +66,11 @@ class DeathNoticeUpdater:
         self.stays_open = False
 
     async def run(self) -> None:
-        """Updates the notice when another master accepts the agent. Never returns. Raises: RuntimeLost."""
+        """Updates the notice when another master accepts the agent. Never returns.
+
+        Raises: RuntimeLost if the spawner has ended.
+        """
+        # Its `master` is the HOST:PORT of the master that accepted the agent last, and is empty before that.
         registration = self._session.registration
         # The values from which the spawner's current notice was made.
         current: tuple[str, bool, Sequence[str]] | None = None

@@ -3,8 +3,11 @@
 The rules for commands, ports, mounts and resize policies are here, and the others in sibling modules. Unlike
 in Kubernetes, a container may have no image: it then runs a program from its node's file system.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs.
+`FieldErrors` collects the errors, like Kubernetes' field.ErrorList. Its checks return whether the value is
+valid, and `one_of` also accepts "" unless `optional=False`. An error added through `errors.lenient` breaks a
+rule that Orchestra 0.4.0 did not enforce. It rejects only strict writes, such as requests to the REST API;
+other writes get a warning, so that existing manifests keep working. `with_kubernetes_path(ours, theirs)`
+gives the path that Kubernetes reports for an error, where ours differs.
 """
 
 from collections.abc import Mapping
@@ -135,6 +138,7 @@ def _validate_mounts(
         without_index = errors.with_kubernetes_path(item_path, f"{path}.volumeMounts")
         for field, sub_path in (("subPath", mount.subPath), ("subPathExpr", mount.subPathExpr)):
             if sub_path:
+                # A sub-path must be relative, and have no `..` component.
                 without_index.check(f"{item_path}.{field}", sub_path, names.local_path)
         if mount.subPath and mount.subPathExpr:
             why = "subPathExpr and subPath are mutually exclusive"
@@ -174,6 +178,7 @@ def _validate_volume_devices(
         elif device.name and volumes[device.name] not in ("persistentVolumeClaim", "ephemeral"):
             why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode"
             errors.lenient.invalid(f"{item_path}.name", device.name, why)
+        # A "backstep" is a `..` component.
         errors.lenient.check(f"{item_path}.devicePath", device.devicePath, names.no_backsteps)
         for field, seen in used_values.items():
             if (value := getattr(device, field)) in seen:

@@ -3,6 +3,9 @@
 `lister.py` uses it for lists with the field selector `spec.nodeName`. The pods of a DaemonSet often list the
 pods of their own node. Without the index, starting them would cost the number of nodes times the number of
 pods.
+
+The key-value store has etcd's data model and calls. `GuardedStore` wraps it to add a deadline to each call,
+and `as_api_errors` converts its errors to those of the API.
 """
 
 import asyncio
@@ -44,11 +47,12 @@ class NodeIndex:
     """Maps nodes to the keys of their pods, and back.
 
     It is built at its first use, and each later use first reads the changes since the previous one. So it
-    costs no time while it is unused. It has two entries for each pod.
+    costs no time while it is unused. Its memory is one entry for each pod in each of the two mappings.
     """
 
     def __init__(self, store: GuardedStore) -> None:
         self._store = store
+        # The start and the end of the range of keys under which all pods are stored.
         self._range = Filter(POD).keys()
         # Cuts an encoded pod down to its node name, so that the rest is not decoded.
         self._make_excerpt = excerpter(core.Pod, frozenset({tuple(NODE_FIELD.split("."))}))
@@ -71,7 +75,8 @@ class NodeIndex:
             return None
         known = self._revision
         start, end = self._range
-        # This read yields the current revision. Only while there is no index does it also count the pods.
+        # This read yields the current revision. Only while there is no index does it also count the pods:
+        # with an empty end, it reads just the single key `start`.
         found = await self._store.range(Range(start, b"" if known else end, count_only=True))
         if found.count > INLINE_BUILD_PODS_MAX:
             self._building = self._building or asyncio.create_task(
@@ -115,7 +120,8 @@ class NodeIndex:
                     return False
                 self._partial_revision = max(self._partial_revision, batch.revision)
                 for event in batch.events:
-                    # `for_response` selects the time budget of work for which an API call is waiting.
+                    # Lets other tasks run if this one has had its share of the event loop's time. Work for
+                    # which an API call is waiting (`for_response`) has a separate share.
                     await yield_if_due(for_response=True)
                     if event.type is EventType.DELETE:
                         self._remove(event.kv.key)

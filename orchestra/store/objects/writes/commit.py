@@ -4,8 +4,18 @@ The transaction applies only if the object is unchanged since it was read, and i
 hold, which are the revisions of the other objects that admission has looked at. It also writes the request's
 reservations: its node ports, IP addresses and quota usage.
 
-`Committer` builds the transaction. It uses `WritePipeline` for concurrent patches of one object, and
-`EventLease` to make Events expire.
+A `ReservationSet` has the reservations of one write:
+
+- `acquired`: the further keys that it writes, such as that of a node port or of a charged ResourceQuota.
+- `released`: the operations that need no comparison, mostly deletions of the keys of earlier reservations.
+- `preconditions`: further comparisons that must hold.
+
+From those it derives `keys` (the acquired keys), `compare` (the preconditions, and that the acquired keys are
+unchanged) and `ops` (the writes of the acquired keys, and the `released` operations).
+
+`Committer` builds the transaction, in etcd's terms. It uses `WritePipeline` for concurrent patches of one
+object, and `EventLease` to make Events expire. `GuardedStore` is the key-value store, with a deadline on each
+call, and with a check that makes the writes of a deposed leader fail.
 """
 
 import asyncio
@@ -165,7 +175,7 @@ class Written(Generic[ObjectT_co]):
 
 
 class Committer:
-    """Commits the writes of one `WriteChain`."""
+    """Commits the writes of one `WriteChain`, which takes each write through admission and validation."""
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder, clock: Clock, rng: random.Random) -> None:
         self.pipeline = WritePipeline()
@@ -182,6 +192,7 @@ class Committer:
 
         Raises: Forbidden (a quota), Invalid (a port or an address is taken), TooLarge, Conflict, Unavailable.
         """
+        # `wants` is whether the write can increase the usage of a quota.
         if not self._quotas.wants(request):
             return await self._commit_once(request, kv, request.reservations)
         namespace = request.namespace
@@ -192,15 +203,16 @@ class Committer:
                 written = await self._commit_once(request, kv, request.reservations + charged)
             if isinstance(written, Written) or _revision(written.kv) != _revision(kv):
                 return written
+            # `holds` evaluates comparisons without writing.
             if not await self._store.holds(
                 [*request.precondition_comparisons, *request.reservations.compare]
             ):
                 return written
-            # The object and all other comparisons are unchanged, so the conflict was on a quota.
-            # Makes the next attempt read the namespace's quotas from the store.
+            # The object and all other comparisons are unchanged, so the conflict was on a quota. This call
+            # makes the next attempt read the namespace's quotas from the store.
             self._quotas.expect_quota(namespace)
             if charged.acquired:
-                backoff = backoff or Backoff(1, 100, rng=self._rng)
+                backoff = backoff or Backoff(initial_ms=1, limit_ms=100, rng=self._rng)
                 await asyncio.sleep(backoff.next_ms() / 1000)
         raise conflict_error(request.kind, request.name)
 
@@ -218,8 +230,8 @@ class Committer:
         )
         for comparisons in request.preconditions.values():
             compare += comparisons
+        # If a comparison fails, the transaction returns the entries of these keys, in `current_kvs`.
         read_on_failure = [key]
-        # The operations that delete the keys of earlier reservations.
         extra_ops = reservations.released
         # The two branches are equivalent if nothing is acquired. The second is a fast path for that case.
         if reservations.acquired:
