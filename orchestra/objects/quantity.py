@@ -28,6 +28,7 @@ _DECIMAL_POWERS = {
 }  # fmt: skip
 _DECIMAL_SUFFIXES = {power: suffix for suffix, power in _DECIMAL_POWERS.items()}
 _BINARY_SUFFIXES = ("", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei")
+# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 _GRAMMAR = lazy_pattern(
     r"([+-]?)(?:(\d+)(?:\.(\d*))?|\.(\d+))([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d+)?", re.ASCII
 )

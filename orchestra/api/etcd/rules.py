@@ -38,7 +38,7 @@ from orchestra.security.access.calls import (
     requires_right,
 )
 from orchestra.security.access.keyring import store_layout
-from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
+from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_API_GROUP, Attributes
 from orchestra.store.mvcc.keyindex import prefix_end
 
 _RequestT = TypeVar("_RequestT", bound=Message)
@@ -68,11 +68,15 @@ def right_to(verb: str, key: bytes, end: bytes = b"") -> Attributes:
     first_segment = key[: key.find(b"/", 1) + 1]
     if not end or (first_segment and _is_within(first_segment, end)):
         return Attributes(
-            verb, ORCHESTRA_GROUP, KEYS_RESOURCE, "", (first_segment or key).decode(errors="backslashreplace")
+            verb,
+            ORCHESTRA_API_GROUP,
+            KEYS_RESOURCE,
+            "",
+            (first_segment or key).decode(errors="backslashreplace"),
         )
     if any(key < start and (end == b"\0" or end > start) for start in _RESERVED_PREFIXES):
         return _admin_right(key)
-    return Attributes(verb, ORCHESTRA_GROUP, KEYS_RESOURCE)
+    return Attributes(verb, ORCHESTRA_API_GROUP, KEYS_RESOURCE)
 
 
 def _admin_right(key: bytes) -> Attributes:

@@ -16,8 +16,8 @@ from orchestra.base.records import dataclass
 from orchestra.base.system.portability import cache_folder
 
 VERSION_MIN: Final = (2, 4)
-# A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_PROGRAM, where BUNDLE_LINK is a symbolic link to the
-# current bundle, and FOLDER is FLEET_FOLDER or `download_folder()`.
+# A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH, where BUNDLE_LINK is a symbolic link to
+# the current bundle, and FOLDER is FLEET_FOLDER or `download_folder()`.
 BUNDLE_LINK: Final = "haproxy"
 BUNDLE_EXECUTABLE_PATH: Final = "bin/haproxy"
 # Where `orchestra fleet` installs Orchestra on a host.

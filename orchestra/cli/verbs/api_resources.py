@@ -2,6 +2,10 @@
 
 The built-in kinds come from the command line's own tables. Only the kinds of CustomResourceDefinitions
 ("custom kinds") are fetched from a master (a control plane server).
+
+A `Session` is one run of a command, with its parsed flags, its output streams and its API client. A `Kind`
+describes a type of object, and a `Resource` one API version in which a kind is served. Both have the
+attributes that the table shows.
 """
 
 from collections.abc import Sequence
@@ -24,11 +28,13 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
     try:
         custom_kinds = await session.custom_kinds()
     except NotSupported:
+        # The master is too old to serve custom kinds.
         return ()
     except OrchestraError as error:
         session.warn(f"Warning: custom kinds are left out: {error}")
         return ()
     if aggregated := await aggregated_versions(session):
+        # Unlike `warn`, `hint` prints nothing with --quiet.
         session.hint(f"Warning: {use_kubectl_hint(aggregated)}")
     return custom_kinds
 
@@ -37,8 +43,8 @@ def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Re
     """Returns the built-in and custom resources that match the flags, in the order of --sort-by."""
     options = session.options
     # Of several versions of a resource, kubectl lists only the preferred one. A "view" is an API version that
-    # is converted from a stored kind, as autoscaling/v1 is from autoscaling/v2. So a view is listed only if
-    # it is in another API group than its stored kind.
+    # is converted from the kind in which the objects are stored (`resource.stored`), as autoscaling/v1 is
+    # from autoscaling/v2. So a view is listed only if it is in another API group than its stored kind.
     built_in_resources: list[Resource | Kind] = [
         resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
     ]
@@ -64,6 +70,7 @@ async def _api_resources(session: Session) -> int:
         raise UsageError(f"--output {options.output} is not available: wide or name")
     kinds = _select_resources(session, await _fetch_custom_kinds(session))
     if options.output == "name":
+        # `resource` is the plural with the API group, such as "deployments.apps".
         session.write("".join(kind.resource + "\n" for kind in kinds))
         return 0
     wide = options.output == "wide"

@@ -7,10 +7,10 @@ from typing import Final
 
 from orchestra.objects.kinds import Kind
 from orchestra.security.access.calls import CALLER
-from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes
+from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes
 
 # The permission to list the masters, which are the members of the Raft group.
-MEMBERS: Final = Attributes("list", ORCHESTRA_GROUP, "members")
+MEMBERS: Final = Attributes("list", ORCHESTRA_API_GROUP, "members")
 
 
 def listing(kind: Kind, namespace: str = "") -> Attributes:

@@ -11,7 +11,7 @@ from typing import Any, Final, NoReturn
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import ApiError, Forbidden
-from orchestra.security.auth.model import API_SERVER, ORCHESTRA_GROUP, UNSECURED, Attributes, User
+from orchestra.security.auth.model import API_SERVER, ORCHESTRA_API_GROUP, UNSECURED, Attributes, User
 
 # Returns the rights that a request needs. It gets the same argument as the method's handler: a decoded or an
 # encoded request, or a stream, which it must not read. It raises an ApiError for an invalid request.
@@ -31,7 +31,7 @@ def requires_right(attributes: Attributes) -> AccessRule:
 
 def requires_orchestra_right(verb: str, resource: str) -> AccessRule:
     """Like `requires_right`, for a resource in Orchestra's own API group."""
-    return requires_right(Attributes(verb, ORCHESTRA_GROUP, resource))
+    return requires_right(Attributes(verb, ORCHESTRA_API_GROUP, resource))
 
 
 def any_user(request: object) -> Sequence[Attributes]:

@@ -25,7 +25,7 @@ SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 
 # The API group under which roles name Orchestra's own resources: Raft members, snapshots, credentials, and
 # the keys of etcd's API.
-ORCHESTRA_GROUP: Final = "orchestra.dev"
+ORCHESTRA_API_GROUP: Final = "orchestra.dev"
 READ_VERBS: Final = frozenset(("get", "list", "watch"))
 # The paths at which masters publish the public keys that verify ServiceAccount tokens.
 KEY_SET_PATH: Final = "/openid/v1/jwks"

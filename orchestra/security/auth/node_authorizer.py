@@ -2,14 +2,18 @@
 
 A node has the permissions that Kubernetes' Node authorizer gives a kubelet. Many of them cover every object
 of a kind, and admission (`security/access/authz/node_restriction.py`) then confines the node to its own
-objects. A join token only lets a new machine join the cluster, as an agent or as a master.
-`security/access/authz/authorizer.py` calls this module. Source: Kubernetes, "Using Node Authorization".
+objects. `security/access/authz/authorizer.py` calls this module.
+
+A join token, like a kubeadm bootstrap token, only lets a new machine join the cluster. It joins as an agent
+(the node daemon, like the kubelet) or as a master (a control plane server).
+
+Source: Kubernetes, "Using Node Authorization".
 """
 
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes, User
+from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes, User
 
 # The groups of callers that authenticate with a join token.
 AGENT_JOINERS: Final = "system:bootstrappers:agents"
@@ -17,12 +21,13 @@ MASTER_JOINERS: Final = "system:bootstrappers:masters"
 
 # An `Attributes` is the action that a request asks for: its verb, API group, resource and so on. It also
 # serves as the "right" to that action. The resource `members` stands for the masters.
-JOIN_AGENT: Final = Attributes("join", ORCHESTRA_GROUP, "agents")
-JOIN_MASTER: Final = Attributes("join", ORCHESTRA_GROUP, "members")
-# The right to open an agent's session. With a `name`, it is the right to act as that node's agent.
-CONNECT_AGENT: Final = Attributes("connect", ORCHESTRA_GROUP, "agents")
+JOIN_AGENT: Final = Attributes("join", ORCHESTRA_API_GROUP, "agents")
+JOIN_MASTER: Final = Attributes("join", ORCHESTRA_API_GROUP, "members")
+# The right to open an agent's long-lived stream to a master. With a `name`, it is the right to act as that
+# node's agent.
+CONNECT_AGENT: Final = Attributes("connect", ORCHESTRA_API_GROUP, "agents")
 # The right to make the calls that masters make to each other.
-CONNECT_PEER: Final = Attributes("connect", ORCHESTRA_GROUP, "members")
+CONNECT_PEER: Final = Attributes("connect", ORCHESTRA_API_GROUP, "members")
 
 NODE_LEASE_NAMESPACE: Final = "kube-node-lease"
 
@@ -76,7 +81,7 @@ _RELATED: Final = {
 
 def image_right(verb: str, repository: str = "") -> Attributes:
     """Returns a right in the masters' image registry. The verb `get` pulls, and `create` pushes."""
-    return Attributes(verb, ORCHESTRA_GROUP, "images", name=repository)
+    return Attributes(verb, ORCHESTRA_API_GROUP, "images", name=repository)
 
 
 def allows_node_or_join_token(

@@ -13,7 +13,7 @@ from typing import Protocol
 from orchestra.base.system import portability
 
 # The errno values that mean that a disk, a quota or a limit on a file's size is exhausted.
-NO_SPACE = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
+NO_SPACE_ERRNOS = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
 
 
 class WritableFile(Protocol):

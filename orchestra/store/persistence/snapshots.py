@@ -4,7 +4,10 @@
 
 `records.py` defines the header and the records, whose indexes start at 1. Each record begins with a "head" of
 fixed size, which gives its length. The chunks are opaque here. The END record contains a BLAKE2b digest of
-everything before it. A backup begins with the same format.
+everything before it. A backup file of the cluster begins with a snapshot in the same format.
+
+`Disk` is the interface to the file system. A `MemberIdentity` has the ids of the cluster and of this member
+of its Raft group. They are written into the header, and reading another member's file raises WrongIdentity.
 
 A snapshot's file name is the index of the last log entry that it includes, in hexadecimal. The file is
 written under a temporary name, and renamed once it is durable. The two newest snapshots are kept, so that the
@@ -19,7 +22,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from orchestra.base.log import get_logger
-from orchestra.store.persistence.disk import NO_SPACE, Disk
+from orchestra.store.persistence.disk import NO_SPACE_ERRNOS, Disk
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull, StorageError
 from orchestra.store.persistence.identity import MemberIdentity
 from orchestra.store.persistence.records import (
@@ -278,6 +281,8 @@ def read_chunks(
         if length is None:
             raise Damaged(path, offset, "the checksum of a chunk's head does not match", remedy)
         data = head + _read(disk, path, offset + HEAD_BYTES, length)
+        # The reader starts at offset 0 and expects this record index. At an invalid record, it stops and
+        # describes the damage in `fault`.
         reader = RecordReader(data, 0, expected)
         record = next(reader, None)
         if record is None or record.index != expected:
@@ -307,6 +312,6 @@ def _read(disk: Disk, path: Path, offset: int, length: int) -> bytes:
 
 def disk_failure(path: Path, error: OSError) -> DiskFull | DiskFailed:
     """The StorageError for an OSError while writing a file."""
-    if error.errno in NO_SPACE:
+    if error.errno in NO_SPACE_ERRNOS:
         return DiskFull(f"no space left for {path} ({error.strerror})")
     return DiskFailed(f"{path}: writing failed ({error.strerror or error}): check the disk, then start again")

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
-from orchestra.store.persistence.disk import NO_SPACE, Disk, WritableFile
+from orchestra.store.persistence.disk import NO_SPACE_ERRNOS, Disk, WritableFile
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull
 from orchestra.store.persistence.identity import MemberIdentity
 from orchestra.store.persistence.records import (
@@ -259,7 +259,7 @@ class Wal:
                 file.close()
                 raise
         except OSError as error:
-            if error.errno in NO_SPACE:
+            if error.errno in NO_SPACE_ERRNOS:
                 raise DiskFull(_disk_full_message(path, error)) from error
             raise self._fail("creating", path, error) from error
         self.close()
@@ -277,12 +277,12 @@ class Wal:
             file.allocate(needed_size + ALLOCATE_BYTES)
             segment.allocated = needed_size + ALLOCATE_BYTES
         except OSError as error:
-            if error.errno not in NO_SPACE and error.errno not in _CANNOT_ALLOCATE:
+            if error.errno not in NO_SPACE_ERRNOS and error.errno not in _CANNOT_ALLOCATE:
                 raise self._fail("allocating space", segment.path, error) from error
 
     def _undo_write(self, segment: _Segment, file: WritableFile, error: OSError) -> None:
         """Undoes a write that failed for lack of space. Any other failure is final."""
-        if error.errno not in NO_SPACE:
+        if error.errno not in NO_SPACE_ERRNOS:
             raise self._fail("write", segment.path, error) from error
         try:
             file.truncate(segment.size)

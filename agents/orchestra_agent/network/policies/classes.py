@@ -1,12 +1,13 @@
 """Sorts IP addresses into classes that a node's NetworkPolicies treat alike. It does no I/O.
 
-A *peer* is a set of addresses that a rule names: a *group* of pods that the master has resolved from a
+A *peer* is a set of addresses that a rule names: a *group* of pods that the control plane has resolved from a
 selector, or the *ranges* of a rule's ipBlocks, written as "FIRST-LAST,FIRST-LAST". A *class* is the set of
 peers that an address belongs to, and has a number. The nftables table maps addresses to these numbers, so
 that a pod needs one entry for each class rather than for each address (see `table.py`).
 
-An address has up to three classes: one for its groups, one for its ranges, and the class of all addresses.
-`model.py` uses this module, and sends the changes that it yields to the kernel.
+An address has up to three classes: one for its groups, one for its ranges, and the class of all addresses,
+whose only peer is ANY_PEER and whose number is ANY_CLASS. `model.py` uses this module, and sends the changes
+that it yields to the kernel. Each `SetChange` adds elements to a named nftables map, or deletes them.
 """
 
 from bisect import bisect_right
@@ -48,8 +49,8 @@ class AddressClasses:
         self._pieces: dict[_Span, AddressClass] = {}
         # The same as a list for binary search: (IP version, first, end, number of the class).
         self._sorted: list[tuple[int, int, int, int]] = []
-        # Numbers are never reused. Those that could identify a set of ports are skipped, as `table.py`
-        # requires.
+        # Numbers are never reused. The table also numbers the rules' sets of ports (`ports_number`), and
+        # passes both sorts of numbers in the same field of a packet. So a class must not get one of those.
         self._free_numbers = (each for each in count(2) if each != table.ports_number(each >> 16))
         # Since the last `take_changes`: the classes that were created, and those that have lost a reference.
         self._created: dict[AddressClass, int] = {}
@@ -76,6 +77,7 @@ class AddressClasses:
                 continue
             if old:
                 del self._members[address]
+                # The name of a map, and the element of it that gives this address the number of its class.
                 name, element = table.member_element(address, self._release(old))
                 yield SetChange(name, is_added=False, elements=[element])
             if new:

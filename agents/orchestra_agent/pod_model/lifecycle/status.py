@@ -1,12 +1,20 @@
 """Builds the PodStatus that the node agent reports, from the state of the pod's state machine.
 
-It follows the kubelet's rules for the phase, the container statuses and the conditions. `pods/reporting.py`
-calls `status_of`.
+It follows the rules of the kubelet, whose role the agent has, for the phase, the container statuses and the
+conditions. `pods/reporting.py` calls `status_of`.
 
-A run is one start of a container, numbered from 1. A container's `plan` holds the settings from its manifest.
+A pod's `Stage` is more detailed than its phase. It is OPENING while the volumes and the sandbox are prepared,
+and then RUNNING. A deleted pod is DRAINING until no node routes new connections to it. STOPPING stops the
+containers, CLOSING removes the sandbox, and CLOSED is the end. RESTARTING restarts all containers in place.
+A pod's `failure` is the (reason, message) with which it has failed as a whole, for instance by an eviction.
+
+`Phase` is the state of one container, not the pod's phase. WAITING waits for the sandbox or for earlier
+containers, STARTING pulls the image and creates the process, BACKOFF waits for another start, and DONE is not
+restarted. A container `is_active` while it is starting, running or stopping.
+
+A run is one start of a container, numbered from 1. `termination` is a container's most recent exit, which
+moves to `last_termination` when the next run has started. Its `plan` holds the settings from its manifest.
 `start_blocked` means that its last start failed before anything ran, for lack of an image or configuration.
-The stages of a pod (OPENING and CLOSING refer to its sandbox) are described in `states.Stage`. A pod's
-`failure` is the (reason, message) with which it has failed as a whole, for instance by an eviction.
 """
 
 from collections.abc import Mapping, Sequence
@@ -38,6 +46,7 @@ class StatusFacts:
 
 def phase_of(state: PodState) -> str:
     """Returns the pod's phase. Source: Kubernetes, "Pod Lifecycle", and the kubelet's getPhase."""
+    # `is_complete` means that every app container has ended permanently, or can never start.
     is_over = state.stage in (Stage.CLOSING, Stage.CLOSED) or state.is_complete
     if is_over and not any(container.is_active for container in state.containers):
         succeeded = state.failure is None and all(container.succeeded for container in state.app_containers)
@@ -75,6 +84,7 @@ def status_of(
     status.hostIP = facts.address
     status.hostIPs.add(ip=facts.address)
     if state.stage is not Stage.OPENING:
+        # `addresses` is empty for a pod that shares the node's network.
         for address in state.addresses or (facts.address,):
             status.podIPs.add(ip=address)
         status.podIP = status.podIPs[0].ip
@@ -121,6 +131,7 @@ def _container_status(
     uid: str,
 ) -> core.ContainerStatus:
     name = container.plan.name
+    # A regular init container is one that is not a sidecar.
     ready = (
         container.succeeded
         if container.plan.is_regular_init
@@ -133,6 +144,7 @@ def _container_status(
         image=container.image or spec.image,
         # `image_ids` has the container's own image under "", and image volumes under their names.
         imageID=dict(container.image_ids).get("", ""),
+        # Whether the postStart hook has finished and the startup probe has passed, if there are any.
         started=container.startup_passed,
     )
     if spec.lifecycle.stopSignal:
@@ -144,8 +156,9 @@ def _container_status(
         if part.terminated.message:
             limit = _MESSAGES_BYTES_MAX // len(state.containers)
             part.terminated.message = part.terminated.message.encode()[:limit].decode(errors="ignore")
-    # `allocated` has the resources that the node has granted. It is None until the pod's worker is created,
-    # and always for an ephemeral container.
+    # `allocated` has the resources that the node has granted, as tuples such as ("limits", "cpu", "1"), which
+    # `from_amounts` converts to ResourceRequirements. It is None until the agent begins to run the pod, and
+    # always for an ephemeral container.
     if container.allocated:
         status.allocatedResources.MergeFrom(from_amounts(container.allocated).requests)
         # A running container shows the resources in force in its cgroup, which lag behind during a resize.
@@ -166,7 +179,8 @@ def _container_status(
             mount_status.readOnly = True
             mount_status.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
-        # Orchestra's extension of ContainerStatus, because on a shared network the node may choose the ports.
+        # This field is Orchestra's extension of ContainerStatus. For a pod that shares the node's network,
+        # the node may choose other ports than the manifest names.
         entry = status.ports.add(
             containerPort=port.container_port,
             hostPort=port.host_port,
@@ -263,6 +277,7 @@ def _add_conditions(
     succeeded = status.phase == "Succeeded"
     has_sandbox = state.stage in (Stage.RUNNING, Stage.DRAINING, Stage.STOPPING)
     add_condition("PodReadyToStartContainers", has_sandbox)
+    # An init container is complete when it has succeeded, and a sidecar when it has started once.
     incomplete = [
         container.plan.name for container in state.init_containers if not container.is_init_complete
     ]

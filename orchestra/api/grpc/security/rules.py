@@ -17,7 +17,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import AccessRule, any_user, requires_orchestra_right, requires_right
-from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
+from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_API_GROUP, Attributes
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 
 # The kinds that register webhooks or aggregated API servers.
@@ -49,7 +49,9 @@ def _admin_rule(verb: str, resource: str, *fields: str) -> AccessRule:
     name of its target; at most one of them is set.
     """
     return lambda request: (
-        Attributes(verb, ORCHESTRA_GROUP, resource, name="".join(getattr(request, each) for each in fields)),
+        Attributes(
+            verb, ORCHESTRA_API_GROUP, resource, name="".join(getattr(request, each) for each in fields)
+        ),
         EVERYTHING,
     )
 
@@ -67,7 +69,7 @@ def _review_access_rule(request: Any) -> Sequence[Attributes]:
 
 
 def _read_backup_rule(request: Any) -> Sequence[Attributes]:
-    read_snapshots = Attributes("get", ORCHESTRA_GROUP, "snapshots")
+    read_snapshots = Attributes("get", ORCHESTRA_API_GROUP, "snapshots")
     # A volume may hold anything, including credentials.
     return (read_snapshots, EVERYTHING) if request.volumes else (read_snapshots,)
 

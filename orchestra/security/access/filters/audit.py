@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
-from orchestra.security.auth.model import ORCHESTRA_GROUP, READ_VERBS, Attributes, User
+from orchestra.security.auth.model import ORCHESTRA_API_GROUP, READ_VERBS, Attributes, User
 
 log = get_logger("audit")
 
@@ -38,7 +38,7 @@ _GROUPS_MAX: Final = 64
 # The resources whose reads the level `changes` records.
 _SENSITIVE_RESOURCES: Final = ("secrets", "snapshots")
 # The resources that stand for calls to the etcd-compatible API, which masters also serve. They are in
-# ORCHESTRA_GROUP, the API group orchestra.dev. The level `changes` omits them, because programs that use that
+# ORCHESTRA_API_GROUP, which is orchestra.dev. The level `changes` omits them, because programs that use that
 # API as a database write thousands of keys a second.
 _ETCD_RESOURCES: Final = ("keys", "leases")
 
@@ -82,7 +82,7 @@ class AuditLog:
             return attributes.resource in _SENSITIVE_RESOURCES
         # The verb "connect" stands for a node's agent (like the kubelet) that connects to the master.
         return attributes.verb != "connect" and not (
-            attributes.group == ORCHESTRA_GROUP and attributes.resource in _ETCD_RESOURCES
+            attributes.group == ORCHESTRA_API_GROUP and attributes.resource in _ETCD_RESOURCES
         )
 
     def record(

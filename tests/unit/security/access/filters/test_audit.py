@@ -4,7 +4,7 @@ import json
 import pytest
 
 from orchestra.security.access.filters.audit import AuditLog, AuditSettings
-from orchestra.security.auth.model import ORCHESTRA_GROUP, Attributes, User
+from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes, User
 
 
 async def write(settings, name):
@@ -38,7 +38,7 @@ def test_levels(tmp_path, level, wanted):
         ("delete", "", "pods"),
         ("list", "", "secrets"),
         ("list", "", "pods"),
-        ("update", ORCHESTRA_GROUP, "keys"),
+        ("update", ORCHESTRA_API_GROUP, "keys"),
     )
     audit = AuditLog(AuditSettings(tmp_path, level))
     assert "".join("-x"[audit.wants(Attributes(*each))] for each in asked) == wanted
