@@ -2,6 +2,8 @@
 
 The pods of a Service may be "asleep": scaled to zero for being idle. The command then wakes them, and keeps
 them awake while it runs.
+
+A `Session` is one run of the command, with its arguments, its output streams and its API client.
 """
 
 import asyncio
@@ -57,6 +59,7 @@ def parse_ports(word: str, pod: core.Pod, target_object: ApiObject) -> _PortMapp
     ]
     pod_port = remote
     default_local_port = remote
+    # `SERVICE.message` is the protobuf class of Services.
     if isinstance(target_object, SERVICE.message):
         service = target_object
         port = next((p for p in service.spec.ports if remote in (p.name, str(p.port))), None)
@@ -91,6 +94,7 @@ async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitSt
     """Wakes a Service's pods if they are asleep, and keeps them awake until `stack` is closed."""
     name = service.metadata.name
     try:
+        # HOLD_SECONDS is also how long a node holds back a connection to a Service whose pods are waking.
         async with asyncio.timeout(HOLD_SECONDS):
             # A user who may not list EndpointSlices cannot wake pods, but can still reach running ones.
             with suppress(Forbidden):
@@ -102,6 +106,7 @@ async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitSt
 
 async def _forward(session: Session, target: str, words: list[str]) -> int:
     """Forwards the ports in `words` until the pod ends, and then raises OrchestraError."""
+    # If `target` names a workload or a Service, `pod` is one of its pods.
     pod, target_object = await pod_named(session, target)
     if pod.status.phase != "Running":
         raise OrchestraError(
@@ -155,7 +160,8 @@ async def _listen(
 
 
 def _warn_of_error(session: Session, local_port: int, remote_port: int, error: ApiError) -> None:
-    reason = "; ".join(format_error(error))
+    lines = format_error(error)
+    reason = "; ".join(lines)
     session.warn(f"an error occurred forwarding {local_port} -> {remote_port}: {reason}")
 
 

@@ -1,8 +1,11 @@
 """Simulates PersistentVolumeClaims and their volumes for the scheduling simulation of `orchestra why`.
 
-The real scheduler reads claims, volumes and StorageClasses from informers. `ListedStorage` offers the same
-interface for objects that were listed once, so the scheduler's own volume checks (`PodClaims`) can run on
-them. It also holds *drafts*: claims that do not exist yet, but would be created for the pods in question.
+That command explains why a pod is not running. The real scheduler reads claims, volumes and StorageClasses
+from informers, through the lookups of `VolumeCaches`. `ListedStorage` offers the same lookups for objects
+that were listed once, so the scheduler's own volume checks (`PodClaims`) can run on them.
+
+A *draft* is a pod or a claim that exists only in the simulation, such as a claim that would be created for
+the pods in question. A `ClusterView` is the scheduler's record of all nodes and of the pods on each.
 """
 
 from collections import defaultdict
@@ -83,10 +86,12 @@ class ListedStorage(VolumeCaches):
         """
         with self._ephemeral_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
-        # `needs.refused` has the claims' demands on the disks that have too little free space.
+        # `needs.refused` has the claims' demands on the disks that have too little free space. NO_SPACE is
+        # the text for that problem in the message of the pod's condition PodScheduled.
         if NO_SPACE in unscheduled_message(pod) and not needs.refused:
             # The real scheduler has found too little space, and this simulation has not. The scheduler is
-            # believed, because only the leading master knows the free space in the StorageClasses' folders.
+            # believed. A StorageClass can name a directory on the nodes for its volumes, and only the
+            # scheduler's process has the nodes' measurements of the free space there.
             return (
                 needs.obstacle or "the scheduler has measured too little free space for its claims",
                 needs.nodes,
@@ -165,6 +170,7 @@ class ListedStorage(VolumeCaches):
         try:
             yield
         finally:
+            # If `before` is None, this removes the object.
             listed.put(_key(obj), before)
             self.space.object_changed(changed, before)
 

@@ -27,8 +27,10 @@ class ValidationBudget:
     __slots__ = ("_is_inline", "_steps_left", "cel_budget")
 
     def __init__(self, steps: int = STEPS_MAX) -> None:
+        # This context variable is true during the first attempt, on the event loop.
         self._is_inline = IS_INLINE.get()
         self._steps_left = _INLINE_STEPS_MAX if self._is_inline else steps
+        # QUICK_COST takes about ten milliseconds. REQUEST_COST_MAX is the full budget of one API request.
         self.cel_budget = cel.CostBudget(cel.QUICK_COST if self._is_inline else cel.REQUEST_COST_MAX)
 
     def spend(self, steps: int) -> None:

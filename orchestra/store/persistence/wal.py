@@ -5,11 +5,13 @@ records. Their indexes count records, and are not Raft's log indexes. Each `appe
 
 A segment's file name is the index of its first record, in hexadecimal. That record is the segment's
 "summary": the caller encodes in it what it needs from all earlier segments, so that those can be removed.
-(The journal's summary is its `SegmentHead`.)
 
 A segment gets its final name only when its summary, and everything before it, is durable. So only the end of
 the last segment can have an interrupted write, which `replay` cuts off. An invalid record anywhere else is
 damage, and the log refuses to open.
+
+`Disk` is the interface to the file system. A `MemberIdentity` has the ids of the cluster and of this member
+of its Raft group. They are in each file's header, and opening another member's file raises WrongIdentity.
 """
 
 import errno
@@ -175,11 +177,14 @@ class Wal:
             expected += 1
             offset = reader.offset
         segment.size = reader.offset
+        # `fault` describes the invalid record at which the reader has stopped, if any. It is `torn` if it
+        # comes from an interrupted write rather than from damage.
         fault = reader.fault
         if fault is None:
             return
         if not (is_last and fault.torn):
             raise Damaged(segment.path, fault.offset, fault.problem, REMEDY)
+        # `Disk.append` opens the file for writing at an offset.
         file = self._disk.append(segment.path, fault.offset)
         try:
             file.truncate(fault.offset)

@@ -1,7 +1,8 @@
 """Derives from HAProxy's request counters when each Service was last used through the ingress proxy.
 
-The leading master scales a workload to zero once its Service has been idle on all nodes. `sleeping.py` reads
-the counters periodically and passes them to this module, which does no I/O.
+Each node runs HAProxy as its ingress proxy. The control plane scales a workload to zero once its Service has
+been idle on all nodes. `sleeping.py` reads the counters periodically and passes them to this module, which
+does no I/O.
 """
 
 from collections.abc import Iterable, Mapping
@@ -28,17 +29,23 @@ class LastUseTracker:
         endpoints: Mapping[str, Iterable[Address]],
         now: float,
     ) -> None:
-        """Records one reading. `services` maps each port to its Service, the key of `endpoints`."""
+        """Records one reading.
+
+        `services` maps each port of a Service to that Service's NAMESPACE/NAME. `endpoints` has the
+        addresses of each Service's pods, by the same name.
+        """
         totals = dict.fromkeys(services.values(), 0)
+        # The Services that have an open request. `old_worker_endpoints` has the addresses to which HAProxy's
+        # worker processes from before a reload still have a request or a WebSocket open.
         busy = {
             service
             for service in totals
             if any(address in counters.old_worker_endpoints for address in endpoints.get(service, ()))
         }
         for port, service in services.items():
-            current, total = counters.requests.get(port, (0, 0))
+            open_requests, total = counters.requests.get(port, (0, 0))
             totals[service] += total
-            if current:
+            if open_requests:
                 busy.add(service)
         before = self._readings
         used_at = self.used_at

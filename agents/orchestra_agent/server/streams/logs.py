@@ -1,7 +1,11 @@
-"""Serves `orchestra logs` and `kubectl logs`: selects a container's log file, and streams it to the master.
+"""Serves `orchestra logs` and `kubectl logs` on a node: selects a container's log file, and streams it.
 
-`dispatcher.py` calls `push_log`. A *run* is one start of a container; runs are numbered from 1, and each has
-its own log. Every chunk carries a *position*, with which a client can resume after its connection has broken.
+`dispatcher.py` calls `push_log` with a gRPC call to the master (the API server), which relays the log to the
+client. A `PodWorker` runs one pod on this node, and has its state and its directory. A container's `plan`
+holds the settings from its manifest.
+
+A *run* is one start of a container; runs are numbered from 1, and each has its own log. Every chunk carries a
+*position*, with which a client can resume after its connection has broken.
 """
 
 import time
@@ -86,7 +90,8 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, request.options.container)
     name = state.plan.name
-    # A run's number minus the number in the name of its log file.
+    # A run's number minus the number in the name of its log file. It is 1 in the node's shared log folder,
+    # where log shippers read the name as the restart count, and 0 elsewhere. `runs_of` lists those numbers.
     offset = worker.directory.log_offset
     runs = [number + offset for number in runs_of(worker.directory.logs / name)]
     # A run that is still starting has no log yet, so the previous run's log is the newest.
@@ -107,6 +112,7 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
         )
 
     def ended() -> bool:
+        # A container is active while it is starting, running or stopping.
         return state.run != wanted or not state.is_active
 
     query = query_of(request.options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)

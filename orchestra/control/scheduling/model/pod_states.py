@@ -28,8 +28,10 @@ def affects_scheduling(old: core.Pod, new: core.Pod, *, is_only_status: bool = F
     """
     return (
         not old.spec.nodeName
+        # FINISHED has the phases Succeeded and Failed.
         or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
-        # During an in-place resize, the effective requests depend on the status.
+        # During an in-place resize, the pod's effective resource requests depend on the status. A pod of
+        # generation 1 has never been resized.
         or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
         or (
             not is_only_status

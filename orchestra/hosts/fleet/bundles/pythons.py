@@ -1,7 +1,10 @@
 """Downloads and repacks a Python from conda-forge, for hosts whose own Python is missing or too old.
 
-`orchestra fleet` sends the resulting archive to such hosts along with Orchestra. The parameter `workspace`
-provides a download cache, a scratch folder, and a callback for messages to the user.
+`orchestra fleet`, the command that installs a cluster over SSH, sends the resulting archive to such hosts
+along with Orchestra. A `BundlePart` is such an archive, with the name of the folder to unpack it into.
+
+The parameter `platform` has the hosts' architecture and C library, and the version of Python to download.
+`workspace` provides a download cache, a scratch folder, and a callback for messages to the user.
 """
 
 import asyncio
@@ -62,7 +65,7 @@ async def python_for(platform: HostPlatform, version: str, workspace: BuildWorks
         folder = workspace.new_path()
         scratch_path = workspace.new_path()
         await _fetch(channel, platform, folder, workspace)
-        # Each host unpacks the archive into its own folder below PARTS, in the installation directory.
+        # Each host unpacks the archive into a folder of this name. PARTS is the path of its parent folder.
         await asyncio.to_thread(_pack, folder / "packages", f"{PARTS}/{name}", scratch_path)
         workspace.add_to_cache(scratch_path, archive, CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive)
@@ -70,10 +73,12 @@ async def python_for(platform: HostPlatform, version: str, workspace: BuildWorks
 
 async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: BuildWorkspace) -> None:
     """Downloads the conda packages into `folder`/packages, by running the program `conda.py`."""
+    # `dotted` formats a version: (3, 13) becomes "3.13".
     arguments = [channel, _SUBDIRS[platform.arch], dotted(platform.libc_version), dotted(platform.python)]
     arguments += [str(folder), *await _ensure_rattler(workspace)]
     try:
         async with asyncio.timeout(_DOWNLOAD_SECONDS):
+            # Like `run_pip`, this returns "" on success, and otherwise the end of the program's output.
             failure = await run_python("-m", "orchestra.hosts.fleet.bundles.conda", *arguments)
     except TimeoutError:
         failure = f"it takes more than {_DOWNLOAD_SECONDS // 60} minutes"

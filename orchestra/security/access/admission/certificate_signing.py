@@ -1,7 +1,12 @@
 """Authorizes writes to CertificateSigningRequests, and signs certificates and tokens for the controllers.
 
-The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. The leading master gives
-a `MasterAuthority` to the controllers in `control/controllers/auth`, which sign through it.
+The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. The leader (the master
+that runs the controllers) gives a `MasterAuthority` to those in `control/controllers/auth`, which sign
+through it.
+
+`CALLER` holds the client of the current API request, with its user and the checks of its permissions. The
+masters (the control plane servers) sign only for the signerName CLIENT_SIGNER, which is
+kubernetes.io/kube-apiserver-client.
 """
 
 from collections.abc import Callable
@@ -46,10 +51,13 @@ async def review_request(
         _record_requester(spec, caller.user)
         if spec.signerName == CLIENT_SIGNER:
             parsed = parse_certificate_request(spec.request)
+            # SUPERUSERS is the group system:masters.
             if SUPERUSERS in parsed.groups:
                 return f"use of {CLIENT_SIGNER} signer with {SUPERUSERS} group is not allowed"
+            # `client_refusal` returns why the subject, key or usages do not suit a client certificate, or "".
             if why := client_refusal(parsed, spec.usages):
                 caller.warn(f"the masters will not sign this request: {why}")
+    # The "decisions" are the conditions Approved and Denied.
     elif subresource == "approval" or decisions_of(new) != decisions_of(old):
         await require_for_signer("approve", spec.signerName)
     elif new.status != old.status:
@@ -77,7 +85,12 @@ async def require_for_signer(verb: str, signer: str) -> None:
 
 
 class MasterAuthority:
-    """The cluster's certificate authority and token signer. It implements the controllers' `Authority`."""
+    """The cluster's certificate authority and token signer. It implements the controllers' `Authority`.
+
+    `cache` has the stored credentials, which are the records of who may authenticate. `cache.keys.trust`
+    lists the cluster's CAs, oldest first. `cache.keys.keyring` has the private keys: for each CA its own,
+    and one that signs tokens, both under the CA's id.
+    """
 
     def __init__(self, cache: CredentialCache) -> None:
         self._cache = cache
@@ -115,6 +128,7 @@ class MasterAuthority:
             account_uid=account.metadata.uid,
             audiences=DEFAULT_AUDIENCES,
             issued_seconds=now,
+            # TTL_SECONDS_MAX is 100 years, so the token practically never expires.
             expires_seconds=now + TTL_SECONDS_MAX,
         )
         bound = claims._replace(secret=secret.metadata.name, secret_uid=secret.metadata.uid)
@@ -123,6 +137,7 @@ class MasterAuthority:
     def certificates(self) -> bytes:
         """Returns the CA certificates that clients trust, as PEM, or b"" if the cluster has no keys."""
         keys = self._cache.keys
+        # `keyring_version` is 0 until the first keys have been created.
         return keys.certificate().authorities if keys.trust.keyring_version else b""
 
     def front_proxy_certificates(self) -> bytes:
@@ -150,6 +165,7 @@ class MasterAuthority:
             seconds -= _BACKDATE_SECONDS
         begins = max(cache.now_seconds() - _BACKDATE_SECONDS, 0)
         wanted = Credential(type=Credential.USER, name=name, groups=parsed.groups)
+        # `lookup_key` returns the public key in the form that credentials store. `ends` is their expiry time.
         ends = await CredentialManager(cache).add_user_key(wanted, lookup_key(parsed.key), seconds)
         # The CA's private key, and the cross-certificates for clients that trust only an earlier CA.
         signer, chain = cache.keys.signer()

@@ -3,7 +3,9 @@
 They correspond to Kubernetes' DefaultStorageClass, StorageObjectInUseProtection and
 PersistentVolumeClaimResize.
 
-In a `Request`, `obj` is the object being written, and `existing` is the stored object that it replaces.
+In a `Request`, `obj` is the object being written, and `existing` is the stored object that it replaces. A
+plugin's `mutate` may change the object, and its `admit` may refuse it. A `LookupPlugin` also reads other
+objects, through the cache `_lookups`.
 """
 
 from typing import TYPE_CHECKING
@@ -44,6 +46,7 @@ class DefaultStorageClass(LookupPlugin["storage.PersistentVolumeClaim"]):
 
     async def mutate(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
+        # A claim that names a volume does not lack a class, because it gets that of the volume.
         if lacks_class(claim):
             name = default_class(await self._lookups.get_all(request, STORAGE_CLASS))
             if name:
@@ -76,7 +79,7 @@ class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
         if storage_bytes(claim.spec.resources.requests) <= current_bytes:
             return
         if old.status.phase != "Bound":
-            # This refuses a strict write, such as a REST request. Other writes only get a warning.
+            # This refuses a write that asks for strict validation, as REST requests do. Others get a warning.
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
         name = storage_class_name_of(claim)
         storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None
