@@ -2,7 +2,8 @@
 
 A response is JSON, YAML or Kubernetes' protobuf encoding. The handlers of the REST API call this module,
 which does no I/O. An object is always passed in as serialized protobuf (`encoded`), because the store has it
-in that form.
+in that form. `json_of` converts such bytes to compact JSON. `large_json` gives the same results as the module
+`json`, but in a worker thread it does not hold the GIL for the whole of a large document.
 
 Protobuf is written by hand here, so that objects need not be parsed. A Kubernetes protobuf body is
 PROTOBUF_MAGIC followed by a `runtime.Unknown` message, the envelope: its field 1 is the TypeMeta, and its

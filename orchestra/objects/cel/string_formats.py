@@ -1,7 +1,7 @@
 """Parses the OpenAPI string formats that have their own CEL types: duration, date, date-time and byte.
 
-`schema_types.py` uses these functions to convert the fields of custom objects, and `library/` for
-`timestamp()` and `format.date()`. Each raises ValueError for a malformed string.
+`schema_types.py` uses these functions to convert the fields of custom objects. The CEL functions
+`timestamp()` and `format.date()` use them too. Each raises ValueError for a malformed string.
 """
 
 import base64
@@ -49,6 +49,7 @@ def rfc3339(text: str) -> Timestamp:
     seconds, nanos = parse_rfc3339(text)
     # The text ends with `Z` or `±hh:mm`. The offset is in minutes, and its sign applies to both parts.
     offset = 0 if text.endswith("Z") else int(text[-6:-3]) * 60 + int(text[-6] + text[-2:])
+    # A Timestamp is the nanoseconds since the Unix epoch, and the offset with which it is printed.
     return Timestamp(seconds * NS_PER_SECOND + nanos, offset)
 
 

@@ -20,8 +20,10 @@ DOCS = {
 class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
     """The strategy for RoleBindings, with the documentation of the cluster-scoped kind."""
 
+    # An update of a ClusterRoleBinding that does not exist creates it.
     allows_create_on_update = True
     docs = DOCS
 
 
+# `strategy.strategy_of` finds a kind's strategy under this name.
 STRATEGY = ClusterRoleBindingStrategy()

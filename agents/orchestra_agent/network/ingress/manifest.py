@@ -34,6 +34,7 @@ class ProxyEnvironment:
     """The facts about a node that the pods' manifests depend on."""
 
     node: str
+    # The HAProxy executable that the node uses, with its version.
     program: HAProxyProgram
     # The folders, besides the system's own, that the pods need in order to run the program.
     program_folders: tuple[str, ...]
@@ -50,7 +51,8 @@ class ProxyEnvironment:
 def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyEnvironment) -> core.Pod:
     """Returns the manifest of the proxy or the relay, by `name`. Its uid is a digest of its content.
 
-    `folder` is the folder from which its HAProxy reads the configuration.
+    `name` is "orchestra-proxy" or "orchestra-relay" (RELAY), and the pod is named NAME-NODE. `folder` is the
+    folder from which its HAProxy reads the configuration.
     """
     pod = core.Pod()
     meta = pod.metadata

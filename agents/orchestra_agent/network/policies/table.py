@@ -1,7 +1,9 @@
 """Generates the nftables table that enforces NetworkPolicies, and encodes the elements of its sets.
 
 `installer.py` creates the table, and `model.py` computes its elements. The *layout* describes the node's pod
-network. This module does no I/O.
+network. It has a `FamilyRanges` for each IP family, with the pod CIDRs of the node and of the cluster, and
+the `gateway`: the node's own address, which its pods use as their router and DNS server. This module does no
+I/O.
 
 The rules are fixed: policies and pods change only the elements. The first packet of a connection takes the
 same look-ups however many policies there are:
@@ -36,6 +38,7 @@ ANY_CLASS: Final = 1
 ALL_PORTS: Final = 0xFFFFFFFF
 # This chain always has rules, unless another program has flushed the table.
 MAIN_CHAIN: Final = "routed"
+# The IP versions. `family_keyword` returns nft's word for one of them, "ip" or "ip6".
 VERSIONS: Final = (4, 6)
 # The types of the attribute that may follow an element's key: none, a map's value, flags, or the last key of
 # a range. Source: linux/netfilter/nf_tables.h, NFTA_SET_ELEM_DATA, _FLAGS and _KEY_END.
@@ -146,6 +149,7 @@ def _sets() -> str:
     set pace { type ifname; flags dynamic, timeout; timeout 1m; }
     """
     # Each protocol has its own set of ranges, because nft 1.0.6 cannot look a protocol up in such a set.
+    # PROTOCOL_NAMES maps the IP protocol numbers of TCP, UDP and SCTP to nft's names.
     for protocol in PROTOCOL_NAMES.values():
         text += f"set {protocol}_ranges {{ type classid . inet_service; flags interval; }}\n"
     for direction in DIRECTIONS:

@@ -1,9 +1,10 @@
 """The scale-to-zero controller: scales idle workloads to zero replicas, and back up for a connection.
 
-A workload opts in with an annotation (docs/scale-to-zero.md). It *sleeps* while it is scaled to zero, and
-*wakes* when it gets its replicas back. Before it sleeps, a *survey* asks all nodes how long its Services have
-been idle, and its endpoints are *withdrawn*: marked as not ready, so that the nodes hold new connections. A
-workload is *settled* while all its replicas are available and no rollout is in progress.
+A workload opts in with the annotation SLEEP_AFTER, whose value is an idle time such as "10m". It *sleeps*
+while it is scaled to zero, and *wakes* when it gets back its replicas, whose number the annotation ASLEEP
+keeps. Before it sleeps, a *survey* asks all nodes how long its Services have been idle, and its endpoints are
+*withdrawn*: marked as not ready, so that the nodes make new connections wait. A workload is *settled* while
+all its replicas are available and no rollout is in progress.
 
 This module collects the state of a workload, lets `plans.plan` decide, and carries out the decision. The
 controller manager imports it and calls `run` when the first workload opts in.
@@ -95,19 +96,22 @@ class ScaleToZeroReconciler:
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, service_use: ServiceUse
     ) -> None:
         self.queue = scale_to_zero_index.queue
-        # Has an entry for each workload that has opted in.
+        # Has an entry for each workload that has opted in, with the Services that select its pod template.
+        # Its `selected_by` returns the entries of one such Service.
         self._scale_to_zero_index = scale_to_zero_index
         # Receives the reports that a Service is being used.
         self._service_use = service_use
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("sleep-controller")
+        # Remembers this controller's writes, so that a reconcile can wait until the informers show them.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._tracked: dict[str, _TrackedWorkload] = {}
         # The nodes that can carry connections, all of which must answer a survey.
         self._serving_nodes: set[str] = set()
-        # The serving nodes whose agents are from a release that cannot hold connections.
+        # The serving nodes whose agents are from a release that cannot make connections wait.
         self._old_nodes: set[str] = set()
+        # Finds the Services that select a pod.
         self._service_index = ServiceSelectorIndex()
         self.surveys = IdleSurveys(service_use, self._serving_nodes, self.queue.add)
         informers = context.informers
@@ -140,6 +144,7 @@ class ScaleToZeroReconciler:
         return list(self._scale_to_zero_index.by_uid)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        # `latest` returns the new object, or the old one if it was deleted.
         name = latest(old, new).metadata.name
         had_old_nodes = bool(self._old_nodes)
         self._serving_nodes.discard(name)
@@ -171,6 +176,7 @@ class ScaleToZeroReconciler:
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
         changed = latest(old, new)
+        # `service_of` returns the slice's Service as `NAMESPACE/NAME`, in a tuple that may be empty.
         for service in service_of(changed):
             for entry in self._scale_to_zero_index.selected_by(
                 (changed.metadata.namespace, service.partition("/")[2])
@@ -207,8 +213,10 @@ class ScaleToZeroReconciler:
         plan = plans.plan(observed, tracked.state, now_ns)
         tracked.state = plan.state
         if not observed.is_asleep:
-            # For a sleeping workload the flag stays set, so that a delayed or failed wake is retried.
+            # The flag marks a reported connection or request that has not been handled yet. For a sleeping
+            # workload it stays set, so that a delayed or failed wake is retried.
             entry.has_pending_use = False
+        # `idle_surveys` counts the consecutive surveys that have found the workload idle.
         self._scale_to_zero_index.set_endpoints_withdrawn(entry, plan.state.idle_surveys > 0)
         if plan.obstacle and plan.obstacle != tracked.obstacle:
             self._recorder.record(workload, "Warning", "CannotSleep", f"It stays awake: {plan.obstacle}")
@@ -230,8 +238,8 @@ class ScaleToZeroReconciler:
             tracked.state = SleepState(now_ns, retry_at_ns=now_ns + _RETRY_AFTER_REFUSAL_NS)
             # Reconcile again at once, to restore the endpoints.
             return ReconcileResult(requeue_after_ns=0)
-        # Pause between reconciles only while many pods start. At any other time, a pause would delay a wake
-        # or the restoring of withdrawn endpoints.
+        # The cooldown is a pause between reconciles that grows with the number of pods. It applies only while
+        # they start. At any other time, it would delay a wake or the restoring of withdrawn endpoints.
         is_starting = not observed.is_asleep and not observed.is_settled
         cooldown_ns = cooldown_ns_for(len(pods)) if is_starting else 0
         return requeue_at(plan.replan_at_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns)
@@ -239,6 +247,7 @@ class ScaleToZeroReconciler:
     def _pods_of(self, entry: ScaleToZeroEntry) -> list[core.Pod]:
         """Returns the workload's pods that have neither finished nor are being deleted."""
         uid = entry.workload.metadata.uid
+        # The index BY_CONTROLLER finds objects by the uid of their controlling owner.
         owners = [uid, *(each.metadata.uid for each in self._replica_sets.by_index(BY_CONTROLLER, uid))]
         return [
             pod for owner in owners for pod in self._pods.by_index(BY_CONTROLLER, owner) if is_active(pod)
@@ -276,18 +285,22 @@ class ScaleToZeroReconciler:
         ]
         is_settled = _is_settled(entry, pods)
         return SleepObserved(
+            # The idle time after which the workload should sleep, or 0 if it never should.
             idle_ns_of(entry.kind, workload),
             # Only a sleeping workload has a number of replicas to wake with.
             is_asleep=bool(waking_replicas(workload)),
             # `entry.services` maps the name of each Service to whether it has a cluster IP.
             is_reachable=any(entry.services.values()),
-            # During a rollout, a Service may still select the pods of an earlier template.
+            # These Services select some of its pods but not its template, and so could not wake it. During a
+            # rollout they do not count, because a Service may still select the pods of an earlier template.
             partial_services=sorted(selecting - entry.services.keys()) if is_settled else (),
             webhooks=self._blocking_webhooks(entry),
             old_nodes=tuple(self._old_nodes),
             is_settled=is_settled,
+            # An open request is one that a master is proxying to one of the workload's pods or Services.
             is_used=entry.has_pending_use or any(map(self._service_use.has_open_request, (uid, *services))),
             has_pods=bool(pods),
+            # This is False once the EndpointSlices show that the endpoints are withdrawn.
             is_listed=not entry.are_endpoints_withdrawn or _has_ready_endpoint(slices, pods),
             survey_result=self.surveys.take_result(uid),
         )
