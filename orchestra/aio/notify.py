@@ -33,7 +33,7 @@ class _ServiceManager:
 
 
 def attach(loop: asyncio.AbstractEventLoop) -> None:
-    """Reads the service manager's environment variables, and feeds its watchdog from `loop`.
+    """Reads the service manager's environment variables, and sends keep-alives to its watchdog from `loop`.
 
     The variables are removed, so that no child process inherits them.
     """

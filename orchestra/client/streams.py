@@ -2,7 +2,12 @@
 
 A master is an API server. It relays a container's log from the agent (Orchestra's kubelet) of the pod's node.
 A revision is a resourceVersion as a number. An `api.Object`, or envelope, is a protobuf oneof that holds an
-object of any kind.
+object of any kind. `unwrap` returns that object as it is, and `from_envelope` returns it in the type that the
+caller has asked for.
+
+An `Endpoint` is the gRPC channel to one master, and counts its open calls. `Connection.fail_over` makes new
+calls go to the next master. `Attempts` is the retry state of one call: unless it is `limited`, it retries
+indefinitely, and its `wait_for_retry` returns False when its time has run out.
 """
 
 import asyncio
@@ -270,7 +275,7 @@ class LogStream(Stream):
             self._broke_at = now
         is_too_late = now - self._broke_at > RESUME_SECONDS
         # `not_done` means that the request has not taken effect. A followed log is also resumed, because in a
-        # moment the master may reach the agent again, or a new leader may have been elected.
+        # moment the master may reach the agent again, or the masters may have finished an election.
         may_retry = (
             unsent or failed.not_done or (resumes and not is_too_late and isinstance(failed, Unavailable))
         )
@@ -282,6 +287,7 @@ class LogStream(Stream):
         assert self._endpoint is not None
         assert self._attempts is not None
         self._connection.fail_over(self._endpoint)
+        # If a master has `answered`, the retries may last longer, to wait for the end of an election.
         if is_too_late or not await self._attempts.wait_for_retry(answered=not unsent):
             raise failed from None
 

@@ -32,7 +32,7 @@ __all__ = [
 ]
 
 SELECTOR_LENGTH_MAX: Final = 32_768
-# The same limit as for the selectors in one object. Parsing more would block a master's event loop.
+# Parsing a selector with more requirements would block a master's event loop for too long.
 REQUIREMENTS_MAX: Final = 2000
 # A longer selector is not cached, because its requirements can take a megabyte.
 _CACHED_LENGTH_MAX: Final = 1024
@@ -46,6 +46,7 @@ DOES_NOT_EXIST: Final = "DoesNotExist"
 GREATER: Final = "Gt"
 LESS: Final = "Lt"
 
+# `lazy_pattern` is `re.compile`, deferred until the pattern's first use.
 _INTEGER = lazy_pattern(r"[+-]?\d{1,19}", re.ASCII)
 
 

@@ -1,7 +1,9 @@
 """A client for the requests of the OCI distribution specification, with failover between servers.
 
 Agents pull images with it, and the command line pushes them. A registry may have several equivalent
-endpoints; the built-in registry has one on each master. `session.py` handles HTTP with one endpoint.
+endpoints; the built-in registry has one on each master. `session.py` handles HTTP with one endpoint. An
+endpoint is `in_cluster` if it is a server of the cluster, and `has_fallback` if another one is tried when it
+fails. A "scope" is the access for which a request needs a bearer token, such as `repository:web:pull`.
 """
 
 import asyncio
@@ -56,10 +58,11 @@ class FetchedManifest(NamedTuple):
 class RegistryClient:
     """A client of one registry with equivalent endpoints. It uses one endpoint until that fails.
 
-        async with RegistryClient([master_endpoint(each, tls, metadata) for each in addresses]) as masters:
-            digest, manifest = await masters.resolve("web", "2", platform_of(os.uname().machine))
+        async with RegistryClient(endpoints) as registry:
+            digest, manifest = await registry.resolve("web", "2", platform)
 
-    A version is a tag or a digest. Methods raise RegistryError, and FormatError for damaged contents.
+    A version is a tag or a digest. Methods raise FormatError for damaged contents, and otherwise
+    RegistryError, whose `status` is the HTTP status, or 0 if no complete answer came.
     """
 
     def __init__(self, endpoints: Sequence[RegistryEndpoint]) -> None:
@@ -72,6 +75,7 @@ class RegistryClient:
                 replace(each, headers=(*each.headers, HAS_OTHER_MASTERS), has_fallback=True)
                 for each in endpoints
             ]
+        # With `is_last` there is no other server to try, so the session itself retries after a server error.
         self._sessions = [RegistrySession(each, is_last=not each.has_fallback) for each in endpoints]
 
     async def __aenter__(self) -> Self:
@@ -81,7 +85,7 @@ class RegistryClient:
         await self.close()
 
     async def close(self) -> None:
-        """Closes the connections to all endpoints."""
+        """Closes the connections to all endpoints, and finishes that even if the caller is cancelled."""
         await run_to_completion(asyncio.gather(*(session.close() for session in self._sessions)))
 
     async def manifest(self, repository: str, version: str) -> FetchedManifest:
@@ -94,6 +98,7 @@ class RegistryClient:
 
         data, content_type = await self._with_failover(get)
         parsed = parse_manifest(data, content_type)
+        # The second argument of `digest_of` is a digest whose algorithm is to be used.
         if is_digest(version) and digest_of(data, version) != version:
             raise FormatError(f"the manifest does not match its digest {version}")
         return FetchedManifest(version if is_digest(version) else digest_of(data), data, parsed)
@@ -216,6 +221,7 @@ class RegistryClient:
                     # A server error ends the upload at the server, so the next attempt begins a new upload.
                     if error.status < 500:
                         raise
+                    # There is no pause if the status is not one to retry, or no attempts are left.
                     pause_s = retries.pause_s(error.status)
                     if not pause_s:
                         raise

@@ -53,6 +53,7 @@ class Filter(Generic[ObjectT_co]):
     def __post_init__(self) -> None:
         labels = self.labels
         fields = self.fields
+        # A selector's `everything` says whether it matches all objects.
         everything = (labels is None or labels.everything) and (fields is None or fields.everything)
         object.__setattr__(self, "everything", everything and self.refine is None)
         texts = (
@@ -85,6 +86,7 @@ class Filter(Generic[ObjectT_co]):
         name = self.exact("metadata.name")
         if name and (namespace or not kind.namespaced):
             return kind.key(namespace, name).encode(), b""
+        # `kind.prefix` is the start of the store's keys for all objects of the kind.
         prefix = (f"{kind.prefix}{namespace}/" if namespace else kind.prefix).encode()
         return prefix, prefix_end(prefix)
 
@@ -117,6 +119,8 @@ class Filter(Generic[ObjectT_co]):
 
     @property
     def _reads_only_metadata(self) -> bool:
+        # These are the paths of the protobuf fields that the selector reads, or None if a value that it
+        # selects is not in the stored bytes. `kind.message` is the kind's protobuf class.
         paths = [] if self.fields is None else self.fields.stored_fields(self.kind.message)
         return paths is not None and all(path[0] == "metadata" for path in paths)
 
@@ -178,6 +182,7 @@ class BulkFilter:
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:
+                # Yields if long API responses have used up their time in this iteration of the event loop.
                 await yield_if_due(for_response=True)
             taken += self.selected(step)
             if 0 < limit <= len(taken):
