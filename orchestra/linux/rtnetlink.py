@@ -5,7 +5,8 @@ the address that fails over between masters. A link is a network device, and an 
 device's interface index (ifindex).
 
 Source: rtnetlink(7), linux/if_link.h, linux/neighbour.h. The private constants have the kernel's names,
-some without their prefix.
+some without their prefix. CREATE, CREATE_OR_REPLACE and DUMP are combinations of the request flags NLM_F_*.
+With CREATE, a request fails if its object exists.
 """
 
 import errno
@@ -122,7 +123,8 @@ _NEIGHBOUR: Final = struct.Struct("=BxxxiHBx")
 
 # A BPF filter for notifications. It drops those about neighbours that ARP and NDP have learned, which are
 # frequent: the type (offset 4) is RTM_NEWNEIGH and the state (offset 24) is not NUD_PERMANENT. It truncates
-# all other notifications to 64 bytes.
+# all other notifications to 64 bytes. Each tuple is a struct sock_filter: the opcode, how many instructions
+# to skip if a test is true and if it is false, and the operand.
 SKIP_LEARNED_NEIGHBOURS: Final = (
     (LOAD_HALF, 0, 0, 4),
     (JUMP_IF_EQUAL, 0, 2, socket.htons(_NEWNEIGH)),
@@ -219,7 +221,8 @@ def _is_virtual_ip(body: bytes) -> bool:
 class Rtnetlink(Netlink):
     """A netlink socket for the kernel's routing subsystem.
 
-    Its methods raise OSError. Deleting something that does not exist is not an error.
+    The inherited `request` sends a message and returns the bodies of its replies, and `iter_replies` yields
+    them one by one. All methods raise OSError. Deleting something that does not exist is not an error.
     """
 
     # A cache of the last route dump, from each encoded route to the decoded route. A machine has a route for

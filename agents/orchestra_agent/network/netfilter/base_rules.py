@@ -1,9 +1,13 @@
 """Generates the fixed part of a node's nftables table, and documents the layout of the whole table.
 
-Each node has one table for each IP family, `orchestra-ID`, which does the work of kube-proxy. `ruleset.py`
-calls this module, and then adds elements and chains for each frontend: an address, protocol and port that
-clients connect to. Several nodes may share a machine, so each table skips the traffic of the other nodes. In
-the local cluster of `orchestra up`, these nodes have addresses on loopback.
+Each node has one table for each IP family, named `orchestra-` plus an id of the node, which does the work of
+kube-proxy. `ruleset.py` calls this module, and then adds elements and chains for each frontend: an address,
+protocol and port that clients connect to. Several nodes may share a machine, so each table skips the traffic
+of the other nodes. In the local cluster of `orchestra up`, these nodes have addresses on loopback.
+
+A `NetworkLayout` has the node's IP address and the names of its devices, and a `FamilyRanges` has the address
+ranges of one IP family. The gateway address is the node's own address in its pod CIDR, and the gateway device
+holds it. A pod device is the node's end of a pod's veth pair.
 
 The base chains, in the order in which a packet meets them:
 
@@ -173,6 +177,8 @@ def _dnat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     from_own_pod = f'iifname "{names.pod_device_prefix}*"'
     has_node_address = layout.address.version == family.version
     is_on_loopback = has_node_address and layout.address.is_loopback
+    # `routing/firewall.py` sends a packet from a pod to `firewall_test_address`, an unused address of the pod
+    # CIDR, to find out whether the machine's firewall lets pods reach the node.
     return f"""
     chain arriving {{
         type nat hook prerouting priority -100;
@@ -263,8 +269,10 @@ def _filter_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
     """Returns the chains that drop spoofed and unwanted packets, and that clamp the MSS."""
     ip = family_keyword(family.version)
     names = layout.names
+    # The /24 on loopback that has the nodes of `orchestra up`, or None if this node is not one of them.
     loopback_nodes = layout.loopback_nodes
     except_nodes = _if(loopback_nodes is not None, f"ip daddr != {loopback_nodes}")
+    # A master on 127.0.0.1 also listens on LOCAL_API_HOST, a loopback address that pods route to their node.
     to_local_api_server = f"ip daddr {LOCAL_API_HOST} ip daddr . meta l4proto . th dport @masters"
     drop_from_other_machines = (
         f'oifname "{names.pod_device_prefix}*" iifname != "{POD_DEVICE_PREFIX}*" '
@@ -312,7 +320,8 @@ def _retry_chains(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bo
         f"meta l4proto 6 add @waiting {{ {client} limit rate 1/hour burst {times} packets }} drop"
         for times in (1, 2)
     )
-    # A timeout policy does not follow later changes of the sysctls, so it has to set close_wait too.
+    # A timeout policy does not follow later changes of the sysctls, so it has to set close_wait too. That is
+    # how long the kernel tracks a connection that only one peer has closed; the value is kube-proxy's.
     timeouts = f"syn_sent: 1, close_wait: {CLOSE_WAIT_SECONDS}"
     # This is Kubernetes' default range of node ports.
     from_unknown_node_port = f"{ip} saddr {layout.address} tcp sport 30000-32767 {drop_once}"

@@ -1,13 +1,15 @@
 """Writes the routes from this node to the pods of other nodes, and maintains the VXLAN tunnel device.
 
 A node on the same Ethernet link is reached by a direct route, as with flannel's host-gw. Any other node is
-reached through the tunnel. The probes in the package `paths` override that choice where packets do not get
-through. `node_routes.py` calls `PeerRoutes.sync` after each relevant change.
+reached through the tunnel. The package `paths` sends test packets ("probes") to other nodes, and overrides
+that choice where they do not get through. `node_routes.py` calls `PeerRoutes.sync` after each relevant
+change.
 
-A node's gateway address is its own address in its pod CIDR. All routes of this node have a metric that is
-unique to it, because several nodes may share a machine. The `layout` has this node's addresses and device
-names, and one "family" for each IP version in use. The `snapshot` has the kernel's links, routes and
-neighbours as they were read before the sync.
+A node's gateway address is its own address in its pod CIDR, and its gateway device is the network device that
+holds this address. All routes of this node have a metric that is unique to it, because several nodes may
+share a machine. The `layout` has this node's addresses and device names, and one "family" for each IP version
+in use. The `snapshot` has the kernel's links, routes and neighbours as they were read before the sync. A
+`wire.NodeNetwork` is the protobuf message in which the master describes one node's address and pod CIDRs.
 """
 
 from collections.abc import Iterable, Mapping
@@ -204,6 +206,7 @@ class PeerRoutes:
             allows_direct = False
             if hop is not None and hop.link in links and _can_reach(layout, address):
                 link = links[hop.link]
+                # `node.vxlan` means that the other node must be reached by VXLAN even on the same link.
                 allows_direct = hop.is_direct and link.is_ethernet and not (node.vxlan or self._always_vxlan)
             else:
                 unroutable.append(node.name)
@@ -283,8 +286,9 @@ def _ensure_tunnel_device(
     link = snapshot.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
-        # `source` is set only for a rootless agent, whose packets pass through slirp4netns. That program
-        # opens a socket for each source port, so the port is then fixed.
+        # A rootless agent keeps its pod network in a separate network namespace, whose packets pass through
+        # slirp4netns. Only then is `source` set, to the tunnel's source address in that namespace.
+        # slirp4netns opens a socket for each source port, so the port is then fixed.
         source = netns.pod_network.tunnel_source
         vni = vni_of(primary.node_cidr)
         kernel.add_vxlan(
@@ -346,7 +350,7 @@ def _cluster_routes(layout: NetworkLayout, gateway_link: int, serves_host: bool)
     routes = set()
     for family in layout.families:
         # A packet to a pod that has ended is dropped without an ICMP error. Its client then retransmits its
-        # SYN, and the Service rules pick another endpoint.
+        # SYN, and the nftables rules for its Service pick another endpoint.
         routes.add(Route(family.cluster_cidr, metric=own_metric, kind=BLACKHOLE))
         # The machine's own programs need a route to a cluster IP before the rules can translate it.
         for cidr in family.service_cidrs:
@@ -370,6 +374,7 @@ def _replace_routes(
     kernel: Rtnetlink, present: list[Route], wanted: set[Route], gateway_link: int, metric: int
 ) -> None:
     """Adds the `wanted` routes that are missing, and deletes this node's other routes."""
+    # ORCHESTRA_PROTOCOL is the routing protocol number (`proto` in `ip route`) of all routes that agents add.
     own_routes = {
         # In IPv6, the kernel lists a blackhole route with the loopback device.
         route._replace(link=0) if route.kind == BLACKHOLE else route

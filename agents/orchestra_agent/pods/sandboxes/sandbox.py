@@ -6,6 +6,9 @@ address and for the node's lease.
 
 The lease is the control plane's promise not to start the node's pods elsewhere for some time. A pod that must
 never run twice is "leased": it runs only while the node holds the lease.
+
+RuntimeLost means that the container runtime's process has ended, and every container with it. MailboxClosed
+means that the queue of events for the pod's state machine has been closed.
 """
 
 import asyncio
@@ -39,6 +42,8 @@ class PodSandbox:
     """Opens and closes one pod's sandbox.
 
     pod: the newest manifest, which the worker updates.
+    context: the parts of the agent that all pods' workers share.
+    directory: the pod's directory on the node.
     allocated: returns the pod's manifest with the resources that the node has allocated to it.
     send: delivers an event to the pod's state machine.
     volume_failed: called with the reason why a volume is not ready.
@@ -74,7 +79,7 @@ class PodSandbox:
                 await self._send(events.SandboxOpened())
         except (RuntimeLost, MailboxClosed):
             raise
-        except Exception as error:  # noqa: BLE001 - the machine reports any failure and retries
+        except Exception as error:  # noqa: BLE001 - the state machine reports any failure and retries
             log.warning("a pod's sandbox could not be made", pod=self._title(), why=error)
             await self._send(events.SandboxFailed(str(error) or type(error).__name__))
 
@@ -100,9 +105,12 @@ class PodSandbox:
         runtime = self._context.runtime
         # This is not done in the constructor, because it fails on a full disk and then has to be retried.
         self._directory.make(self.pod, logs_in=settings.node_log_dir)
+        # `prepare` waits for the volumes' sources and creates their directories. `populate`, at the end,
+        # writes their files, which has to wait until the sandbox has mounted the tmpfs volumes.
         if not await self._volumes.prepare(self._volume_failed):
             return False
-        # A pod in the node's network serves its ports at the node's address.
+        # A pod in the node's network serves its ports at the node's address. `network.ports` has the ports of
+        # each container.
         if not network.has_own_namespace and any(network.ports.values()):
             await self._wait_for_address()
         if needs_lease(self.pod):
@@ -110,6 +118,7 @@ class PodSandbox:
             self.leased = True
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         node_network = self._context.network
+        # `has_cluster_ips` is whether the pod can reach cluster IPs and the node's DNS server.
         dns = ClusterDns(node_network.nameserver if network.has_cluster_ips else "", node_network.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.tmpfs_volumes(), limits, leased=self.leased)
         if has_user_namespace(self.pod.spec):
@@ -136,7 +145,7 @@ class PodSandbox:
             f"the machine does not have the node's address {self._context.node.address}: the pod waits for it"
         )
         self._context.reporter.record(
-            self.pod, instructions.RecordEvent("Warning", "AddressMissing", message, "")
+            self.pod, instructions.RecordEvent("Warning", "AddressMissing", message, container="")
         )
         waits = [asyncio.ensure_future(event.wait()) for event in (assigned, self._stopping)]
         try:
@@ -167,6 +176,7 @@ def sandbox_spec(
         memory_volumes=tuple(memory_volumes),
         limits=limits,
         leased=leased,
+        # The texts of the files that the pod sees in place of the node's, by path.
         files=pod_files(
             pod, network.addresses, _read_node_file("/etc/hosts"), _read_node_file("/etc/resolv.conf"), dns
         ),
@@ -189,8 +199,8 @@ def _own_network_sysctls() -> dict[str, str]:
 
 def _with_user_namespace(spec: SandboxSpec, record_file: Path) -> SandboxSpec:
     """Adds a user namespace, for `hostUsers: false`. The runtime records its id range in `record_file`."""
-    # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped. The slice
-    # protects int() from an overlong number.
+    # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped. A pod's
+    # namespace has `id_ranges.SIZE` ids. The slice protects int() from an overlong number.
     sysctls = dict(spec.sysctls)
     match sysctls.get(_PING_GROUP_RANGE, "").split():
         case [low, high] if high.isdecimal() and int(high[:16]) >= id_ranges.SIZE:
