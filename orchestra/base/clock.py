@@ -1,6 +1,7 @@
 """Clocks that components receive as arguments, so that simulations and tests can use virtual time.
 
-A clock only reads the time. To wait, use the event loop, whose time a simulation controls too.
+A simulation is a test that runs components on an event loop with virtual time. A clock only reads the time.
+To wait, use the event loop, so that a simulation controls the wait too.
 """
 
 import time

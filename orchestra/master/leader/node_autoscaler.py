@@ -18,7 +18,11 @@ _ROLE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.i
 def create_node_autoscaler(
     backend: StoreBackend, settings: NodeAutoscalerSettings, plane: ControlPlane
 ) -> NodeAutoscaler:
-    """Returns the node autoscaler for one term of leadership."""
+    """Returns the node autoscaler for one period in which this master is the one that runs the controllers.
+
+    `backend` is the cluster's store, which knows the names and API addresses of all masters. `plane` holds
+    this master's controllers and its scheduler.
+    """
 
     def is_master(node: core.Node) -> bool:
         """Returns whether a master runs on the node's machine, which then must not be removed."""
@@ -31,7 +35,8 @@ def create_node_autoscaler(
         )
 
     run = partial(run_program, settings.command, timeout_seconds=settings.timeout_seconds)
-    # `shapes` are the types of machine that the program can create.
+    # `shapes` are the types of machine that the program can create. `idle_seconds` is how long a node has to
+    # be unneeded before it is drained.
     provider = Provider(run, settings.shapes, settings.idle_seconds, settings.timeout_seconds)
     # The scheduler's `space` tracks the nodes' disk space for new volumes.
     return NodeAutoscaler(plane.controllers.context, plane.scheduler.space, provider, is_master)

@@ -1,7 +1,7 @@
 """Compares pod templates, ignoring what the server has added to them.
 
-The workload controllers use the comparison to decide whether a template is a new revision. The object
-store calls `forget_copied_requests` for a patch of a template.
+The workload controllers use the comparison to decide whether a template is a new revision. The API server
+calls `forget_copied_requests` when it applies a patch to a template. A release is a version of Orchestra.
 """
 
 from collections.abc import Iterator

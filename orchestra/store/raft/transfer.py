@@ -2,6 +2,9 @@
 
 The leader stops accepting proposals, waits until the chosen successor (the "transferee") has the whole log,
 and then sends it TimeoutNow, which makes it start an election at once.
+
+A "node" is the id of a Raft member: `state.node` is this member's, and NO_NODE (0) stands for none. Each
+member runs inside a master, a control-plane server.
 """
 
 from orchestra.store.raft.errors import NotCaughtUp, NotLeader
@@ -14,12 +17,14 @@ def start_transfer(state: RaftState, to: int) -> None:
     """Starts a transfer to member `to`. Raises: NotLeader, NotCaughtUp.
 
     If `to` is NO_NODE, it chooses the voter with the longest log. It avoids a "cold" voter, whose master is
-    still filling its caches, unless all are cold.
+    still filling its informer caches and so cannot run the controllers at once, unless all are cold.
     """
     if not state.is_leader:
         raise NotLeader(state.leader)
     if to == state.node:
         return
+    # A follower is healthy if it has responded recently and its disk accepts writes. In the state REPLICATE
+    # it keeps up with the log.
     eligible = {
         node: progress
         for node, progress in state.followers.items()
@@ -48,7 +53,10 @@ def send_timeout_now(state: RaftState) -> None:
 
 
 def tick_transfer(state: RaftState) -> None:
-    """Aborts a transfer that takes longer than an election timeout, or whose transferee was removed."""
+    """Counts one tick of Raft's clock, and aborts a transfer that cannot succeed.
+
+    That is a transfer that has taken an election timeout, or whose transferee was removed.
+    """
     if state.transferee == NO_NODE:
         return
     state.transfer_elapsed += 1

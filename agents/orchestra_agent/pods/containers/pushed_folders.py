@@ -40,8 +40,9 @@ async def adapt_to_node(
 ) -> ContainerSpec:
     """Checks the node's Python version, and returns the spec with which the pushed folder runs on this node.
 
-    Raises: EnvironmentFailure, VolumeFailure, OSError.
+    Raises: EnvironmentFailure if the version does not fit, VolumeFailure, OSError.
     """
+    # This is the container's own image. Its label names the Python version that its packages need.
     image = context.images.image
     needed = image.config.labels.get(labels.PYTHON) if image else None
     if needed:
@@ -51,6 +52,7 @@ async def adapt_to_node(
                 f"the image's packages are for Python {needed}, and this node's python3 is now {installed}: "
                 "restart its agent, and run `orchestra push` again"
             )
+    # A node that gives containers Linux namespaces mounts the folder at /app.
     if context.isolation == NAMESPACES:
         return spec
     volumes = await in_thread(mounts_of, pod, container, context.directory, spec.environment)
@@ -66,6 +68,7 @@ def with_own_copy(
     """
     # The runtime's name of a container is POD/CONTAINER/RUN, where the runs are numbered.
     _, container, run = spec.container.split("/")
+    # The directory for this run's writable layer, within the pod's directory on the node.
     layer = directory.layer(container, int(run))
     # A start that has failed may have left its copy behind.
     for old in (directory.layer(container, int(run) - 1), layer):

@@ -18,6 +18,8 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_field
 from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSample, Samples
 
+# The phases in which a container's process runs: also during its preStop hook, while its stop signal has yet
+# to be sent, and after that signal.
 _RUNNING_PHASES: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
 # Memory does not grow without CPU time. So it is not read again until the container has used this much CPU.
 _BUSY_NS: Final = NS_PER_MS
@@ -137,6 +139,7 @@ def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> 
         # A packed pod has finished, and is kept in a compact form that `get` would unpack.
         if pods.is_packed(uid):
             continue
+        # A pod's worker is the task that runs it. A container's `plan` has its settings from the manifest.
         worker = pods.get(uid)
         if worker is not None:
             for each in (*worker.state.init_containers, *worker.state.app_containers):
@@ -145,12 +148,15 @@ def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> 
 
 
 class NodeSampler:
-    """A `reporter.LoadSampler` that reads cgroups. Without them, it has the runtime add up the processes."""
+    """Samples the containers' cgroups. Without cgroups, it has the container runtime add up the processes.
+
+    It implements the protocol `reporter.LoadSampler`.
+    """
 
     def __init__(
         self, runtime: Runtime, running: Callable[[Sequence[str]], Iterable[RunningContainer]], clock: Clock
     ) -> None:
-        # The time to wait between two samples.
+        # The time to wait between two samples. It is half a second, unless sampling is slow.
         self.pause_ns = SAMPLE_NS
         self._runtime = runtime
         self._running = running
@@ -161,7 +167,7 @@ class NodeSampler:
         self._groups: dict[tuple[str, str, int], ContainerCgroup] = {}
 
     async def sample(self, uids: Sequence[str]) -> Samples:
-        """Reads the counters. Raises: RuntimeFailure."""
+        """Returns the counters of these pods, by pod uid and container name. Raises: RuntimeFailure."""
         if not self._has_checked_cgroups:
             self._counter_files = find_counter_files(await self._runtime.cgroup_folders())
             self._has_checked_cgroups = True

@@ -1,8 +1,9 @@
 """Creates and erases the directories of provisioned local PersistentVolumes, for `provisioner.py`.
 
 Each volume has a directory on the node, its *home*. Pods mount the subfolder `data`; the other subfolders
-hold copies and snapshots. The annotation `volumes.PROVIDED` is set once the node has reported the home's
-creation.
+hold snapshots, and copies of the volume from other nodes. The annotation `volumes.PROVIDED` is set once the
+node has reported the home's creation. `data_dir` is the agent's data directory. A home is in its subfolder
+`volumes.VOLUMES_FOLDER`, unless the volume's StorageClass names another folder.
 """
 
 import asyncio
@@ -43,6 +44,7 @@ class DiskFolders:
 
     def __init__(self, data_dir: Path, *, are_mounted: bool) -> None:
         self._data_dir = data_dir.absolute()
+        # DATA_DIR_MODE is 0o711: any user may pass through the directory, but may not list it.
         self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
         # One thread at most provisions and one erases, so that many volumes cannot exhaust the thread pool.
         self._providing = asyncio.Lock()
@@ -65,6 +67,7 @@ class DiskFolders:
             self._make(self._data_dir / volumes.home_of(volume))
         data = existing_data(self._data_dir, volume)
         data.parent.chmod(self._home_mode)
+        # This sets a project quota, if the file system and the agent's privileges allow one.
         return limit_folder(data, volumes.storage_bytes(volume.spec.capacity))
 
     def _make(self, home: Path) -> None:
@@ -78,7 +81,7 @@ class DiskFolders:
         data.mkdir(exist_ok=True)
         if not os.listdir(data):
             data.chmod(_DATA_MODE)
-        # The folders must survive a power cut once they are reported to the master.
+        # The folders must survive a power cut once they are reported to the master, so each gets an fsync.
         for folder in (data, home, home.parent, self._data_dir):
             SystemDisk().sync_directory(folder)
 

@@ -1,8 +1,9 @@
 """The two controllers of CustomResourceDefinitions, which this module calls definitions.
 
 `DefinitionsReconciler` combines Kubernetes' naming and establishing controllers. `CleanupReconciler` is its
-CRD finalizer. Every master serves a custom kind once the definition is Established (see
-`orchestra.store.objects.defined_kinds`).
+CRD finalizer. Every master (API server) serves a custom kind once the definition is Established.
+`context.objects` is the store of API objects, and its `defined` is this master's cache of the definitions and
+their kinds. The store's `mutate` reads an object, applies a function to it, and writes it back.
 
 A *name key* is a string such as `example.com/kind/Widget` that identifies a name within an API group. Only
 one definition may hold each.
@@ -163,6 +164,7 @@ class CleanupReconciler:
 
     def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None and old is not None:
+            # A kind's `resource` is PLURAL.GROUP, which is also the name of its definition.
             definition_name = kind_of(old).resource
             if _needs_cleanup(self._definitions.get("", definition_name)):
                 self.queue.add(definition_name)
@@ -193,13 +195,14 @@ class CleanupReconciler:
         return DONE
 
     async def _has_objects(self, kind: Kind) -> bool:
+        # `list_encoded` lists the objects without decoding them.
         return bool((await self._objects.list_encoded(kind, limit=1)).items)
 
     async def _delete_objects(self, definition: apiextensions.CustomResourceDefinition, kind: Kind) -> bool:
         """Deletes all objects of the kind, and returns whether they are gone."""
         try:
-            # These deletes bypass admission webhooks, as in Kubernetes, because the operator that serves a
-            # webhook is often uninstalled before its definitions.
+            # These deletes are made as EXEMPT, an identity that bypasses admission webhooks. Kubernetes does
+            # the same, because a webhook's operator is often uninstalled before its definitions.
             with writing_as(EXEMPT):
                 await self._objects.delete_collection(kind)
         except ApiError as error:
@@ -226,6 +229,7 @@ class CleanupReconciler:
         name = definition.metadata.name
         uid = definition.metadata.uid
         if change(copy_of(definition)):
+            # `unless_gone` ignores the error if the definition has been deleted or replaced.
             await unless_gone(
                 self._objects.mutate(
                     CUSTOM_RESOURCE_DEFINITION, "", name, change, subresource="status", uid=uid

@@ -1,11 +1,18 @@
 """Orders TLS certificates from an ACME server (the "authority"), such as Let's Encrypt.
 
-`issuer.py` calls `AcmeOrders.attempt` when `plan.py` has decided that a Secret needs an order. Every step is
-first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the rate limits. A record
-was written at `since`, and expires at `keep`. A "wait" is the record of a back-off after a failure. It ends
-at `until`, and for a host its `names` are the addresses that the host had when it failed.
+It runs on the leader, the master that runs the controllers. `issuer.py` calls `AcmeOrders.attempt` when
+`plan.py` has decided that a Secret needs an order. Its `WantedCertificate` has the hosts, the URL of the ACME
+directory (`issuer`), and the certificate that the Secret has now (`current`). A `SecretKey` is the Secret's
+namespace and name.
+
+Every step is first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the
+authority's rate limits. The functions `plan.record_*` and `plan.end_waits` only compute changes, which
+`records.write` stores; None deletes a record. A record was written at `since`, and expires at `keep`. A
+"wait" is the record of a back-off after a failure. It ends at `until`, and for a host its `names` are the
+addresses that the host had when it failed. The wait under AUTHORITY_WAIT_KEY applies to all orders.
 
 The ACME protocol runs in a child process. `connect` starts one, and `call` runs a named operation in it.
+`account` is the private key of the cluster's ACME account.
 
 Two background tasks also run here. One asks the authority when to renew (ARI, RFC 9773). The other ends the
 back-off of a failed host when its DNS records change.
@@ -85,7 +92,8 @@ class SecretReconciler(Protocol):
 class AcmeOrders:
     """Runs the orders at one ACME server.
 
-    edge: the leader's route table, through which the nodes' proxies answer the HTTP-01 challenges.
+    edge: the leader's table of HTTP routes, through which the nodes' ingress proxies answer the HTTP-01
+        challenges.
     """
 
     def __init__(
@@ -103,10 +111,12 @@ class AcmeOrders:
         self._connect = connect
         self._resolve = resolve
         self._authority = urlsplit(settings.directory).netloc
+        # Each authority has its own records, under a hash of its directory's URL.
         self.records = RecordStore(self._objects, f"acme/{rate_limits.host_set_hash([settings.directory])}")
         self._slots = asyncio.Semaphore(_ORDERS_AT_ONCE)
         self._retry_slot = asyncio.Lock()
-        # By certificate ID: when to fetch its renewal window again, by the event loop's clock.
+        # By a certificate's `id`, which identifies it in ARI: when to fetch its renewal window again, by the
+        # event loop's clock.
         self._window_fetch_times: dict[str, float] = {}
 
     async def load(self) -> None:
@@ -195,6 +205,7 @@ class AcmeOrders:
         key = (wanted.namespace, wanted.secret)
         order_key = wanted.order_key
         if records.get(order_key, EMPTY_RECORD).names != hosts:
+            # `wrap` encrypts the new private key with the account's public key.
             encrypted_key = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
             await records.write(plan.record_order_start(wanted, hosts, encrypted_key, records, records.now()))
         else:
@@ -240,6 +251,7 @@ class AcmeOrders:
         """Records a failed attempt: a back-off for each host that has failed, or else one for the order."""
         records = self.records
         failed = {}
+        # `error.hosts` has the error message of each host that has caused the failure.
         blamed = [host for host in hosts if host in error.hosts]
         for host, addresses in zip(blamed, await asyncio.gather(*map(self._resolve, blamed)), strict=True):
             seen = f"it has {', '.join(addresses[:2])}" if addresses else "it has no address"
