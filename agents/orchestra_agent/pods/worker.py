@@ -1,16 +1,20 @@
-"""The worker of one pod: an actor in the node agent that does all I/O for the pod.
+"""The worker of one pod: an actor that does all I/O for the pod in the agent (the node's "kubelet").
 
 The pod's state machine (`pod_model/lifecycle/machine.py`) makes the decisions. The worker feeds it events and
 carries out the instructions that it returns, mostly in background tasks. Their outcomes come back as events,
-through the worker's mailbox (`tell` adds a message, and `receive` handles it). `registry.py` starts the
-workers.
+through the worker's mailbox (`tell` adds a message, and `receive` handles it). The base class `Actor` calls
+`started` before the first message, and `stopped` at the end. `registry.py` starts the workers.
 
 - A plan is the part of a pod's or a container's spec that the state machine needs.
 - A run is one start of a container. The first is number 1, and each restart is the next.
 - A checkpoint is the pod's serialized state. The container runtime keeps it, so that a restarted agent can
   take over the running pod.
-- A pod's stages are described in `states.Stage`. OPENING and CLOSED refer to its sandbox.
-- The master is the control plane.
+- A pod's stage is OPENING while its volumes and its sandbox are being prepared, and CLOSED once it has ended
+  and its sandbox is removed. `states.Stage` describes the others.
+- The master is the control plane. `context.reporter` sends it statuses and Kubernetes Events.
+- A deleted pod drains: it keeps running until no node routes new connections to it.
+- The node's lease is the master's promise not to start the node's pods elsewhere for some time.
+- The spawner is the separate process of the container runtime.
 """
 
 import asyncio
@@ -61,7 +65,8 @@ _RESIZE_TRIGGERS = (events.Started, events.StartFailed, events.Exited)
 class PodWorker(Actor[Message]):
     """Runs one pod on this node. The actor starts when a supervisor calls its `run` method.
 
-    `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod.
+    `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod. A
+    `HostPort` has a declared containerPort, and the port on which the container really listens for it.
     """
 
     def __init__(
@@ -76,15 +81,18 @@ class PodWorker(Actor[Message]):
         self.uid: str = pod.metadata.uid
         self._pod = pod
         self._context = context
+        # `context.backoff` has the delays of the crash-loop back-off.
         self._machine = machine or PodMachine(plan_of(pod, context.backoff))
         # Written by the state machine, and read by the rest of the agent.
         self.state = self._machine.state
         # Whether the pod's sandbox was opened before this worker was created, so that it skips admission.
         self._is_resumed = machine is not None and machine.state.stage is not Stage.OPENING
+        # Manages the pod's IP addresses and its ports on the node.
         self.network = network = NetworkAttachment(pod, self.state, context, ports or {})
         self._directory = PodDirectory.of(context.settings.data_dir, pod)
-        # The path through which the agent sees the mount namespace of the spawner, the runtime's process.
+        # The path through which the agent sees the files in the spawner's mount namespace.
         spawner_root = context.runtime.spawner_root
+        # The pod's ServiceAccount tokens. `projected` returns the one for a projected volume.
         self._tokens = tokens = PodTokens(
             pod,
             context.tokens,
@@ -94,6 +102,7 @@ class PodWorker(Actor[Message]):
             partial(context.record, pod, "Warning", "TokenMissing"),
             network.api_addresses_for_pod,
         )
+        # `context.configs` caches ConfigMaps and Secrets, and `context.volumes` has the PersistentVolumes.
         self._volumes = PodVolumes(
             pod,
             self._directory,
@@ -179,6 +188,7 @@ class PodWorker(Actor[Message]):
 
     async def started(self) -> None:
         if not self._started and not self._is_resumed:
+            # On a rootless node, this decides whether the pod joins the pod network or shares the node's.
             await self.network.choose_network()
         now = self._now()
         if self.state.stage is not Stage.CLOSED:
@@ -189,6 +199,7 @@ class PodWorker(Actor[Message]):
             self._started = True
             if self.state.stage is not Stage.OPENING:
                 self._volumes.resume(is_running=self.state.stage is not Stage.CLOSED)
+            # Restores the pod's port reservations and its network link.
             self.network.reclaim()
             self._carry_out(self._machine.resume(now))
             if self.resizer.has_work:
@@ -205,6 +216,8 @@ class PodWorker(Actor[Message]):
         """Admits the pod, and reserves its addresses and ports. Returns the event of a rejection, or None."""
         runtime = self._context.runtime
         own_network = self.network.can_have_own_namespace
+        # Rejects a pod that needs a feature which this node lacks. `isolation` says whether containers get
+        # Linux namespaces, and `id_count` is the number of user ids in the agent's user namespace.
         failure = unsupported_pod_failure(
             self._pod,
             runtime.isolation,
@@ -214,6 +227,7 @@ class PodWorker(Actor[Message]):
             id_count=user_ids.agent_namespace.count,
         )
         failure = failure or pressure_failure(self._pod, self._context.pressure_conditions())
+        # `resources_for` returns the node's allocatable resources, and the requests of all other pods.
         failure = failure or resize.admission_failure(self._pod, self._context.resources_for(self.uid))
         if failure is not None:
             return events.PodFailed(*failure)
@@ -230,18 +244,22 @@ class PodWorker(Actor[Message]):
     async def receive(self, message: Message) -> None:
         if isinstance(message, PodChanged):
             self._update(message.pod)
+            # Cancels the pulls that are no longer needed, and schedules restarts for changed images.
             self._images.update(self._pod)
             self._save_checkpoint()
             return
         if isinstance(message, AddressChanged):
+            # The node's IP address has changed, so the running probes need the pod's current address.
             self._runner.address_changed()
             self._report()
             return
         if isinstance(message, events.Exited):
+            # The next checkpoint includes this exit, and the run's writable file system layer is deleted.
             self._checkpoints.add_exit(self._runner.name(message.container, message.run))
             self._spawn(self._runner.delete_layer(message))
             message = self._runner.with_termination_message(message)
         elif isinstance(message, events.PodDeleted):
+            # A new pod that needs this pod's hostPorts then waits for them instead of failing.
             self.network.mark_terminating()
         self._carry_out(self._machine.step(message, self._now()))
         self._images.update(self._pod)
@@ -259,6 +277,7 @@ class PodWorker(Actor[Message]):
         self._stop_background_work()
 
     def _stop_background_work(self) -> None:
+        # The sandbox may be waiting until the node's IP address is assigned to an interface.
         self._sandbox.stop_waiting()
         self._unsubscribe()
         self._timers.clear()
@@ -283,6 +302,7 @@ class PodWorker(Actor[Message]):
                 grace_s * NS_PER_SECOND,
                 skip_drain=not self._context.reporter.connected,
                 is_ready_in_api=is_ready(pod),
+                # The master of a large cluster needs longer to confirm that the pod has drained.
                 extra_drain_ns=self._context.drain_delay_ns,
             )
             self._carry_out(self._machine.step(event, self._now()))

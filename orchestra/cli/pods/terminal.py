@@ -1,7 +1,8 @@
 """Connects the user's terminal to a process in a container, for `exec`, `attach`, `run` and `debug`.
 
 An `Exchange` is the API client's bidirectional stream with that process: it takes input and window sizes, and
-yields output.
+yields output. Its `end` closes the process's standard input. A piece of output has `data`, from standard
+output or from the terminal, and `stderr`.
 """
 
 import asyncio
@@ -148,8 +149,12 @@ async def copy_streams(
 
 
 async def run_exchange(session: Session, exchange: Exchange, fd: int, *, tty: bool) -> int | None:
-    """Runs an exchange to its end, with the terminal in raw mode if `tty`. Returns the exit code."""
+    """Runs an exchange to its end, with the terminal in raw mode if `tty`.
+
+    Returns the process's exit code, or None if the stream has ended without one.
+    """
     async with exchange:
         with raw_terminal(fd) if tty and is_terminal(fd) else nullcontext():
+            # A `ByteWriter` writes to the binary buffer of a text stream, here the command's own output.
             await copy_streams(exchange, fd, ByteWriter(session.out).write, ByteWriter(session.err).write)
     return exchange.exit_code

@@ -26,6 +26,7 @@ async def find_nodes(session: Session, verb: str) -> "FoundObjects[core.Node]":
     if not session.arguments and not session.options.selector:
         raise UsageError(f"one or more nodes must be specified: {verb} NODE")
     names = [name.removeprefix("node/").removeprefix("nodes/") for name in session.arguments]
+    # `find` reads the objects that the session's arguments name, written as for `kubectl get`.
     session.arguments = ["nodes", *names]
     return cast("FoundObjects[core.Node]", await find(session))
 
@@ -53,6 +54,7 @@ def _make_handler(verb_name: str, unschedulable: bool) -> Callable[[Session], Co
         found = await find_nodes(session, verb_name)
         for node in found.objects:
             await set_unschedulable(session, changes, node, unschedulable=unschedulable)
+        # Nodes that could not be read are reported only now, after the others have been changed.
         found.raise_failures()
         return 0
 

@@ -1,11 +1,16 @@
 """Translates managed fields between an object and its scale subresource, as Kubernetes' ScaleHandler does.
 
 A Scale is not stored. Its `spec.replicas` is owned by the field managers that own the object's replicas. For
-a write to a Scale, `recording` converts the object's entries (its parsed metadata.managedFields) with
+a write to a Scale, `recording.py` converts the object's entries (its parsed metadata.managedFields) with
 `to_scale`, records the write in them, and converts them back with `from_scale`.
 
-A `WriteScope` describes the write, and its `form` is the API version of the object's kind in which it is
-made.
+`Entries` maps an `Owner` (a field manager with its operation, API version and subresource) to a
+`ManagedEntry`: an API version, the set of owned field paths, and the time of the last change (`seconds`).
+
+A *form* (`VersionForm`) describes a kind in one API version, and converts its objects from and to the stored
+version. A `CustomVersionForm` is that of a custom resource, whose definition sets the path of its replicas. A
+`WriteScope` describes a write. Its `form` is the one in which the write is made, and its `form_of` returns
+the form for another apiVersion, or None if that version is not served.
 """
 
 from typing import Any, Final

@@ -1,11 +1,14 @@
 """Validates what objects of many kinds have: metadata, label selectors and standard conditions.
 
-`orchestra.objects.generic.validation` checks the metadata of every object with it, and strategies call it
-for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
+`orchestra.objects.generic.validation` checks the metadata of every object with it, and the validation of
+specific kinds calls it for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs. The
-functions in `names` return a description of the problem, or None for a valid name.
+`FieldErrors` collects the errors, each with a field path. A *lenient* error rejects only writes that ask for
+strict validation, as REST requests do; other writes get a warning. `with_kubernetes_*` gives the path or
+reason that Kubernetes reports for an error, where ours differs.
+
+A `Check`, such as each function in `names`, returns a description of the problem, or None for a valid text.
+`errors.check` records that problem, and `errors.check_required` also reports an empty text as missing.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,6 +25,7 @@ LABELS_BYTES_MAX = 256 * 1024
 STANDARD_FINALIZERS = ("orphan", "foregroundDeletion", "kubernetes")
 _SELECTOR_OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist")
 _STATUSES = ("False", "True", "Unknown")
+# `lazy_pattern` is like re.compile, but compiles the pattern at its first use.
 _REASON = lazy_pattern(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 

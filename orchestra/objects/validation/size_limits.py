@@ -1,8 +1,9 @@
 """Limits the number of labels, selectors, tolerations and similar items in one object.
 
-Controllers, the scheduler and caches process these items one by one, on a master's event loop, whenever the
-object changes. Kubernetes has no such limits. Ours are several times higher than any known workload needs.
-The store's write path calls `exceeded_size` for large objects.
+Controllers, the scheduler and caches process these items one by one whenever the object changes, and
+meanwhile block the event loop of the control plane server. Kubernetes has no such limits. Ours are several
+times higher than any known workload needs. The object store calls `exceeded_size` when it writes a large
+object.
 """
 
 from collections import Counter

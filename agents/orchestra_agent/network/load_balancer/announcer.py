@@ -5,7 +5,8 @@ address, and passes the address to that link's *speaker*. The speakers of all no
 each address, which answers ARP and NDP for it. The announcer also records Events about the outcome, and
 serves the Services' health check node ports.
 
-Addresses are packed into 4 or 16 bytes. The catalog is the node's copy of all Services and EndpointSlices.
+Addresses are packed into 4 or 16 bytes. The catalog is the node's copy of all Services and EndpointSlices,
+and a `ServiceKey` is a Service's namespace and name. The *masters* are the control plane servers.
 """
 
 import asyncio
@@ -105,6 +106,7 @@ class Announcer:
                     self._assign_link(address)
                 await self._sync_speakers()
                 await health.sync(self._address())
+                # `health.ports` has the health check node ports of the Services.
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_RETRY_S if health.ports else None):
                         await self._wake.wait()
@@ -150,6 +152,7 @@ class Announcer:
             if addresses := set(announced_addresses(service, self._pool)):
                 self._addresses[key] = addresses
                 touched |= addresses
+                # With externalTrafficPolicy Local, a node is a candidate only if it has a usable endpoint.
                 candidate = self._can_serve and is_candidate(service, self._catalog.slices(key), self._node)
                 for address in addresses:
                     self._owners.setdefault(address, {})[key] = candidate
@@ -173,7 +176,8 @@ class Announcer:
         return set(self._owners) if failed or before != self._interfaces else set()
 
     def _notified(self, message: bytes) -> None:
-        # The masters' virtual IP may come and go on an interface, which changes none of the networks.
+        # The masters may share a virtual IP, an address that moves between their machines. A master renews
+        # it twice a second, which changes none of the networks.
         if not is_about_virtual_ip(message):
             self._read_later()
 
@@ -232,7 +236,7 @@ class Announcer:
         self._read_later(_RETRY_S)
 
     async def _sync_speakers(self) -> None:
-        """Commits the changes to each speaker, handles its failure, and closes it if it has no addresses."""
+        """Applies the `set` calls to each speaker, handles its failure, and closes it if it is unused."""
         for link, speaker in list(self._speakers.items()):
             error = speaker.error
             try:
@@ -257,6 +261,8 @@ class Announcer:
 
     def _report(self, link: Link, status: SpeakerStatus) -> None:
         """Records Events for the changes in the addresses that this node holds, or that no node does."""
+        # `held` has this node's addresses, and `unheld` those without a holder. Both are bitmaps, which
+        # `addresses_in` expands.
         before = self._reported.get(link, SpeakerStatus(held={}, unheld={}))
         self._reported[link] = status
         for address in addresses_in(difference(status.held, before.held)):
@@ -274,6 +280,7 @@ class Announcer:
             self._record_for_service(key, event_type, reason, message)
 
     def _report_health_port(self, key: ServiceKey, port: int, why: str) -> None:
+        """Records that a health check node port cannot be served and why, or with "" that it works again."""
         checks = f"health checks on port {port}"
         if why:
             self._record_for_service(
@@ -287,4 +294,5 @@ class Announcer:
     def _record_for_service(self, key: ServiceKey, event_type: str, reason: str, message: str) -> None:
         if (service := self._catalog.service(key)) is not None:
             log.info(message, service="/".join(key))
+            # `RecordEvent` is the data of an Event. Pods use it too, which is why it has a `container`.
             self._record(service, RecordEvent(event_type, reason, message, container=""))

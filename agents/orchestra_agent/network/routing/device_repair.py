@@ -3,9 +3,11 @@
 `node_routes.py` calls `repair` after each change of the machine's network. Only what is wrong is written,
 because each write causes a netlink notification, and so another call. All functions block, and raise OSError.
 
-The gateway device has the node's own addresses in its pod CIDRs: for each IP family the pods' gateway, and
-the `proxy_address` from which the ingress proxy connects to pods. Each pod has a veth pair, whose name and
-addresses follow from its pod number: the offset of the pod's address in the node's CIDR.
+The `NetworkLayout` has the node's own IP `address`, the `names` of its devices, and its pod CIDR for each IP
+family. The gateway device has the node's own addresses in its pod CIDRs: for each family the pods' gateway,
+and the `proxy_address` from which the node's HTTP proxy for Ingresses connects to pods. The tunnel device is
+the VXLAN device. Each pod has a veth pair, whose name and addresses follow from its pod number: the offset of
+the pod's address in the node's CIDR. `mac_of` derives a device's MAC address from its IP address.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -34,7 +36,8 @@ class KernelSnapshot(NamedTuple):
 
     def links_with_address(self, ip: Ip) -> set[int]:
         """Returns the ifindex of each device that has the address `ip`."""
-        # The kernel adds a route of the type "local" for each address. `route.to` is its destination network.
+        # The kernel adds a route of the type "local" for each address. `route.to` is its destination network,
+        # and `route.link` is the ifindex of its device.
         return {route.link for route in self.routes if route.kind == LOCAL and ip in route.to}
 
     def is_up_with_gateway_addresses(self, link: Link | None, layout: NetworkLayout) -> bool:
@@ -91,7 +94,9 @@ def _damaged_pod_links(
 
 def _repair_forwarding(kernel: Rtnetlink, layout: NetworkLayout, snapshot: KernelSnapshot) -> list[str]:
     """Turns forwarding on wherever pods' packets need it. Returns what was changed, for the log."""
+    # This sets the machine-wide sysctls, and returns the names of those that it has changed.
     repaired = devices.start_forwarding(layout)
+    # `family(4)` is None if the pods have no IPv4 addresses.
     if layout.family(4):
         # IPv4 also has a sysctl for each device, which network managers reset.
         not_forwarding = kernel.links_without_forwarding()

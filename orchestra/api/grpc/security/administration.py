@@ -3,13 +3,18 @@
 Any master (control-plane server) serves it. `protos/orchestra/pb/access_v1.proto` documents the calls, and
 `trust_v1.proto` the stored records. The terms:
 
-- The `Trust` record has the cluster's certificate authorities, the masters' public keys, and the stage.
-- The `Keyring` has the private keys: those of the authorities, and those that encrypt Secrets.
+- The `Trust` record has the cluster's certificate authorities, the masters' public keys, and the stage. Its
+  `encrypted` lists the resources that are encrypted at rest in addition to Secrets.
+- The `Keyring` has the private keys: those of the authorities, and those that encrypt Secrets. To *publish*
+  it is to give it a new version, and to encrypt a copy for each master.
 - The *stage* is the progress of a cluster from OPEN (no TLS, no authentication) through PREPARING (masters
   get keys) and MOVING (nodes get certificates, Secrets are encrypted) to SECURE.
 - A *join string* lets a new machine in. It has a join token, the public key of the authority, and the
-  masters' addresses.
+  masters' addresses. The token is a MASTER_TOKEN for a master, or an AGENT_TOKEN for a node's daemon.
 - A master, a node or a Secret is *behind* if it does not use the newest stage or keys yet.
+- The *leader* is the master that runs the controllers.
+
+An error with `not_done=True` tells the client that the call had no effect, so that it is safe to repeat.
 """
 
 import contextlib
@@ -58,8 +63,11 @@ class AccessService:
         members: Members | None,
     ) -> None:
         self._gate = gate
+        # This master's `name`, and its copies of the Trust record and the keyring.
         self._keys = gate.keys
         # Caches the credentials and writes the Trust record. Its `members()` returns the masters' names.
+        # `catch_up` waits until it has every change so far, and `wait_ready` also until this master has the
+        # newest keys.
         self._credential_cache = gate.credential_cache
         self._credentials = CredentialManager(gate.credential_cache)
         self._objects = objects
@@ -72,6 +80,7 @@ class AccessService:
     ) -> pb.CreateJoinTokenResponse:
         await self._credential_cache.wait_ready()
         if request.master and self._members is not None:
+            # Fails if some master has no address at which a new master could reach it.
             self._members.check_reachable()
         type_ = Credential.MASTER_TOKEN if request.master else Credential.AGENT_TOKEN
         template = Credential(type=type_, name=request.description, uses_max=request.uses)
@@ -87,6 +96,7 @@ class AccessService:
             type=Credential.USER, name=request.name, groups=request.groups, public_key=request.public_key
         )
         credential, token = await self._credentials.create(template, request.ttl_seconds)
+        # The trusted CA certificates and, if the request has a public key, a client certificate for it.
         certificate = self._keys.certificate(request.name, request.public_key)
         return pb.CreateUserResponse(
             credential=_without_token_hash(credential),
@@ -142,6 +152,7 @@ class AccessService:
             if name in trust.masters:
                 del trust.masters[name]
             trusts.add_authority(trust, keyring, self._credential_cache.now_seconds())
+            # This retires all authorities except the new one.
             trusts.retire_authorities(trust)
             trusts.add_secret_key(keyring)
 
@@ -174,6 +185,7 @@ class AccessService:
             nodes &= {each.name for each in node_credentials}
         return pb.SecurityStatus(
             stage=trust.stage,
+            # Whether the caller is a trusted process on this machine, which needs no credentials.
             caller_is_local=await self._gate.is_local(context),
             # A `founding` authority is derived from the initial masters' shared token. Only they trust it.
             authorities=[each for each in trust.authorities if not each.founding],
@@ -189,7 +201,8 @@ class AccessService:
         status = await self.Status(request, context)
         stage = status.stage
         if stage == MOVING and 0 < status.secrets_behind <= _MISSED_SECRETS_MAX:
-            # A transaction of etcd's API can write a Secret in plain text after the leader has encrypted all.
+            # Masters may also serve etcd's API, through which a client can write a Secret in plain text after
+            # the leader has encrypted all the others.
             await self._secrets.encrypt_all()
         is_waiting = stage == MOVING and (
             status.secrets_behind or (status.nodes_behind and not request.force)
@@ -215,6 +228,7 @@ class AccessService:
 
     async def _drop_history(self) -> None:
         """Compacts the store, whose old revisions would carry unencrypted objects into backups."""
+        # This write changes no credential, and only advances the store's revision.
         await self._credential_cache.bump_revision()
         with contextlib.suppress(Compacted):
             await self._secrets.compact(self._secrets.revision)
@@ -259,6 +273,7 @@ class AccessService:
         with checked_join(self._gate, name, context) as token:
             if self._members is not None:
                 self._members.check_reachable()
+                # A member is `started` if it has run at least once.
                 if any(each.name == name and each.started for each in self._members.list_members().members):
                     raise AlreadyExists(f"the cluster already has a master named {name}")
             before = self._keys.trust.masters.get(name)
@@ -268,6 +283,7 @@ class AccessService:
 
             def add(trust: Trust, keyring: Keyring) -> None:
                 trusts.register_master(trust, name, key)
+                # This passes the keyring on to the masters that lack it, or creates the first one.
                 trusts.distribute_keys(
                     trust, keyring, self._credential_cache.members(), self._credential_cache.now_seconds()
                 )

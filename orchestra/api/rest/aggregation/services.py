@@ -1,8 +1,13 @@
 """The aggregation layer's view of APIServices, which delegate an API to an extension API server.
 
 The REST server asks the `Aggregator` whether a request belongs to such an aggregated API, and has it forward
-the request. Discovery and OpenAPI get the servers' documents from it. An APIService may also take over an API
-that the master serves locally, such as metrics.k8s.io or a custom kind.
+the request. Discovery and OpenAPI get the servers' *documents* from it: their discovery information and their
+OpenAPI schemas. An APIService may also take over an API that the master (this control plane server) serves
+locally, such as metrics.k8s.io or a custom kind.
+
+A `RestCall` is one request, and its `target` has what the method and the URL name: the verb, the resource and
+so on. A *route* (`RestRoute`) describes one resource of the REST API, and has its handlers by verb.
+`Outbound` has the pools of the master's connections to other servers.
 """
 
 import asyncio
@@ -67,6 +72,7 @@ class Aggregator:
         checked first, so that the usual request costs no extra read of the store.
         """
         name = f"{version}.{group}"
+        # The APIs of built-in kinds are never proxied, whatever an APIService says.
         if is_built_in(name) or "." in version or not _API_SERVICE_NAME.fullmatch(name):
             return None
         if is_served_locally:
@@ -102,6 +108,7 @@ class Aggregator:
             api_version=f"{target.group}/{target.version}",
             name=target.plural,
             kind="",
+            # There is no protobuf class for the body, which is not decoded here.
             message=None,
             namespaced=bool(target.namespace),
             handlers={ANY_VERB: answer},
@@ -119,7 +126,8 @@ class Aggregator:
     ) -> HttpResponse | None:
         """Proxies an authorized request to the server of an APIService. Raises: ApiError.
 
-        If that is the metrics server and it cannot be reached, `local_handler` answers instead.
+        If that is the metrics server and it cannot be reached, `local_handler` answers instead, unless the
+        response has already begun. Otherwise the result is None, because the proxy has sent the response.
         """
         if not is_available(service):
             raise Unavailable(f"service unavailable: {why_unavailable(service)}")

@@ -2,7 +2,12 @@
 
 The ReplicaSet, ReplicationController and StatefulSet controllers each have a `PodBackoff`. It watches their
 pods and keeps a `BackoffState` for each workload (the *owner*), in memory only. The rules are in
-`plans/backoff.py`. A pod *ends* when it finishes or is deleted. A replacement that has to wait is *held*.
+`plans/backoff.py`. A pod is *active* until it *ends*, that is, until it finishes or its deletion begins. It
+ends *early* if that happens soon after its creation, and not because its node was lost. The *cause* is a text
+that says why it ended. A replacement that has to wait is *held*.
+
+The *leader* is the master (control plane server) that runs the controllers. A *standby* master is not the
+leader yet, but already runs the informers' handlers.
 """
 
 from collections.abc import Callable, Iterator
@@ -64,6 +69,7 @@ class PodBackoff:
                 return NO_BACKOFF
             age_ns = self._clock.wall_ns() - ns_of(condition.lastTransitionTime)
             state = backoff.restored_state(age_ns, backoff.cause_from_message(condition.message), now_ns)
+        # `state_at` applies the passage of time: a wait ends, and later the whole back-off is reset.
         state = backoff.state_at(state, now_ns) if self._desired_replicas(owner) else NO_BACKOFF
         if state is NO_BACKOFF and condition is None:
             self._states.pop(uid, None)

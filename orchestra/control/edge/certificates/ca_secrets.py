@@ -1,4 +1,4 @@
-"""Reads, and creates at first use, two Secrets in kube-system that the certificate controller needs.
+"""Reads, and creates at first use, two Secrets in kube-system that are needed to issue HTTPS certificates.
 
 One holds the cluster's own CA, called the home authority. It signs certificates for Ingresses and Gateways
 with private host names, such as those under .lan or .home.arpa. The other holds the key of the cluster's ACME
@@ -35,11 +35,12 @@ class HomeAuthority(NamedTuple):
 async def _get_or_create(
     objects: ObjectStore, name: str, make: Callable[[], Mapping[str, bytes]]
 ) -> core.Secret:
-    """Returns a Secret, and creates it first if it is missing. If two masters race, both get the same one."""
+    """Returns a Secret, and creates it first if it is missing. Concurrent callers all get the same one."""
     try:
         return await objects.get(SECRET, SYSTEM_NAMESPACE, name)
     except NotFound:
         secret = core.Secret(metadata=meta.ObjectMeta(name=name, namespace=SYSTEM_NAMESPACE), data=make())
+        # Admission webhooks and policies see the user system:apiserver as the author of this write.
         try:
             with writing_as(API_SERVER):
                 return await objects.create(secret)
@@ -64,6 +65,7 @@ async def home_authority(objects: ObjectStore) -> HomeAuthority:
     root = data.get("tls.crt", b"")
     key = data.get("tls.key", b"")
     try:
+        # `permitted_domains` also checks that the root certificate was created for this key.
         return HomeAuthority(root, key, local_ca.permitted_domains(root, key))
     except BadRequest as error:
         raise _damaged_error(AUTHORITY_SECRET, error) from None

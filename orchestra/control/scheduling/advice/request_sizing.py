@@ -1,6 +1,9 @@
-"""Helpers for the advice of `orchestra why` to lower a pod's requests: measured usage, and edits of requests.
+"""Helpers for the advice to lower an unschedulable pod's requests: measured usage, and edits of requests.
 
-`search.py` and `changes.py` use them. Amounts of cpu are in millicores, and those of memory in bytes.
+The diagnostic command `orchestra why` shows this advice, which `search.py` and `changes.py` compute. An
+*amount* is a quantity as an integer: cpu in millicores, and memory in bytes. `amounts_of` converts quantities
+to amounts, and `amount_text` formats an amount as a quantity. An *edit* (`SpecEdit`) is a function that
+changes a pod's spec in place.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -45,6 +48,7 @@ class MeasuredUsage:
     @property
     def text(self) -> str:
         """A clause about a workload, such as `its 2 running replicas have used at most 90Mi`."""
+        # For a single pod the number is dropped: "its running replica".
         return f"its {count_text(self.pods, 'running replica').removeprefix('1 ')} {self.verb_phrase}"
 
 
@@ -88,7 +92,7 @@ def cap_requests(resource: str, requested: Mapping[str, int], cap: int) -> SpecE
 
 
 def total_request_after(spec: core.PodSpec, resource: str, edits: Sequence[SpecEdit]) -> int:
-    """Returns what a pod requests of a resource after some edits."""
+    """Returns a pod's effective request of a resource, including the pod's overhead, after some edits."""
     changed = core.PodSpec()
     changed.CopyFrom(spec)
     for edit in edits:

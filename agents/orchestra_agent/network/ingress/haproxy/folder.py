@@ -1,5 +1,8 @@
 """Reads and writes the folder with the ingress proxy's HAProxy configuration. `proxy.py` calls it.
 
+The agent (the node daemon, like the kubelet) configures a HAProxy that serves Ingresses, and that keeps
+running when the agent restarts. The *next agent* and an *earlier agent* are its later and earlier processes.
+
 Each version of the configuration (a `ProxyState`) has a random id, its stamp, and a subfolder named after
 that stamp. The symbolic link `current` points to the newest subfolder. HAProxy changes into it when it starts
 or reloads, and so never reads a mix of two versions. The subfolder also has state.json, from which the next
@@ -67,6 +70,7 @@ class ConfigFolder:
             expected = render_files(state, stamp, self._version)
             if any((self.current / name).read_bytes() != _encoded(text) for name, text in expected.items()):
                 return None
+            # `state.pems` maps the name of each certificate file to the digest of its content.
             pems = {file: Pem.from_content((self.current / file).read_bytes()) for file in state.pems}
             if any(pem.digest != state.pems[file] for file, pem in pems.items()):
                 return None
@@ -117,7 +121,8 @@ class ConfigFolder:
             if name.startswith(_PREFIX) and name not in (new.name, previous):
                 shutil.rmtree(self._path / name)
         self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
-        # RELEASED is the socket to which the agent hands requests that it has held for a scaled-down Service.
+        # "admin" and "master" are HAProxy's control sockets, and each HAProxy frontend has a socket too. The
+        # agent holds requests for a Service that has been scaled to zero, and later sends them to RELEASED.
         self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
 
     def _keep_only(self, folder: str, names: set[str]) -> None:

@@ -1,8 +1,9 @@
 """Allocates target ports: for each port of a Gateway, the port on the nodes to which its Service forwards.
 
 The nodes' HTTP proxies listen on these ports, so that several Gateways can each have, say, port 80. The
-Gateway planner (`gateways.py`) allocates them. They are stored only in the Services, from which a new leader
-adopts them.
+code that computes the desired state of each Gateway (the planner, in `gateways.py`) allocates them. They are
+stored only in the Services. When another control plane server takes over the controllers, it adopts them from
+there. A `ResourceRef` is an object's kind, namespace and name.
 """
 
 from collections.abc import Collection
@@ -13,7 +14,8 @@ from orchestra.control.edge.gateways.plans.inputs import Fact, ResourceRef
 
 # The range lies above the ports that Orchestra assigns to pods, NodePorts, and Linux's ephemeral ports.
 TARGET_PORTS: Final = range(61_000, 65_536)
-# A Gateway that got no port depends on this fact (see `inputs.py`), so it is planned again when one is freed.
+# A *fact* is the key of an input that a Gateway's plan depends on: when the input changes, the Gateway is
+# planned again. A Gateway that got no port depends on this fact, which changes when a port is freed.
 FREE_PORT_FACT: Final[Fact] = ("free target port",)
 
 
