@@ -5,7 +5,9 @@ wording.
 
 A tree is a parsed JSON or YAML document. A field warning is the message about one unknown or duplicate field;
 depending on the request's `fieldValidation`, the caller rejects the request, warns or ignores it.
-`values_max` limits the number of JSON values in a body, which bounds the CPU time of a write.
+`values_max` limits the number of JSON values in a body, which bounds the CPU time of a write. Its default is
+from `Strategy`, the base class of the per-kind rules for writes. A `BodyType` has the apiVersion and kind
+that the URL path calls for, and their protobuf class (`message`).
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -152,6 +154,7 @@ def _check_custom_schema(
     An object without problems gets its defaults in place. Raises: BadRequest for any other problem than an
     unknown field.
     """
+    # `content` has the object's own fields, such as spec and status, in encoded form.
     original_content = obj.content
     # `adopt` sets the object's kind and version. `normalize` prunes and defaults it in place.
     problems = version.normalize(version.adopt(obj))
@@ -160,6 +163,7 @@ def _check_custom_schema(
         # was outdated. A `schemaHash` of 0 marks the content as not pruned by any schema.
         obj.content = original_content
         obj.schemaHash = 0
+    # UNKNOWN is the reason for an unknown field. `violation()` gives a problem's field path and message.
     if errors := [each for each in problems if each.reason != UNKNOWN]:
         raise cannot_be_handled(type_, "; ".join(str(each.violation()) for each in errors[:10]))
     paths = sorted((each.path for each in problems), key=lambda path: ("metadata" in path, render_path(path)))
@@ -217,10 +221,12 @@ def _from_protobuf(body: bytes, type_: BodyType, values_max: int) -> Any:
     if not body.startswith(PROTOBUF_MAGIC):
         raise cannot_be_handled(type_, 'a body in protobuf begins with the bytes "k8s" and 0')
     try:
+        # `Unknown` is Kubernetes' runtime.Unknown, the envelope around every object in protobuf.
         envelope = Unknown.FromString(body[len(PROTOBUF_MAGIC) :])
         _check_type(envelope.typeMeta.apiVersion, envelope.typeMeta.kind, type_)
         raw = envelope.raw
         _check_value_count(type_, raw, values_max)
+        # `from_wire` parses the protobuf bytes, and replaces invalid UTF-8 in strings.
         return from_wire(type_.message, raw)
     except (DecodeError, ValueError) as error:
         raise cannot_be_handled(type_, f"the body is not valid protobuf: {error}") from None

@@ -6,8 +6,12 @@ Nodes, and runs the *provider*, the administrator's program that starts and stop
 A *shape* is a kind of node that the provider offers, like a node group of Kubernetes' cluster-autoscaler. An
 *order* is a request to the provider for more nodes. Each shape has a *record* of its open orders and recent
 failures, which is stored in a ConfigMap. A record's `coming` counts the ordered nodes that are not usable
-yet, and its `retry` is the time at which the back-off after a failure ends. A node that is being removed
-passes through the *stages* DRAINING, REMOVING and REMOVED, which are stored in an annotation (`state.py`).
+yet, and its `retry` is the time at which the back-off after a failure ends.
+
+A node that is being removed passes through *stages*, which are stored in an annotation (`state.py`): DRAINING
+(its pods are evicted), REMOVING (the provider has been asked to remove it) and REMOVED (the provider has
+succeeded). A *restricted* label is a node label that only an administrator may set. A shape's restricted
+labels are never copied to nodes, because any node can claim to have any shape.
 """
 
 import asyncio
@@ -115,9 +119,11 @@ class NodeAutoscaler:
         self._objects = context.objects
         self._clock = context.clock
         self._informer_of = context.informers.of
+        # "node-demand" is this controller's name in Events and in its writes.
         self._recorder = context.recorder("node-demand")
         self._provider = provider
         self._is_master = is_master
+        # Creates the helper that works out on which nodes a pod's PersistentVolumeClaims allow it to run.
         self._new_pod_claims = partial(PodClaims, VolumeCaches(context.informers), space=space)
         self._informers = context.informers
         self._changed = asyncio.Event()
@@ -145,6 +151,7 @@ class NodeAutoscaler:
         """Runs rounds until it is cancelled, and then terminates the provider if that is running."""
         await self._informers.wait_synced()
         self._changed.set()
+        # With `replays=False`, the handler is not called for the objects that are cached already.
         subscriptions = [
             self._informer_of(kind).subscribe(lambda old, new: self._changed.set(), replays=False)
             for kind in _WATCHED_KINDS
@@ -156,6 +163,7 @@ class NodeAutoscaler:
                 has_changed = self._changed.is_set()
                 self._changed.clear()
                 try:
+                    # The writes of the round are made with this controller's identity.
                     with writing_as(controller_author("node-demand")):
                         is_busy = await self._round(has_changed=has_changed)
                 except ApiError as error:
@@ -187,6 +195,7 @@ class NodeAutoscaler:
         now_ns = self._clock.monotonic_ns()
         self._unneeded_since_ns = {name: self._unneeded_since_ns.get(name, now_ns) for name in plan.unneeded}
         self._plan_count += 1
+        # `plan.rounds` is the number of successive plans that it takes to examine every node.
         self._rounds_left = plan.rounds - 1 if has_changed else max(0, self._rounds_left - 1)
         await self._carry_out(plan)
         self._explain(plan)
@@ -202,6 +211,7 @@ class NodeAutoscaler:
 
         That includes a write that has reported an error, but was applied.
         """
+        # This raises Unavailable if another master has become the leader.
         await self._objects.check_guards()
         for kind in (CONFIG_MAP, *_WATCHED_KINDS):
             await self._informer_of(kind).wait_revision(self._objects.store.revision)
@@ -252,6 +262,7 @@ class NodeAutoscaler:
                 try:
                     await self._objects.update(changed)
                 except ApiError as error:
+                    # `is_from_review` is whether an admission webhook or admission policy caused the error.
                     if not error.is_from_review:
                         raise
                     # An admission webhook that rejects one node must not block the rest of the round.
@@ -313,6 +324,7 @@ class NodeAutoscaler:
         nodes = informer_of(NODE).list()
         removable = {shape.name for shape in provider.shapes if shape.removable}
         # There is nothing to plan without an unscheduled pod, a shape below its minimum, or a removable node.
+        # Unscheduled pods are in the index BY_NODE under the empty node name.
         if not (
             informer_of(POD).count_by_index(BY_NODE, "")
             or any(shape.min_nodes > len(self._nodes_of(shape)) for shape in provider.shapes)
@@ -325,10 +337,12 @@ class NodeAutoscaler:
             now=self._planned_at,
             shapes=provider.shapes,
             nodes=nodes,
+            # A lazy, synchronous iterator over all cached pods.
             pods=informer_of(POD).iterate_sync(),
             timeout_seconds=provider.timeout_seconds,
             records={shape.name: self._record_of(shape) for shape in provider.shapes},
             unneeded=self._unneeded_since_ns.keys(),
+            # The nodes that have been unneeded for long enough to be drained.
             overdue={name for name, since_ns in self._unneeded_since_ns.items() if since_ns <= due_ns},
             plan_number=self._plan_count,
             is_master=self._is_master,
@@ -342,6 +356,7 @@ class NodeAutoscaler:
         )
         busy_ns = 0
         slice_began_ns = began_ns
+        # `fill_plan` writes into `plan`. It is a generator that yields wherever the work can be paused.
         for _ in fill_plan(cluster, plan):
             if (slice_ns := self._clock.monotonic_ns() - slice_began_ns) > _SLICE_NS:
                 await asyncio.sleep(0)
@@ -368,6 +383,7 @@ class NodeAutoscaler:
                 self._recorder.record(
                     node, event_type, "ScaleDown", f"The node is drained for removal: {why}"
                 )
+        # These are the Nodes whose machines the provider has removed.
         for name in plan.delete:
             options = delete_options(self._planned_nodes[name], unchanged=True)
             await unless_gone(self._objects.delete(NODE, "", name, options))

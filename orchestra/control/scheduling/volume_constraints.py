@@ -1,9 +1,11 @@
 """Computes on which nodes a pod's PersistentVolumeClaims ("claims") allow it to run.
 
 This is the counterpart of kube-scheduler's VolumeBinding plugin. The scheduler, the node autoscaler and
-`orchestra why` use it. A volume of Orchestra's built-in provisioner is a directory within a "folder" on one
-node, and CapacityTracker (`space`) knows the free space of each folder's disk. The "view" is the scheduler's
-model of nodes and pods.
+`orchestra why` use it. The "view" is the scheduler's model of nodes and pods.
+
+A volume of Orchestra's built-in provisioner is a directory on one node. Its StorageClass names the parent
+directory, which is called the "folder" here. CapacityTracker (`space`) knows the free space of each folder's
+disk. A claim is "assumed" on a node if the tracker counts its size there before its volume exists.
 """
 
 from collections.abc import Sequence
@@ -82,6 +84,7 @@ class PodClaims:
         """Adds the constraints of one claim to `needs`. Returns why the claim is unusable, or ""."""
         if claim.metadata.HasField("deletionTimestamp"):
             return "is being deleted"
+        # The claim has the name for one of the pod's generic ephemeral volumes, but another owner or none.
         if volumes.is_foreign_ephemeral_claim(claim, pod):
             return "was not created for this pod"
         volume = self._caches.volume_of(claim)
@@ -89,6 +92,8 @@ class PodClaims:
             if claim.spec.volumeName:
                 return f'is not bound to its volume "{claim.spec.volumeName}"'
             volume = next(iter(self._reserved_volumes(claim)), None)
+            # `waits_for_pod` is true for WaitForFirstConsumer, and for all of the built-in provisioner's
+            # classes.
             if volume is None and not matching.waits_for_pod(self._caches.class_of(claim)):
                 return f"is not bound: see `orchestra describe pvc {claim.metadata.name}`"
             needs.unbound.append(claim)
@@ -101,6 +106,7 @@ class PodClaims:
 
     def _nodes_of(self, volume: storage.PersistentVolume, claim: str) -> tuple[frozenset[str], str]:
         """Returns the nodes that can reach a volume, and the rejection reason for all other nodes."""
+        # `node_of` returns the node that has a volume of the built-in provisioner, and "" for other volumes.
         if node := volumes.node_of(volume):
             return frozenset([node]), f'node(s) didn\'t have the data of claim "{claim}" (it is on {node})'
         nodes = (n.name for n in self._view.nodes.values() if matching.is_reachable(volume, n))
@@ -179,6 +185,7 @@ class PodClaims:
             if options.folder is not None:
                 reserves, size = wanted.get(options.folder, (False, 0))
                 wanted[options.folder] = reserves or options.reserves, size + options.size_bytes
+            # For a CSI driver, the CSIStorageCapacity objects decide.
             elif not self.space.driver_has_room(options.external_class, options.size_bytes, node.labels):
                 return False
         for folder, (reserves, size) in wanted.items():
@@ -222,6 +229,7 @@ def _claims_to_provision(
             name = next((each for each in reachable if each not in taken), "")
         if name:
             taken.add(name)
+        # `is_in_topology` checks the class's allowedTopologies.
         elif options.storage_class is not None and matching.is_in_topology(
             options.storage_class, node.labels
         ):

@@ -1,4 +1,4 @@
-"""The cluster DNS server of a node. `network/servers.py` runs it on the gateway address of the node's pods.
+"""The cluster DNS server of a node. `network/servers.py` runs it on the address of the pods' default gateway.
 
 It connects the UDP and TCP servers to a cache of encoded replies, and to the responder, which builds the
 replies that are not cached. Its data is the catalog: the node's copy of all Services and EndpointSlices.
@@ -71,6 +71,7 @@ class DnsServer:
             self._responder.service_changed(key)
 
     def _respond(self, own_address: str, tcp: bool, query: bytes, client: str) -> bytes | asyncio.Task[bytes]:
+        """Returns a query's reply, a task for it if a resolver must be asked, or b"" to send nothing."""
         # The UDP server has already checked the cache. Entries omit the first two bytes, the message id.
         # The key of a TCP query is wrapped in a tuple, because its reply may be longer than over UDP.
         if tcp:

@@ -56,12 +56,17 @@ def _backing_service(api: apiregistration.APIService) -> list[str]:
 
 
 class AvailabilityReconciler:
-    """Checks each APIService periodically and after relevant changes. The keys are APIService names."""
+    """Checks each APIService periodically and after relevant changes. The keys are APIService names.
+
+    `apis` makes the discovery requests. `scale_to_zero_index` finds the workloads behind a Service that sleep
+    or may sleep.
+    """
 
     def __init__(
         self, context: ControllerContext, apis: AggregatedApis, scale_to_zero_index: ScaleToZeroIndex
     ) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        # Writes objects, and remembers the writes so that the next reconcile can wait for the cache.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock
         self._apis = apis
@@ -79,6 +84,7 @@ class AvailabilityReconciler:
             *scale_to_zero_index.informers,
         )
         self._api_services.add_index(_BY_BACKING_SERVICE, _backing_service)
+        # `service_of` returns a tuple with the `NAMESPACE/NAME` of a slice's Service, or an empty tuple.
         self._slices.add_index(BY_SERVICE, service_of)
         self._api_services.subscribe(self._api_changed)
         self._services.subscribe(self._service_changed)
@@ -91,6 +97,7 @@ class AvailabilityReconciler:
     def _api_changed(
         self, old: apiregistration.APIService | None, new: apiregistration.APIService | None
     ) -> None:
+        # `latest` returns `new`, or `old` if the object was deleted.
         self.queue.add(latest(old, new).metadata.name)
 
     def _slice_changed(
@@ -108,7 +115,11 @@ class AvailabilityReconciler:
                 self.queue.add(api.metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Checks one APIService, and writes its condition and its list of namespaced resources."""
+        """Checks one APIService, and writes its condition. The result has the delay until the next check.
+
+        It also lists the server's namespaced resources in an annotation. So the deletion of a namespace knows
+        whether it has to wait for this server, even while the server is down.
+        """
         await self._writes.wait_until_cached(key, self._api_services)
         waking_since_ns = self._waking_since_ns.pop(key, None)
         if (api := self._api_services.get("", key)) is None:
@@ -117,10 +128,12 @@ class AvailabilityReconciler:
         reference = api.spec.service
         service = self._services.get(reference.namespace, reference.name)
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
+        # This is None if the Service and its endpoints are in order, so that the discovery request decides.
         verdict = verdict_from_cluster_state(api, service, slices)
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
             workloads = self._scale_to_zero_index.selected_by((reference.namespace, reference.name))
-            # The server is about to sleep, or it sleeps and so has a number of replicas to wake with.
+            # The server is about to sleep, and so its pods were taken out of the EndpointSlices. Or it
+            # sleeps, and so has a number of replicas to wake with.
             if any(each.are_endpoints_withdrawn or waking_replicas(each.workload) for each in workloads):
                 if is_available(api):
                     return ReconcileResult(_CHECK_INTERVAL_NS)

@@ -1,7 +1,7 @@
 """Validates ephemeral containers, which `orchestra debug` and `kubectl debug` add to a running pod.
 
-`spec.py` checks the containers themselves. The Pod strategy checks writes to the `ephemeralcontainers`
-subresource, which may add containers but never change or remove them.
+`spec.py` calls it to check the containers themselves. `strategies/pod.py` calls it to check writes to the
+`ephemeralcontainers` subresource, which may add containers but never change or remove them.
 
 Source: Kubernetes' validateEphemeralContainers and ValidatePodEphemeralContainersUpdate.
 """
@@ -44,6 +44,7 @@ def validate_ephemeral_containers(
         container = core.Container.FromString(common.SerializeToString())
         validate_container(errors, container, item_path, spec, volumes, is_init=False)
         if common.name:
+            # This reports a duplicate if the name is in `names` already, and otherwise adds it.
             errors.unique(f"{item_path}.name", common.name, names)
         if ephemeral.targetContainerName and ephemeral.targetContainerName not in regular_names:
             errors.not_found(f"{item_path}.targetContainerName", ephemeral.targetContainerName)
