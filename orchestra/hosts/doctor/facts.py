@@ -1,8 +1,9 @@
 """Parses the output of the shell script in `script.py` into MachineFacts, the description of one machine.
 
-`orchestra doctor` runs the script locally, and `orchestra fleet` runs it on each host over SSH. Both evaluate
-the facts to find problems, and the fleet also uses them to choose the files that a host needs. The script
-prints lines of the form `KEY VALUE`, and a key may repeat.
+`orchestra doctor` runs the script locally. `orchestra fleet`, which installs a cluster on a list of hosts,
+runs it on each host over SSH. Both evaluate the facts to find problems, and `orchestra fleet` also uses them
+to choose the installation files that suit a host. The script prints lines of the form `KEY VALUE`, and a key
+may repeat.
 """
 
 import re
@@ -86,7 +87,8 @@ class MachineFacts:
     # The file system of each folder that the script was asked about, by that folder.
     disks: Mapping[str, DiskFacts] = field(default_factory=dict)
     clock: ClockOffset = field(default_factory=ClockOffset)
-    # Seconds since /etc/passwd was written, by the machine's own clock. If negative, the clock is behind.
+    # Seconds since /etc/passwd was written, by the machine's own clock. That write is certainly in the past,
+    # so a negative value shows that the clock is behind.
     system_age_seconds: int = 0
     # The lines of `timedatectl show`, such as "NTP=yes".
     time_settings: frozenset[str] = frozenset()
@@ -118,6 +120,7 @@ def parse_facts(output: str, started_at: float, finished_at: float) -> MachineFa
     for line in output.splitlines():
         key, _, value = line.partition(" ")
         lines[key].append(value.strip())
+    # The script prints the key "end" last.
     if not lines["end"]:
         raise OrchestraError(f"the machine's shell did not finish the checks: it said {output[-200:]!r}")
     try:
@@ -138,7 +141,8 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
     )
     clock = int(joined("clock"))
     libc = joined("libc").lower()
-    # The third word of SSH_CONNECTION is the address at which the SSH connection arrived.
+    # The third word of SSH_CONNECTION is the address at which the SSH connection arrived. The key "address"
+    # has the addresses of the default route's interface, followed by those of `hostname -I`.
     address_candidates = [*joined("ssh").split()[2:3], *lines["address"]]
     return MachineFacts(
         hostname=" ".join(hostname),
@@ -152,6 +156,7 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         python=python,
         python_version=version,
         address=next(filter(_is_reachable, address_candidates), ""),
+        # The key "own" has the addresses with global scope that `ip address` lists.
         addresses=frozenset((*lines["own"], *lines["address"])),
         # The first line of /proc/net/route is a heading.
         networks=tuple(_networks(lines["route"][1:])),

@@ -38,10 +38,10 @@ async def read(request: HttpRequest, size: int) -> bytes:
     return b"".join(parts)
 
 
-async def receive(request: HttpRequest, disk: RegistryDisk, draft: PartialFile) -> None:
-    """Appends a request's body to a partial file. Raises: RegistryApiError, OSError."""
+async def receive(request: HttpRequest, disk: RegistryDisk, partial_file: PartialFile) -> None:
+    """Appends a request's body to the file of an unfinished upload. Raises: RegistryApiError, OSError."""
     while chunk := await read(request, CHUNK_BYTES):
-        await disk.run(draft.append, chunk)
+        await disk.run(partial_file.append, chunk)
 
 
 async def send(
@@ -66,6 +66,8 @@ async def send(
         return HttpResponse(status, headers)
     with await disk.open(digest) as file:
         try:
+            # The response is streamed through `request`. `begin` sends its status and headers, and `write`
+            # sends a chunk, or fails if the client has not read it within the given seconds.
             await request.begin(status, [*headers, API_VERSION])
             step = CHUNK_BYTES // 4
             for at in range(start, stop, step):
@@ -73,6 +75,7 @@ async def send(
                 await request.write(chunk, _SILENCE_SECONDS)
         except OSError as error:
             log.info("a download broke off", digest=digest, why=repr(error))
+            # The client must not mistake the response for a complete one.
             request.abort()
     return None
 

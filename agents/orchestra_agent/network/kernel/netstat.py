@@ -83,6 +83,7 @@ def program_on_port(address: str, port: int, protocol: str = "TCP") -> str:
         with contextlib.suppress(OSError):
             if inodes.isdisjoint(_open_files(pid)):
                 continue
+            # The name is from /proc/PID/comm, and is "" if the process has ended.
             if name := program_of(int(pid)):
                 return f"{name} (process {pid})"
     return ""

@@ -2,10 +2,15 @@
 
 `routing.py` calls `translate`. It reads only its arguments, so a large Ingress can be translated in a thread.
 
-A front is a port on which the proxies listen, and a source is the route table's name for the object that
-defines a route. A pattern is a regular expression. An Ingress is "refused" if it is too large, or has an
-annotation that Orchestra cannot honor safely, such as one that restricts access. A rule's tier is the first
-criterion of its precedence: ROUTE (ordinary rules) comes before DEFAULT (fallbacks), and that before LAST.
+The route table merges the routes of all objects. A source is its name for the object that defines a route,
+and a front is a port on which the proxies listen. A `HostKey` is a host name on one front, and a `HostPart`
+has one source's rules and certificate name for it. A rule forwards a request to `backends`, sends a
+`redirect`, or sends a fixed response (`answer`). Where it changes the path, `whole` is the complete new path,
+and `template` is the same with $1 to $9 for the groups of the rule's pattern (regular expression).
+
+A rule's rank is the sort key for its precedence. Its tier is the first criterion: ROUTE (ordinary rules)
+comes before DEFAULT (fallbacks), and that before LAST. An Ingress is "refused" if it is too large, or has an
+annotation that Orchestra cannot honor safely, such as one that restricts access.
 """
 
 import re
@@ -54,7 +59,8 @@ class _Unranked(NamedTuple):
 
     rule: routes.Rule
     tier: Tier
-    # For a rule that replaces an invalid path: the pattern of that path, by whose length the rule is ranked.
+    # For a rule that answers 503 in place of an invalid path, and so may match more requests ("is widened"):
+    # the pattern of that path, by whose length the rule is ranked.
     widens: str | None = None
 
 
@@ -70,7 +76,8 @@ class IngressDependencies(NamedTuple):
 
     # The Services of its backends that exist, by name.
     services: Mapping[str, core.Service]
-    # For each secretName the certificate, or why there is none. "" stands for the default certificate.
+    # For each secretName the validated certificate, or why there is none. The key "" is for the cluster's
+    # default certificate.
     certificates: Mapping[str, CheckedCertificate | str]
     # Its hosts for which another Ingress of its namespace has a usable certificate.
     secured_hosts: Collection[str] = ()
@@ -138,8 +145,8 @@ def translate(ingress: networking.Ingress, dependencies: IngressDependencies) ->
 
 class _Translator:
     def __init__(self, ingress: networking.Ingress, dependencies: IngressDependencies) -> None:
-        # `orchestra up` generates Ingresses with guessed host names. A user's own Ingress takes precedence
-        # over these, although it is younger.
+        # The command `orchestra up` generates Ingresses for the applications that it deploys, with guessed
+        # host names. A user's own Ingress takes precedence over these, although it is younger.
         self._tier = Tier.DEFAULT if is_made_by_up(ingress) else Tier.ROUTE
         self._metadata = ingress.metadata
         self._spec = ingress.spec
@@ -183,7 +190,11 @@ class _Translator:
             hosts[HostKey(HTTPS_FRONT, host, one_label=is_wildcard)] = HostPart(https_rules, name)
         used = {each.certificate.name: each.certificate for each in certificates.values()}
         source_routes = SourceRoutes(
-            self._source, self._metadata.creationTimestamp.seconds, hosts, (), list(used.values())
+            self._source,
+            created=self._metadata.creationTimestamp.seconds,
+            hosts=hosts,
+            fronts=(),
+            certificates=list(used.values()),
         )
         return Translation(source_routes, secured, list(self._problems), bool(self._settings.refusals))
 
@@ -256,6 +267,7 @@ class _Translator:
         Otherwise these requests would go to the next rule, and so perhaps to another application.
         """
         text = ingress_path.path[: PATH_LENGTH_MAX + 1]
+        # The text with which every match of the pattern begins, or the path up to a control character.
         prefix = literal_prefix(text) if is_pattern(ingress_path, self._settings) else printable_prefix(text)
         match = routes.Match(type=routes.Match.PATTERN, value=pattern_for_prefix(prefix))
         if self._settings.refusals:
@@ -375,6 +387,7 @@ class _Translator:
                 if certificate is not None:
                     found[host] = certificate
         if unlisted and hosts and not found:
+            # A certificate's name is the NAMESPACE/NAME of its Secret.
             secret = unlisted[0].certificate.name.partition("/")[2]
             self._warn(
                 "InvalidCertificate",

@@ -4,9 +4,15 @@
 the three-way merge with the last-applied annotation.
 
 `write_options.view`, also called `form`, is the API version of the request, which may differ from the stored
-one. A "strict" write gets exactly Kubernetes' behaviour and messages; the REST API asks for that. Other
-writes come from Orchestra's gRPC API, and get Orchestra's own messages. That is independent of
-`write_options.unknown_fields`, Kubernetes' fieldValidation, which can be "Strict" too.
+one. Its `stored` is the Kind in which the store keeps the objects.
+
+A "strict" write (`write_options.strict`) gets exactly Kubernetes' behaviour and messages; the REST API asks
+for that. Other writes come from Orchestra's gRPC API, and get Orchestra's own messages. That is independent
+of `write_options.unknown_fields`, Kubernetes' fieldValidation, which can be "Strict" too.
+
+`to_json` converts a protobuf message to its JSON form, and `to_manifest` also adds apiVersion and kind. With
+`fill_required=False`, they leave out required fields that are unset. `large_json` is like the module `json`,
+but lets other threads run while it works on a large document.
 """
 
 from collections.abc import Mapping, Sequence
@@ -147,7 +153,7 @@ def patched_scale(
     )
     if write_options.strict:
         check_same_name(scale.metadata, old.metadata)
-    return with_scale(old, scale, None, write_options.view)
+    return with_scale(old, scale, current_replicas=None, form=write_options.view)
 
 
 def _apply_patch(
@@ -167,6 +173,7 @@ def _apply_patch(
                 shown.setdefault(part, {})
         body = json_patch(shown, patch)
     elif patch_type == "merge":
+        # `prunes_lists` also drops the null fields of objects inside lists, as kube-apiserver does.
         body = merge_patch(shown, patch, prunes_lists=True)
     elif patch_type == "strategic":
         body = strategic_merge(type(old), shown, patch)
@@ -179,6 +186,7 @@ def _apply_patch(
         _check_type(old, stated, type_, patch_type, write_options)
     elif write_options.strict and patch_type == "merge":
         raise BadRequest("error decoding patch: a merge patch is a JSON object")
+    # Here, `strict` reports unknown fields, and `null_items` reads a null in a list as the zero value.
     decoded = decode(
         type(old), body, strict=write_options.unknown_fields != "Ignore", null_items=write_options.strict
     )
@@ -241,7 +249,8 @@ def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions)
     It has managedFields only for a JSON patch, which can read them.
     """
     if patch_type == "json":
-        # The store keeps managedFields compressed, so they are expanded first.
+        # The store keeps managedFields compressed, so they are expanded first. `served_json` has exactly the
+        # fields that kube-apiserver would write.
         return (served_json if write_options.strict else to_json)(with_expanded_fields(old))
     shown = to_json(old, fill_required=False)
     shown.get("metadata", {}).pop("managedFields", None)
@@ -290,6 +299,7 @@ def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, 
         obj = copy_of(obj)
         fold_string_data(obj)
     manifest = to_manifest(obj, fill_required=False)
+    # The status is kept only for a custom kind without the status subresource.
     if form is None or form.stored.is_built_in or form.has_status:
         manifest.pop("status", None)
     metadata = manifest.setdefault("metadata", {})
@@ -349,7 +359,8 @@ def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
     """Returns the object that the first apply creates: a copy of `obj` with the last-applied annotation."""
     new = copy_of(obj)
     if schema_of(type(obj)).is_custom:
-        # As in later applies, null stands for a field that is left out.
+        # As in later applies, null stands for a field that is left out. `content` is the encoded JSON of all
+        # fields except apiVersion, kind and metadata.
         cast("custom.CustomObject", new).content = encoded_content(merge_patch({}, content_of(obj)))
     new.metadata.annotations[LAST_APPLIED] = manifest["metadata"]["annotations"][LAST_APPLIED]
     return new
@@ -371,6 +382,7 @@ def three_way_merged(
     if not isinstance(original, dict):
         original = {}
     present = to_manifest(current, fill_required=False)
+    # `three_way` computes a strategic merge patch, and `three_way_merge` a JSON merge patch.
     if kind.is_built_in:
         patch = three_way(kind.message, original, dict(manifest), present)
     else:

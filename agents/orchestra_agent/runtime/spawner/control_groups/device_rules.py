@@ -18,6 +18,7 @@ from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.devices import DEVICES
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import MountRow
@@ -30,6 +31,7 @@ DEFAULT: tuple[Rule, ...] = (
     # Any device file may be created, but not opened.
     ("b", ANY, ANY, "m"),
     ("c", ANY, ANY, "m"),
+    # The devices that every container has, such as /dev/null.
     *(("c", major, minor, "rwm") for major, minor in DEVICES.values()),
     # /dev/ptmx, the terminals in /dev/pts, and /dev/net/tun.
     ("c", 5, 2, "rwm"),
@@ -60,6 +62,7 @@ def rules_of(devices: Sequence[str], mounts: Sequence[MountRow]) -> list[Rule]:
     rules = list(DEFAULT)
     for path in devices:
         rules += _rules_for(path, "rwm")
+    # A MountRow is a tuple that describes one volume mount.
     for source, _target, read_only, volume, *_ in mounts:
         if gives_devices(source, volume):
             rules += _rules_for(source, "rm" if read_only else "rwm")
@@ -129,6 +132,7 @@ def attach_program(group: str, rules: Sequence[Rule]) -> None:
     """Makes a cgroup v2 deny all devices except those in the rules. Raises: OSError."""
     fd = os.open(group, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
+        # Loads the BPF program, and attaches it to the cgroup.
         syscalls.filter_devices(fd, _program(rules))
     finally:
         os.close(fd)
