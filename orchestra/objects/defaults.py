@@ -43,7 +43,7 @@ _SOURCE_DEFAULTS: Mapping[str, Mapping[str, str]] = {
 def set_pod_defaults(pod: core.Pod) -> None:
     """Sets the defaults of a pod: those of its spec, and some that pod templates do not get."""
     set_pod_spec_defaults(pod.spec)
-    default_number(pod.spec, "enableServiceLinks", value=True)
+    set_if_absent(pod.spec, "enableServiceLinks", value=True)
     if pod.spec.terminationGracePeriodSeconds < 0:
         pod.spec.terminationGracePeriodSeconds = 1
     for container in (*pod.spec.containers, *pod.spec.initContainers):
@@ -100,7 +100,7 @@ def set_pod_spec_defaults(spec: core.PodSpec) -> None:
     set_if_empty(spec, "restartPolicy", "Always")
     set_if_empty(spec, "dnsPolicy", "ClusterFirst")
     set_if_empty(spec, "schedulerName", "default-scheduler")
-    default_number(spec, "terminationGracePeriodSeconds", 30)
+    set_if_absent(spec, "terminationGracePeriodSeconds", 30)
     spec.securityContext.SetInParent()
     if spec.serviceAccountName or spec.serviceAccount:
         # serviceAccount is the deprecated name of serviceAccountName.
@@ -174,12 +174,12 @@ def _set_volume_defaults(source: core.VolumeSource) -> None:
         set_if_empty(source.image, "pullPolicy", _default_pull_policy(source.image.reference))
     for name in ("secret", "configMap", "downwardAPI", "projected"):
         if source.HasField(name):
-            default_number(getattr(source, name), "defaultMode", _FILE_MODE_DEFAULT)
+            set_if_absent(getattr(source, name), "defaultMode", _FILE_MODE_DEFAULT)
     items: list[core.DownwardAPIVolumeFile] = list(source.downwardAPI.items)
     for projection in source.projected.sources:
         items.extend(projection.downwardAPI.items)
         if projection.HasField("serviceAccountToken"):
-            default_number(projection.serviceAccountToken, "expirationSeconds", TOKEN_SECONDS)
+            set_if_absent(projection.serviceAccountToken, "expirationSeconds", TOKEN_SECONDS)
     for item in items:
         if item.HasField("fieldRef"):
             set_if_empty(item.fieldRef, "apiVersion", "v1")
@@ -193,7 +193,7 @@ def set_source_defaults(source: "core.VolumeSource | storage.PersistentVolumeSou
             if field.name != "azureDisk" or not settings.HasField(name):
                 set_if_empty(settings, name, value)
         if field.name == "azureDisk":
-            default_number(settings, "readOnly", value=False)
+            set_if_absent(settings, "readOnly", value=False)
 
 
 def set_device_claim_defaults(claim: "resource.DeviceClaim") -> None:
@@ -217,7 +217,7 @@ def set_if_empty(message: Message, field: str, value: str) -> None:
         setattr(message, field, value)
 
 
-def default_number(message: Message, field: str, value: int) -> None:
+def set_if_absent(message: Message, field: str, value: int) -> None:
     """Sets an integer or boolean field to `value` if it is absent. An explicit 0 or false stays."""
     if not message.HasField(field):
         setattr(message, field, value)

@@ -1,7 +1,9 @@
-"""Encrypts the Secrets in the agent's on-disk store, so that a backup or a search of that folder shows none.
+"""Encrypts the Secrets that a node keeps on its disk, so that a backup or search of that folder shows none.
 
-`local_store.py` calls this module. The key is in another folder of the same disk, since the node has to boot
-without a master. The cipher is imported only on a node that has Secrets. Both functions do blocking I/O.
+The agent (the node daemon, like the kubelet) saves the objects that its pods need with `local_store.py`,
+which calls this module. The key is on the same disk, since the node has to boot without the control plane. It
+is in another folder: that of `IdentityFiles`, the node's credentials, which only the agent's user can read.
+The cipher is imported only on a node that has Secrets. Both functions do blocking I/O.
 """
 
 import os
@@ -17,9 +19,10 @@ _KEY_FILE: Final = "secrets.key"
 
 
 def encrypt_if_secret(dump: bytes, data_dir: Path) -> bytes:
-    """Returns the bytes to store for `dump`, a list of objects that is serialized as an `Orders` message.
+    """Returns the bytes to store for `dump`, a serialized `Orders` message: a list of objects.
 
-    It is encrypted only if it has a Secret or an ingress route, which may contain a TLS key. Raises: OSError.
+    It is encrypted only if it has a Secret, or a route of the node's Ingress and Gateway proxy, which may
+    contain a TLS key. Raises: OSError.
     """
     files = IdentityFiles(data_dir)
     kinds = (each.object.WhichOneof("object") for each in wire.Orders.FromString(dump).orders)
@@ -30,6 +33,7 @@ def encrypt_if_secret(dump: bytes, data_dir: Path) -> bytes:
     path = files.folder / _KEY_FILE
     if not path.is_file() or path.stat().st_size != KEY_BYTES:
         files.write(path, os.urandom(KEY_BYTES))
+    # `seal` encrypts, and authenticates its last argument as associated data.
     return _ENCRYPTED_PREFIX + seal(path.read_bytes(), dump, _ENCRYPTED_PREFIX)
 
 

@@ -1,4 +1,5 @@
-"""Simulated agents for benchmarks of the control plane. They use the real protocol, but run no containers.
+"""Simulated agents (node daemons, like the kubelet) for benchmarks of the control plane.
 
-Start reading at `agents.py`. A real agent never imports this package.
+They use the real protocol, but run no containers. Start reading at `agents.py`. A real agent never imports
+this package.
 """

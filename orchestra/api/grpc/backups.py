@@ -1,11 +1,13 @@
 """The Backups gRPC service: the parts of a cluster backup that are not in the key-value store.
 
-Those parts are called *items*. An item is either a blob of an image in the masters' built-in registry, or the
-data of a PersistentVolume, which the agent on the volume's node exports. The command line calls the service
-to save and restore backups, and the leading master uses `BackupsService.parts` for scheduled backups.
+Those parts are called *items*. An item is either a blob of an image in the built-in registry of the masters
+(the control plane servers), or the data of a PersistentVolume, which the agent (like the kubelet) on the
+volume's node exports. The command line calls the service to save and restore backups. The *leader*, the
+master that runs the controllers, uses `BackupsService.parts` for scheduled backups.
 
-Only the leading master can reach the agents, through its `AgentHub`, so other masters forward the calls that
-concern volumes.
+Agents connect to the leader, whose *hub* (`AgentHub`) holds a session for each connected node. On other
+masters `AgentsService.hub` is None, and `Forwarding` passes the calls that concern volumes to the leader. A
+`CopyCommand` tells an agent what to do with the folders of a volume.
 """
 
 import asyncio
@@ -79,7 +81,7 @@ class BackupsService:
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]:
         """Yields the chunks of each item in turn. If an item cannot be read, its last part has the error.
 
-        Only the leading master can read volumes. Raises: ApiError if the store is unavailable.
+        Only the leader can read volumes. Raises: ApiError if the store is unavailable.
         """
         image_items = await self._image_items() if images else []
         volume_items = await self._volume_items() if volumes else []
@@ -96,6 +98,8 @@ class BackupsService:
         """Returns the item name and the chunks of each distinct blob in the registry."""
         if self._registry is None:
             return []
+        # The key-value store has the records of all blobs and manifests under PREFIX. Their bytes are on the
+        # masters' disks, from which `pieces.chunks` reads them.
         records = [record_of(kv) async for kv in self._registry.records.scan(PREFIX)]
         by_digest = {record.digest: record for record in records}
         return [
@@ -105,6 +109,7 @@ class BackupsService:
 
     async def _volume_items(self) -> list[tuple[str, AsyncGenerator[bytes, None]]]:
         """Returns the item name and the chunks of each volume that belongs in a backup."""
+        # A volume has no entry if Orchestra does not store its data. `entry.volume` is the volume's name.
         return [
             (entry.item, self._export(entry.volume))
             for volume in (await self._objects.list(PERSISTENT_VOLUME, "")).items
@@ -119,6 +124,8 @@ class BackupsService:
             hub = self._require_hub()
             node = volumes.node_of(volume)
             try:
+                # DATA_FOLDER has the volume's live data. An export writes nothing to its `target`, but naming
+                # one makes the agent pause the volume's pods briefly, so that the copy is consistent.
                 command = _copy_command(
                     volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER
                 )
@@ -129,6 +136,8 @@ class BackupsService:
                             yield output
                 return
             except ApiError:
+                # A retry can succeed only if the agent is connected, or is missing because the leader
+                # changes.
                 if has_begun or not tries_left or not (hub.session(node) or hub.is_awaiting_new_leader(node)):
                     raise
             await asyncio.sleep(_RETRY_SECONDS)
@@ -155,6 +164,7 @@ class BackupsService:
         # For the verb LOOK, `kept` means that the volume's data folder exists.
         return pb.HasVolumeResponse(has_data=result.kept)
 
+    # The decorator delivers the requests as bytes, so that they can be forwarded without decoding.
     @with_encoded_requests
     async def PutVolume(
         self, requests: AsyncIterator[bytes], context: Context
@@ -168,6 +178,7 @@ class BackupsService:
             return
         first = _decode_input(await anext(requests, b""))
         volume = await self._objects.get(PERSISTENT_VOLUME, "", first.volume)
+        # `read_copies` parses the annotation in which a volume lists its snapshots and their nodes.
         snapshot = next((each for each in read_copies(volume).snapshots if each.name == first.snapshot), None)
         # A snapshot gets its checksum when it has been filled.
         if snapshot is None or snapshot.checksum:
@@ -199,5 +210,6 @@ def _copy_command(
     volume: storage.PersistentVolume, verb: CopyCommand.Verb.ValueType, **fields: Any
 ) -> CopyCommand:
     metadata = volume.metadata
+    # The agent waits until it knows this version of the volume.
     revision = int(metadata.resourceVersion)
     return CopyCommand(verb=verb, volume=metadata.name, uid=metadata.uid, revision=revision, **fields)

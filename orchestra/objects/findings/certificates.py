@@ -1,7 +1,7 @@
 """The health check for TLS certificates that Ingresses and Gateways request from Orchestra.
 
-It turns a certificate's status, which the leading master writes into an annotation of the object, into a
-`Finding` (a fault with its remedy). `control.insight.route_checks` calls it.
+It turns a certificate's status, which the control plane writes into an annotation of the object, into a
+`Finding` (a fault with its remedy). The package `control.insight.route_checks` calls it.
 """
 
 from orchestra.objects.findings.finding import Finding
@@ -13,7 +13,11 @@ _WARNING_SECONDS = 14 * 86400
 
 
 def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> Finding | None:
-    """Returns a finding if the certificate has a problem or expires soon. `now` is a Unix time in seconds."""
+    """Returns a finding if the certificate of an Ingress or a Gateway has a problem or expires soon.
+
+    `now` is a Unix time in seconds. So are `status.begins` and `status.expires`, the certificate's notBefore
+    and notAfter, which are 0 if there is no certificate.
+    """
     metadata = obj.metadata
     subject = f"the certificate of {kind_of(obj).kind.lower()} {metadata.namespace}/{metadata.name}"
     remedy = f"see `orchestra certificate list -n {metadata.namespace}`"

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.defaults import default_number, set_if_empty, set_pod_spec_defaults
+from orchestra.objects.defaults import set_if_absent, set_if_empty, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, time_since
@@ -64,9 +64,9 @@ class CronJobStrategy(Strategy[batch.CronJob]):
 
     def set_defaults(self, obj: batch.CronJob) -> None:
         set_if_empty(obj.spec, "concurrencyPolicy", "Allow")
-        default_number(obj.spec, "suspend", False)
-        default_number(obj.spec, "successfulJobsHistoryLimit", 3)
-        default_number(obj.spec, "failedJobsHistoryLimit", 1)
+        set_if_absent(obj.spec, "suspend", False)
+        set_if_absent(obj.spec, "successfulJobsHistoryLimit", 3)
+        set_if_absent(obj.spec, "failedJobsHistoryLimit", 1)
         if obj.spec.jobTemplate.spec.HasField("template"):
             set_pod_spec_defaults(self.pod_template(obj).spec)
 
@@ -118,11 +118,13 @@ class CronJobStrategy(Strategy[batch.CronJob]):
             str(len(status.active)),
             time_since(status.lastScheduleTime, now_ns) if status.HasField("lastScheduleTime") else "<none>",
             age(obj.metadata, now_ns),
+            # The two cells CONTAINERS and IMAGES.
             *container_cells(self.pod_template(obj).spec.containers),
             selector_text(obj.spec.jobTemplate.spec.selector),
         ]
 
     def describe(self, out: Description, obj: batch.CronJob, related: Sequence[ApiObject]) -> None:
+        """Writes the text of the `describe` command. A CronJob asks for no `related` objects."""
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec
@@ -188,4 +190,5 @@ def _next_schedule_text(spec: batch.CronJobSpec, now_ns: int) -> str:
     return "<never>" if time is None else timestamp_text(meta.Time(seconds=time))
 
 
+# The API server imports a kind's module when it is first needed, and reads this name.
 STRATEGY = CronJobStrategy()

@@ -6,7 +6,7 @@ in `strategy.py` documents each attribute and hook of a strategy.
 
 from typing import Any
 
-from orchestra.objects.defaults import default_number
+from orchestra.objects.defaults import set_if_absent
 from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
@@ -45,8 +45,8 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
         spec: Any = obj.spec
         for flag in _FLAGS:
             # Each absent flag gets its default, which is true only for attachRequired. Despite its name,
-            # `default_number` also sets booleans.
-            default_number(spec, flag, flag == "attachRequired")
+            # `set_if_absent` also sets booleans.
+            set_if_absent(spec, flag, flag == "attachRequired")
         if not spec.HasField("fsGroupPolicy"):
             spec.fsGroupPolicy = "ReadWriteOnceWithFSType"
         if not spec.volumeLifecycleModes:

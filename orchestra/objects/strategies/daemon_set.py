@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
-from orchestra.objects.defaults import default_number, set_if_empty, set_pod_spec_defaults
+from orchestra.objects.defaults import set_if_absent, set_if_empty, set_pod_spec_defaults
 from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
@@ -85,7 +85,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
 
     def set_defaults(self, obj: apps.DaemonSet) -> None:
         strategy = obj.spec.updateStrategy
-        default_number(obj.spec, "revisionHistoryLimit", 10)
+        set_if_absent(obj.spec, "revisionHistoryLimit", 10)
         set_if_empty(strategy, "type", "RollingUpdate")
         if strategy.type == "RollingUpdate":
             if not strategy.rollingUpdate.HasField("maxUnavailable"):

@@ -9,7 +9,7 @@ class in `strategy.py` documents each attribute and hook of a strategy.
 from collections.abc import Sequence
 
 from orchestra.objects import intstr
-from orchestra.objects.defaults import default_number, set_if_empty, set_pod_spec_defaults
+from orchestra.objects.defaults import set_if_absent, set_if_empty, set_pod_spec_defaults
 from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, timestamp_text
@@ -84,9 +84,9 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
 
     def set_defaults(self, obj: apps.Deployment) -> None:
         spec = obj.spec
-        default_number(spec, "replicas", 1)
-        default_number(spec, "revisionHistoryLimit", 10)
-        default_number(spec, "progressDeadlineSeconds", 600)
+        set_if_absent(spec, "replicas", 1)
+        set_if_absent(spec, "revisionHistoryLimit", 10)
+        set_if_absent(spec, "progressDeadlineSeconds", 600)
         set_if_empty(spec.strategy, "type", "RollingUpdate")
         if spec.strategy.type == "RollingUpdate":
             for field in ("maxUnavailable", "maxSurge"):

@@ -7,7 +7,7 @@ A HorizontalPodAutoscaler scales a workload between two bounds, according to met
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from orchestra.objects.defaults import default_number
+from orchestra.objects.defaults import set_if_absent
 from orchestra.objects.docs.autoscalers import AUTOSCALER_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
@@ -55,11 +55,11 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         for key in ROUND_TRIP_ANNOTATIONS:
             if key in obj.metadata.annotations:
                 del obj.metadata.annotations[key]
-        default_number(spec, "minReplicas", 1)
+        set_if_absent(spec, "minReplicas", 1)
         if not spec.metrics:
             spec.metrics.append(cpu_target(_CPU_PERCENT))
         if spec.HasField("behavior"):
-            default_number(spec.behavior.scaleUp, "stabilizationWindowSeconds", 0)
+            set_if_absent(spec.behavior.scaleUp, "stabilizationWindowSeconds", 0)
             _set_rule_defaults(spec.behavior.scaleUp, Pods=4, Percent=100)
             _set_rule_defaults(spec.behavior.scaleDown, Percent=100)
 

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from orchestra.base.errors import Violation
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import names
-from orchestra.objects.defaults import default_number, set_if_empty, set_pod_spec_defaults
+from orchestra.objects.defaults import set_if_absent, set_if_empty, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, human_duration
@@ -69,13 +69,13 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         spec = obj.spec
         if not spec.HasField("parallelism"):
             spec.parallelism = 1
-            # `default_number` sets an integer or boolean field only if it is absent, so 0 and false stay.
-            default_number(spec, "completions", 1)
-        default_number(
+            # `set_if_absent` sets an integer or boolean field only if it is absent, so 0 and false stay.
+            set_if_absent(spec, "completions", 1)
+        set_if_absent(
             spec, "backoffLimit", _NO_LIMIT if spec.HasField("backoffLimitPerIndex") else _BACKOFF_LIMIT
         )
-        default_number(spec, "suspend", False)
-        default_number(spec, "manualSelector", False)
+        set_if_absent(spec, "suspend", False)
+        set_if_absent(spec, "manualSelector", False)
         set_if_empty(spec, "completionMode", "NonIndexed")
         replacement = "Failed" if spec.HasField("podFailurePolicy") else "TerminatingOrFailed"
         set_if_empty(spec, "podReplacementPolicy", replacement)

@@ -7,7 +7,7 @@ The base class in `strategy.py` documents each attribute and hook of a strategy.
 import math
 from typing import Any
 
-from orchestra.objects.defaults import default_number
+from orchestra.objects.defaults import set_if_absent
 from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
 from orchestra.objects.policies.flow_defaults import CATCH_ALL, LEVELS
 from orchestra.objects.printers.ages import age
@@ -42,8 +42,8 @@ class PriorityLevelStrategy(Strategy[Level]):
         spec: Any = obj.spec
         for field, shares in (("limited", 30), ("exempt", 0)):
             if spec.HasField(field):
-                default_number(getattr(spec, field), "nominalConcurrencyShares", shares)
-                default_number(getattr(spec, field), "lendablePercent", 0)
+                set_if_absent(getattr(spec, field), "nominalConcurrencyShares", shares)
+                set_if_absent(getattr(spec, field), "lendablePercent", 0)
         response = spec.limited.limitResponse
         if response.HasField("queuing"):
             for field, value in _QUEUING_DEFAULTS.items():

@@ -7,7 +7,7 @@ A ReplicaSet keeps a number of identical pods running. Most are created by Deplo
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypeVar, cast
 
-from orchestra.objects.defaults import default_number, set_pod_spec_defaults
+from orchestra.objects.defaults import set_if_absent, set_pod_spec_defaults
 from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
@@ -105,7 +105,7 @@ class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
     docs = DOCS
 
     def set_defaults(self, obj: apps.ReplicaSet) -> None:
-        default_number(obj.spec, "replicas", 1)
+        set_if_absent(obj.spec, "replicas", 1)
         if obj.spec.HasField("template"):
             set_pod_spec_defaults(obj.spec.template.spec)
 

@@ -5,7 +5,7 @@ selector is a plain map of labels. The base class in `strategy.py` documents eac
 strategy.
 """
 
-from orchestra.objects.defaults import default_number, set_pod_spec_defaults
+from orchestra.objects.defaults import set_if_absent, set_pod_spec_defaults
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.replica_set import ReplicasStrategy
 from orchestra.objects.validation.violations import FieldErrors
@@ -43,7 +43,7 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
         if not obj.metadata.labels:
             obj.metadata.labels.update(labels)
         # This sets the field only if it is absent, so an explicit 0 stays.
-        default_number(spec, "replicas", 1)
+        set_if_absent(spec, "replicas", 1)
         if spec.HasField("template"):
             set_pod_spec_defaults(spec.template.spec)
 

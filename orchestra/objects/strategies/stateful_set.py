@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
-from orchestra.objects.defaults import default_number, set_if_empty, set_pod_spec_defaults
+from orchestra.objects.defaults import set_if_absent, set_if_empty, set_pod_spec_defaults
 from orchestra.objects.kinds import POD
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, timestamp_text
@@ -101,9 +101,9 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def set_defaults(self, obj: apps.StatefulSet) -> None:
         spec = obj.spec
         update = obj.spec.updateStrategy
-        # `default_number` sets a field that is absent, and `default_text` one that is absent or empty.
-        default_number(spec, "replicas", 1)
-        default_number(spec, "revisionHistoryLimit", 10)
+        # `set_if_absent` sets a field that is absent, and `default_text` one that is absent or empty.
+        set_if_absent(spec, "replicas", 1)
+        set_if_absent(spec, "revisionHistoryLimit", 10)
         set_if_empty(spec, "podManagementPolicy", "OrderedReady")
         set_if_empty(spec.persistentVolumeClaimRetentionPolicy, "whenDeleted", "Retain")
         set_if_empty(spec.persistentVolumeClaimRetentionPolicy, "whenScaled", "Retain")
@@ -111,7 +111,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             update.type = "RollingUpdate"
             update.rollingUpdate.SetInParent()
         if update.type == "RollingUpdate" and update.HasField("rollingUpdate"):
-            default_number(update.rollingUpdate, "partition", 0)
+            set_if_absent(update.rollingUpdate, "partition", 0)
         for claim in spec.volumeClaimTemplates:
             set_if_empty(claim.spec, "volumeMode", "Filesystem")
             set_if_empty(claim.status, "phase", "Pending")

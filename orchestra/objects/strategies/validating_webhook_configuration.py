@@ -7,7 +7,7 @@ class in `strategy.py` documents each attribute and hook of a strategy.
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypeVar
 
-from orchestra.objects.defaults import default_number
+from orchestra.objects.defaults import set_if_absent
 from orchestra.objects.docs.admission import ADMISSION_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
@@ -34,7 +34,7 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
     def set_defaults(self, obj: _ConfigurationT) -> None:
         for hook in obj.webhooks:
             webhooks.default_if_unset(hook, "failurePolicy", "Fail")
-            default_number(hook, "timeoutSeconds", 10)
+            set_if_absent(hook, "timeoutSeconds", 10)
             webhooks.set_match_defaults(hook, hook.rules)
             webhooks.set_client_defaults(hook.clientConfig)
 

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from google.protobuf.message import Message
 
 from orchestra.objects import names
-from orchestra.objects.defaults import default_number
+from orchestra.objects.defaults import set_if_absent
 from orchestra.objects.validation.field_checks import (
     check_not_empty,
     check_supported,
@@ -61,7 +61,7 @@ def set_resources_defaults(match: admission.MatchResources) -> None:
 def set_client_defaults(client: "WebhookClientConfig | apiregistration.APIServiceSpec") -> None:
     """Sets the default port in the `service` of a webhook's client configuration or an APIService's spec."""
     if client.HasField("service"):
-        default_number(client.service, "port", 443)
+        set_if_absent(client.service, "port", 443)
 
 
 def validate_webhook(errors: FieldErrors, hook: _Webhook, path: str) -> None:

@@ -1,6 +1,7 @@
 """Tracks which nodes are lost, for the node lifecycle and taint eviction controllers.
 
-A node is *lost* when its agent is not connected to the leading master, and no grace period applies. A
+A node is *lost* when its agent (the node daemon, like the kubelet) is not connected to "the master", and no
+grace period applies. Here that means the leading control plane server, which runs the controllers. A
 *disruption* is a period in which most nodes (partial) or all nodes (full) are lost. The master or the network
 is then the likely cause, so eviction slows down to one node per interval.
 """
@@ -41,6 +42,7 @@ class NodeHealth:
         self._started_ns = context.clock.monotonic_ns()
         # The time from which the eviction intervals of the current disruption are counted.
         self._disrupted_since_ns = 0
+        # The lost nodes, and the deadlines by which other nodes' agents have to connect (`expect_by`).
         self._lost = LostNodes()
         # When each Node object appeared. The agent of a new node gets the startup grace too.
         self._added_ns: dict[str, int] = {}
@@ -75,8 +77,9 @@ class NodeHealth:
     def agent_state(self, name: str, now_ns: int) -> tuple[AgentState, int | None]:
         """Returns the state of a node's agent, and a time whose meaning depends on that state.
 
-        For LOST, it is when the node was lost. For AWAITED and RESTARTING, it is the deadline for connecting.
-        For SHUTTING_DOWN, it is when the critical pods are evicted. For CONNECTED, it is None.
+        For LOST, it is when the node was lost. For AWAITED (not connected since the master started) and
+        RESTARTING (disconnected for an announced restart), it is the deadline for connecting. For
+        SHUTTING_DOWN (its machine is), it is when the critical pods are evicted. For CONNECTED, it is None.
         """
         connection = self._liveness.state(name)
         if connection is None:
@@ -126,8 +129,9 @@ class NodeHealth:
     def _awaited_until_ns(self, name: str, now_ns: int) -> int:
         """Returns the deadline for an agent that has not connected since the master started.
 
-        The grace begins when the master accepts connections. It restarts whenever another agent connects for
-        the first time, because many agents that connect at once delay each other.
+        The grace begins when the master accepts connections (`opened_ns`). It restarts whenever another agent
+        connects for the first time (`last_new_node_ns`), because many agents that connect at once delay each
+        other.
         """
         if self._liveness.opened_ns is None:
             return now_ns + self._grace_ns
@@ -136,7 +140,8 @@ class NodeHealth:
         begins_ns = min(
             max(since_ns, self._liveness.last_new_node_ns), since_ns + extensions * self._grace_ns
         )
-        # The slack is how much longer an agent of a large cluster needs to notice that its master is gone.
+        # Large clusters send heartbeats less often, so their agents notice later that the previous master is
+        # gone. The slack is that additional time.
         return begins_ns + self._grace_ns + self._liveness.slack_ns
 
     def _track(self, name: str, now_ns: int) -> None:

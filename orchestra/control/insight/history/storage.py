@@ -1,8 +1,14 @@
 """One master's copy of the dashboard's history, and its replication from the leader to the other masters.
 
+A master is a control plane server. The leader is the one that runs the controllers, and the others are its
+followers.
+
 The history has "samples" of resource usage, which the leader collects in rounds, and "marks": records of
-Events, changes, rollouts and failovers. The leader streams both as HistoryPart messages (`parts`), and each
-follower adds them to its own copy (`add_part`). Times are seconds since the Unix epoch.
+Events, changes, rollouts and failovers. A "series" has the samples of one "subject" (a pod, a workload, a
+namespace, a node or the cluster), packed as bytes. The "timeline" has the marks.
+
+The leader streams both as HistoryPart messages (`parts`), and each follower adds them to its own copy
+(`add_part`). Times are seconds since the Unix epoch.
 """
 
 import asyncio
@@ -92,6 +98,7 @@ class ClusterHistory:
         part = pb.HistoryPart()
         size = 0
         for subject in self.series.subjects(with_pods=True):
+            # Lets other tasks run if this iteration of the event loop has used up its time.
             await yield_if_due()
             series = self.series.get(subject)
             if series is not None and series.newest >= since:

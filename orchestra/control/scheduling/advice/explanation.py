@@ -1,11 +1,14 @@
 """Explains where the pods of a workload would be scheduled, or why one gets no node and what would help.
 
-This is the entry point of the package. `orchestra.control.why` calls `examine` and then `advise`.
+This is the entry point of the package. The code behind `orchestra why` calls `examine` and then `advise`.
 
-The "subject" is the pod or workload that the user asks about, with its `placed`, `waiting` and `outdated`
-(old revision) pods. The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to
-it are undone. A "shape" has the fields of a pod that affect scheduling. A pod is "stuck" if it gets no node
-in the simulation, and the "nearest" node is the one that comes closest to fitting it.
+The "subject" is the pod or workload that the user asks about, and its `source` is that API object. Its pods
+are `placed` (on a node), `waiting` (in need of a node, and possibly not created yet) or `outdated` (of an old
+revision). The "model" is a simulated copy of the cluster, and a "trial" is a block whose changes to it are
+undone. A "shape" has the fields of a pod that affect scheduling. A pod is "stuck" if it gets no node in the
+simulation, and the "nearest" node is the one that comes closest to fitting it (the least `distance`).
+
+A `RejectionReason` has a `kind`, such as "resource" or "taint", and a `key`: the resource or taint concerned.
 """
 
 from collections.abc import Sequence
@@ -122,7 +125,10 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
 
 
 def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: Usages) -> None:
-    """Adds the measured usage and the advice to the explanation of a stuck pod."""
+    """Adds the measured usage and the advice to the explanation of a stuck pod.
+
+    `usages` has the metrics of the running pods, by uid.
+    """
     subject = explanation.subject
     nearest = explanation.nearest
     for resource in {reason.key for each in nearest.values() for reason in each if reason.kind == "resource"}:
@@ -136,9 +142,12 @@ def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: 
 def _explain_nodes(model: SimulatedCluster, pod: core.Pod, shape: PodShape) -> list[NodeExplanation]:
     # `volume_nodes` is set if the pod's claims restrict its nodes.
     storage = model.snapshot.storage if shape.volume_nodes else None
+    # (Needed bytes, free bytes) for each node that lacks the disk space for the pod's claims.
     space = storage.shortages(model.view, pod) if storage else {}
+    # `model.view` is the scheduler's state of the nodes, and `model.cycle` runs its filters and scores on it.
     examiner = NodeExaminer(model.cycle, shape, partial(model.display_name, pod.metadata.namespace), space)
     scores = model.cycle.scores(shape)
+    # The candidates are all nodes, or only the node that the pod is pinned to, as a DaemonSet's pod is.
     nodes = [
         NodeExplanation(n.name, examiner.reasons(n), scores.get(n.name, {})) for n in examiner.candidates()
     ]
@@ -164,7 +173,8 @@ def _explain_preemption(
     model: SimulatedCluster, subject: SchedulingSubject, pod: core.Pod, shape: PodShape
 ) -> str:
     priority = pod.spec.priority
-    # A higher priority would apply to all replicas, so they could not preempt each other.
+    # Tries the pod's own priority, and then the highest that a user's PriorityClass can have. A higher
+    # priority would apply to all replicas, so they could not preempt each other.
     replicas = {each.metadata.uid for each in (*subject.placed, *subject.waiting, *subject.outdated)}
     found = preempt(model, pod, shape, priority) or preempt(
         model, pod, shape, USER_PRIORITY_MAX, spared=replicas

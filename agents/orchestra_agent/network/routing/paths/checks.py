@@ -1,12 +1,14 @@
 """Monitors the network paths to other nodes with ICMP probes, and diagnoses each path that loses a probe.
 
-A path leads to one pod CIDR of another node. `node_routes.py` runs `PathChecks`, and applies its results.
-There are two levels of probing:
+A path leads to one pod CIDR of another node, by a direct route via that node or through a VXLAN tunnel. This
+is part of the agent (the node daemon, like the kubelet), whose `node_routes.py` runs `PathChecks` and applies
+its results. There are two levels of probing:
 
 - Routine probes go to a few paths each second, round-robin. While all paths work, that is a few packets a
   second, however many nodes there are.
-- A path that loses a routine probe becomes a suspect. Its diagnosis takes samples of about two seconds each,
-  until the path is healthy again or its fault is known. A suspect that is not healthy is diagnosed again
+- A path that loses a routine probe becomes a suspect. Its diagnosis takes samples, each the result of about
+  two seconds of small and large probes, until the path is healthy again or its fault is known. A sample is
+  "silent" if no probe over the current route got a reply. A suspect that is not healthy is diagnosed again
   later.
 
 A diagnosis can result in a route override: a smaller MTU, or the VXLAN tunnel instead of a direct route. The
@@ -89,6 +91,8 @@ class PathChecks:
         self._is_ready = is_ready
         self._on_change = on_change
         self._rng = rng
+        # The arguments are the first of the numbers that match replies to probes, and the handler for another
+        # node's request to use the tunnel.
         self.prober = PathProber(rng.getrandbits(32), self._use_tunnel)
         # In all of these collections, a path is identified by the pod CIDR that it leads to.
         # The overrides that the routes should have. A path that needs none has no entry.
@@ -180,7 +184,8 @@ class PathChecks:
         states = [self._states[cidr] for cidr in dict.fromkeys(due) if cidr not in self._diagnoses]
         sent = [self._send_routine_probes(state) for state in states]
         await asyncio.sleep(_TICK_SECONDS)
-        # After a stall of this agent, replies may still be unread. That only causes a needless diagnosis.
+        # Stops accepting replies. After a stall of this agent, some may still be unread. That only causes a
+        # needless diagnosis.
         self.prober.forget(itertools.chain(*sent))
         for state, (regular, full_size) in zip(states, sent, strict=True):
             if not regular.is_answered:
@@ -210,6 +215,7 @@ class PathChecks:
     async def _serve_probe_requests(self) -> None:
         while await self._probe_requested.wait():
             states = [self._states[cidr] for cidr in itertools.islice(self._round_robin, _URGENT_PATHS_MAX)]
+            # For each path, whether it replies within a quarter of a second.
             results = await self.prober.quick_check([state.path for state in states])
             for state, has_replied in zip(states, results, strict=True):
                 if not has_replied:
@@ -307,6 +313,7 @@ class PathChecks:
         health = state.health
         before = (health.fault, state.send_only_until)
         now = asyncio.get_running_loop().time()
+        # One-way means that the other node's packets arrive here, while none of this node's arrive there.
         if sample.is_one_way:
             state.send_only_until = now + _SEND_ONLY_SECONDS
         elif now > state.send_only_until:
