@@ -1,4 +1,8 @@
-"""The state of an HTTP/2 stream, and the events that `Http2Connection` reports to the code that drives it."""
+"""The state of an HTTP/2 stream, and the events that `Http2Connection` reports to the code that drives it.
+
+Each connection has a `Sender`, which holds its open streams and collects the frames to send, and a
+`ControlFrames`, which handles frames such as SETTINGS, PING and GOAWAY.
+"""
 
 from collections import deque
 from typing import Any, Final
@@ -10,7 +14,7 @@ from orchestra.aio.http2.errors import ErrorCode
 # the stream.
 Event = tuple[int, Any, Any, bool]
 
-# The peer has sent headers or trailers. The value is the HeaderBlock.
+# The peer has sent headers or trailers. The value is a HeaderBlock with the decoded fields.
 HEADERS: Final = 1
 # The peer has sent data. The value is the bytes. Call `Sender.consumed` after reading them, to reopen the
 # window.
@@ -28,10 +32,11 @@ GOING_AWAY: Final = 6
 CLOSED: Final = 7
 # The peer's first SETTINGS frame has arrived.
 READY: Final = 8
-# The peer has read the GOAWAY of `ControlFrames.drain`, and will open no more streams.
+# The peer has read the GOAWAY with which `ControlFrames.drain` starts a graceful shutdown, and will open no
+# more streams.
 DRAINED: Final = 9
-# A ping's acknowledgment is delayed. The value is the seconds after which to call
-# `ControlFrames.answer_ping`.
+# A ping's acknowledgment is delayed, to slow down a peer that pings too often. The value is the seconds after
+# which to call `ControlFrames.answer_ping`.
 PING_DELAYED: Final = 10
 
 # What waits in a stream for flow control: (payload, flags) for data, and last perhaps (block, None) for
@@ -74,7 +79,8 @@ class Http2Stream:
         self.content_length_left: int | None = None
         # Output that waits for the flow-control windows or the socket. None if there is none.
         self.pending: PendingFrames | None = None
-        # The bytes that count against the memory budget: large header fields, `pending`, and `reader_bytes`.
+        # The bytes that count against the memory limit that all connections of a server share: large header
+        # fields, `pending`, and `reader_bytes`.
         self.held_bytes = 0
         # The received bytes that the application still buffers.
         self.reader_bytes = 0

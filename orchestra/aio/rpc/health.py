@@ -1,4 +1,4 @@
-"""gRPC's standard health service, which `RpcServer` adds to every server. It reports all services as serving.
+"""gRPC's standard health service, which all our gRPC servers have. It reports all services as serving.
 
 Source: https://github.com/grpc/grpc/blob/master/doc/health-checking.md
 """

@@ -1,7 +1,7 @@
 """Paging of gRPC responses, so that each fits into the 4 MiB that gRPC libraries accept by default.
 
-The method Objects.List always pages. The other methods that return lists page only if the request has a
-`limit`, because clients of earlier releases expect the whole list.
+The method Objects.List, which lists API objects such as pods, always pages. The other methods that return
+lists page only if the request has a `limit`, because clients of earlier releases expect the whole list.
 """
 
 import zlib

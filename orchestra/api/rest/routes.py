@@ -2,8 +2,11 @@
 
 `server.py` looks up each request here, and discovery and OpenAPI list the routes. The routes of stored kinds
 are derived from the store's registry of kinds, which changes with the CustomResourceDefinitions.
-`assembly.py` adds all others. A `Resource` is a kind as it is served in one API group and version, and its
-`stored` attribute is the kind under which the objects are stored.
+`assembly.py`, which sets up the REST API, adds all others. A `Resource` is a kind as it is served in one API
+group and version, and its `stored` attribute is the kind under which the objects are stored.
+
+A `RestRoute` has an API version, a name such as `pods` or `pods/log`, the kind of its bodies, a function that
+returns their protobuf class, and a handler for each verb.
 """
 
 import asyncio
@@ -53,6 +56,7 @@ class Routes:
         self.defined = objects.defined
         self._reading = ReadHandlers(objects)
         self._writing = WriteHandlers(objects)
+        # `watches` opens the watches of all callers, and limits their total number.
         self._watching = WatchHandler(watches, objects.clock)
         # The routes passed to `add`, by (apiVersion, route name).
         self._added: dict[tuple[str, str], RestRoute] = {}
@@ -130,14 +134,17 @@ class Routes:
     async def _write_with_newest_schema(self, write: Handler, call: RestCall) -> HttpResponse | None:
         """Runs the write of a custom object, and retries it once if an outdated schema has rejected it.
 
-        This master may not yet have seen a change that another master made to the CustomResourceDefinition.
+        This API server may not yet have seen a change to the CustomResourceDefinition made through another.
         """
         try:
             return await write(call)
         except (BadRequest, Invalid):
+            # Waits until the registry has the latest definitions.
             await self.defined.catch_up()
+            # The target is the parsed path of the request.
             target = call.target
             route = self.find(target.group, target.version, target.plural, target.subresource)
+            # The same Resource object means that the definition has not changed, so the error stands.
             if route is None or route.resource is call.resource or route.namespaced != call.route.namespaced:
                 raise
         call.route = route
@@ -180,6 +187,7 @@ class Routes:
         served = [verb for verb in resource.verbs if (kind, verb) != (NAMESPACE, "deletecollection")]
         yield object_route(resource.plural, {verb: verbs[verb] for verb in served})
         subresources = ["status"] if resource.has_status else []
+        # A kind's strategy holds its own rules, among them further subresources such as `finalize`.
         subresources += strategy_of(kind).subresources
         for subresource in subresources:
             served = ["update"] if subresource == "finalize" else ["get", "patch", "update"]

@@ -1,7 +1,8 @@
 """Field documentation for messages that occur only in requests and responses, and are never stored.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+name. The field name "" describes the message itself. A node's "agent" is its daemon, like the kubelet. A
+"shard" is a part of all objects of a kind, which a selector chooses.
 """
 
 from collections.abc import Mapping

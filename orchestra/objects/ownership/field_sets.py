@@ -23,7 +23,8 @@ DEPTH_MAX: Final = 100
 
 _ONLY_SELF: Final[FieldSet] = {SELF: {}}
 
-# Encodes a value as canonical JSON: sorted keys, and no spaces.
+# Encodes a value as canonical JSON: sorted keys, and no spaces. `large_json` works like `json`, but lets
+# other threads run during a large document.
 canonical_json: Final = large_json.encoder(sort_keys=True, ensure_ascii=False)
 
 

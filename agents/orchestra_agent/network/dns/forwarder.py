@@ -1,5 +1,6 @@
-"""The part of the cluster DNS server that resolves names outside the cluster. `responder.py` calls it.
+"""The part of the cluster DNS server that resolves names outside the cluster.
 
+The responder (`responder.py`), which builds the server's replies, calls it. A name is a tuple of its labels.
 An answer comes from the cache or from one of the upstream resolvers in the machine's resolv.conf. If they
 fail or are slow, the client gets a *stale* answer: a cached answer whose TTL has expired (RFC 8767).
 
@@ -40,7 +41,8 @@ class DnsForwarder:
         # The lookups in progress. Each holds one slot of `_quota`.
         self._lookups: dict[DnsQuestion, asyncio.Task[DnsAnswer]] = {}
         # A lookup continues after its clients have received a stale answer, so the responder's limit on
-        # waiting queries does not bound the lookups. They need a quota of their own.
+        # waiting queries does not bound the lookups. They need a quota of their own: a number of slots, of
+        # which one client can hold at most half.
         self._quota = Quota(settings.waiting_max)
         # The value of `resolvers.reply_count` when the probe timed out, or -1. The resolvers are silent as
         # long as the two are equal.
@@ -84,6 +86,7 @@ class DnsForwarder:
         lookup = self._start_or_join_lookup(question, client)
         if lookup is None:
             return self.stale_or_servfail(question)
+        # How long this client waits before it gets the stale answer or SERVFAIL. None waits for the lookup.
         timeout_s = None
         if self._reply_count_when_silent == self._resolvers.reply_count:
             timeout_s = self._settings.silent_wait_s
@@ -118,8 +121,10 @@ class DnsForwarder:
             del self._lookups[question]
             self._quota.release(client)
         if reply is None:
+            # The question is then not forwarded again for a while.
             self._cache.record_failure(question, self._settings.now())
             return self.stale_or_servfail(question)
+        # `data` is the reply in wire format, and `answer` its decoded response code and records.
         return self._cache.put(question, reply.data, reply.answer, self._settings.now())
 
     def _probe_or_mark_silent(self, timed_out: DnsQuestion) -> None:

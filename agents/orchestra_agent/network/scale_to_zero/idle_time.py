@@ -1,10 +1,11 @@
-"""Reads from the kernel how long Services have been idle, so that the master can scale them to zero.
+"""Reads from the kernel how long Services have been idle, so that the control plane can scale them to zero.
 
-`packet_holder.py` calls this in a thread, because it blocks. It raises OSError. There are two sources:
+This is part of the agent (the node daemon, like the kubelet). `packet_holder.py`, which handles scaling to
+zero on the node, calls it in a thread, because it blocks. It raises OSError. There are two sources:
 
-- An nftables set has an element for each *frontend* (an IP address, protocol and port of a Service). The
-  element's timeout restarts whenever a connection begins or ends (`netfilter/sleep_rules.py`), so the time
-  that is left gives the time since the last use.
+- The nftables set USED_SET has an element for each *frontend* (an IP address, protocol and port of a
+  Service). The element's timeout restarts whenever a connection begins or ends (`netfilter/sleep_rules.py`),
+  so the time that is left gives the time since the last use.
 - Connection tracking shows whether a TCP connection is still open.
 
 Source: linux/netfilter/nf_tables.h and nfnetlink_conntrack.h.
@@ -37,6 +38,7 @@ class WatchedService(NamedTuple):
     endpoint_ips: Collection[str]
 
 
+# The decorator runs the function in the network namespace that contains the node's pod network.
 @netns.in_pod_network
 def idle_ms(table: str, services: Mapping[str, WatchedService]) -> dict[str, int]:
     """Returns for how long each Service has had no connection. `table` names the node's nftables table."""
@@ -94,6 +96,7 @@ def _with_open_connections(
         name = service_by_destination.get(conntrack.original_destination_of(entry))
         if name is None or name in yielded or not conntrack.is_open(entry):
             continue
+        # After DNAT, the source of the replies is the endpoint.
         if conntrack.decode_entry(entry).reply_source.host in services[name].endpoint_ips:
             yielded.add(name)
             yield name

@@ -29,7 +29,7 @@ class TemplateError(Exception):
 
 
 class Token(NamedTuple):
-    """One word, constant or sign of an action."""
+    """One word, constant or sign (punctuation, such as `|` or `:=`) of an action."""
 
     # The name of the group of _TOKEN that has matched, or "" for the end of an action.
     kind: str

@@ -2,8 +2,10 @@
 
 This is the part of the diagnosis (docs/diagnosis.md) that explains why a site is down. `entry_points` checks
 Ingresses, Gateways, HTTPRoutes and GRPCRoutes, and `services` checks a Service's ports. The result of each
-check is an `observations.Observation`. `monitor` runs the checks over the whole cluster for the dashboard's
-overview, from which `orchestra doctor` takes its findings. `control/insight/why` runs them for one object or
-URL, for the dashboard's "Why?" and for `orchestra why`. The leader imports this package with the first such
-request.
+check is an `observations.Observation`: one statement about an object, with its severity.
+
+`monitor` runs the checks over the whole cluster for the dashboard's overview, from which the health check
+command `orchestra doctor` takes its findings. `control/insight/why` runs them for one object or URL, for the
+dashboard's "Why?" and for `orchestra why`. The leader (the control plane server that runs the controllers)
+imports this package only when a user first asks for any of these.
 """

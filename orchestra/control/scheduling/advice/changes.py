@@ -1,8 +1,13 @@
 """Proposes changes that might make a node accept an unschedulable pod, for the advice of `orchestra why`.
 
-Each change addresses one RejectionReason. `search.py` combines the changes, and simulates them to see whether
-they help. The "subject" is the pod or workload that the user asks about, and its `source` is that API object.
-The "model" is a simulated copy of the cluster, and a "shape" has the fields of a pod that affect scheduling.
+Each change addresses one RejectionReason. That has a `kind` such as "taint" or "resource", and a `key` that
+names the taint, resource, label requirement, port or topology key concerned. `search.py` combines the
+changes, and simulates them to see whether they help.
+
+The "subject" is the pod or workload that the user asks about, and its `source` is that API object. Its
+`placed` pods have a node, and its `outdated` pods are of an old revision. The "model" is a simulated copy of
+the cluster, and `model.view` is the scheduler's state of its nodes. A "shape" has the fields of a pod that
+affect scheduling. `Usages` are the metrics of the running pods, by uid.
 """
 
 import shlex
@@ -89,6 +94,8 @@ def commands_of(
         if edits or any(change.edit_subject for change in changes):
             manual_note = f"in {subject.file}"
     elif edits:
+        # There is no command if changing the object would leave its pods as they are. `target_of` gives a
+        # name such as `deployment/web`.
         if words := edit_command(subject, edited(subject.source, edits)):
             lines.append(words)
         elif kind_of(subject.source) not in (POD, JOB):
@@ -216,6 +223,7 @@ class ChangeProposer:
             return
         namespace = self._pod.metadata.namespace
         nodes = self._model.view.nodes
+        # `claim_nodes` gives the node that has the data of each claim that can be moved.
         elsewhere = {
             claim: source for claim, source in storage.claim_nodes(self._pod).items() if source != node
         }
@@ -238,14 +246,16 @@ class ChangeProposer:
         It picks the pod whose lowered request would still exceed its measured usage by the most.
         """
         resource = reason.key
+        # The new request is a multiple of this step. Amounts are integers, such as millicores or bytes.
         step = REQUEST_STEPS.get(reason.key, 1)
+        # What the pod requests, less what is free on the node.
         missing = reason.asked - reason.free
         # (margin above the usage, uid, index of the container with the largest request, new request, usage)
         options = []
         for pod in self._model.pods_on(node):
             use = measured_usage(resource, [pod], self._usages)
             # A resize must keep the QoS class, so it cannot lower only the request of a Guaranteed pod.
-            # Mirror pods (those with a mirrored hash) are skipped too.
+            # Mirror pods are skipped too: `mirrored_hash` is their static pod's hash, and "" for other pods.
             if use is None or pod.status.qosClass == "Guaranteed" or mirrored_hash(pod):
                 continue
             requests = [amounts_of(each.resources.requests).get(resource, 0) for each in pod.spec.containers]
@@ -267,6 +277,8 @@ class ChangeProposer:
         command = patch_command(resized, {"spec": {"containers": [changed]}}, "--subresource", "resize")
         name = self._model.display_name(self._pod.metadata.namespace, uid)
         duration = " until it is replaced" if metadata.ownerReferences else ""
+        # A LimitRange or a quota may refuse the new request. `use.verb_phrase` is a text such as "has used at
+        # most 90Mi".
         if not self._model.admission_refusal(resized):
             yield ProposedChange(
                 f"lower the {resource} request of the pod {name} on {node}, which {use.verb_phrase}, from "
@@ -338,6 +350,7 @@ def _drop_requirement(wanted: core.NodeSelectorRequirement, spec: core.PodSpec) 
 def _drop_host_port(formatted: str, spec: core.PodSpec) -> None:
     # With hostNetwork, every container port is a host port, so none can be dropped.
     if not spec.hostNetwork:
+        # The ports of regular containers and sidecars.
         for port in long_running_ports(spec):
             if f"{port.hostPort}/{port.protocol or 'TCP'}" == formatted:
                 port.ClearField("hostPort")
