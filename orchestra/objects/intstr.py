@@ -9,6 +9,7 @@ from orchestra.pb import meta
 INT = 0
 STRING = 1
 
+# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 _PERCENT = lazy_pattern(r"(\d{1,9})%", re.ASCII)
 
 

@@ -8,7 +8,7 @@
 This module splits the input into frames, and handles DATA, HEADERS, CONTINUATION and RST_STREAM. `control`
 handles all other frames, `sending` produces the output, and `stream` defines the events. `orchestra.aio.rpc`
 drives it from sockets. An event is a tuple: its kind, the stream or None, a value that depends on the kind,
-and whether the peer will send nothing more on the stream.
+and whether the peer will send nothing more on the stream. This module re-exports all kinds of events.
 """
 
 from typing import Final
@@ -38,6 +38,7 @@ from orchestra.aio.http2.stream import (
 
 DEFAULT_LIMITS: Final = Http2Limits()
 # The flags that show whether a HEADERS frame holds one complete header block, without padding or priority.
+# PRIORITIZED is the RFC's flag PRIORITY.
 _BLOCK_LAYOUT_FLAGS: Final = PADDED | PRIORITIZED | END_HEADERS
 # An incomplete frame's chunks are joined when there are more than this, because each has a memory overhead.
 _PARTIAL_CHUNKS_MAX: Final = 256
@@ -64,7 +65,8 @@ class Http2Connection:
     ) -> None:
         self._client = client
         self._limits = limits
-        # Limits the rate of frames that serve no request, to defend against floods.
+        # Limits the rate of frames that serve no request, to defend against floods. Each such frame is
+        # charged FRAME_COST, and each reset stream RESET_COST. `charge` raises when the rate is too high.
         self._overhead = OverheadLimiter(limits)
         if client:
             # A client buffers only what it has requested, so only servers limit memory.
@@ -103,6 +105,7 @@ class Http2Connection:
         if self.failure is None:
             try:
                 self._read(data)
+                # This counts the output that has piled up while the socket accepts no more.
                 if self.sender.paused_output_bytes > self._limits.paused_output_bytes_max:
                     raise ConnectionFailure(
                         ErrorCode.ENHANCE_YOUR_CALM, "the peer does not read the responses"
@@ -148,6 +151,7 @@ class Http2Connection:
             at = self._read_preface(data)
             if not at:
                 return
+        # HEADER is the `struct.Struct` of a frame's header.
         unpack = HEADER.unpack_from
         frame_bytes_max = self._limits.frame_bytes_max
         block_bytes_max = self._limits.header_block_bytes_max
@@ -338,6 +342,7 @@ class Http2Connection:
 
     def _on_block(self, id: int, flags: int, block: bytes) -> None:
         # Decode first: the header blocks of closed streams change the HPACK table too. Source: RFC 9113 §4.3.
+        # The decoder's cache has the results for blocks that it has seen before.
         fields = self._decoder.cache.get(block) or self._decode(block)
         ended = flags & END_STREAM != 0
         stream = self.streams.get(id)
@@ -352,6 +357,7 @@ class Http2Connection:
         elif fields.is_too_large:
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "header fields beyond the limit")
         elif self._client:
+            # An interim response is one with a status of 1xx.
             if not ended and is_interim(fields.fields):
                 self._overhead.charge(FRAME_COST)
                 return
@@ -388,6 +394,7 @@ class Http2Connection:
             raise StreamFailure(ErrorCode.REFUSED_STREAM, "no more streams are accepted")
         if fields.is_too_large:
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "header fields beyond the limit")
+        # The result of the check is kept with the fields, so that a cached block is checked only once.
         request = fields.request
         if request is None:
             request = fields.request = check_request(fields.fields)
@@ -396,6 +403,7 @@ class Http2Connection:
             stream.content_length_left = request.content_length
             _check_content_length(stream, 0, ended)
         self.streams[id] = stream
+        # `account_memory` returns False if the server's memory budget has no room for the fields.
         if fields.size > _UNCOUNTED_HEADER_BYTES and not self.sender.account_memory(stream, fields.size):
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "too many large header fields")
         return stream
@@ -410,9 +418,11 @@ class Http2Connection:
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"a reset of idle stream {id}")
             self._overhead.charge(FRAME_COST)
             return
+        # Unlike `remove`, this also discards the stream's unsent data.
         self.sender.forget(stream)
         self.sender.events.append((RESET, stream, error_code(payload), True))
-        # A reset after the response has begun is no abuse: etcd's client cancels each single keep-alive call.
+        # A reset after the response has begun is no abuse. For example, etcd's client renews a lease by
+        # opening a stream, reading one response, and cancelling the stream.
         if not stream.has_sent_headers:
             self._overhead.charge(RESET_COST)
 

@@ -1,11 +1,19 @@
 """The scheduler's main loop: binds pending pods to nodes, and reports why others cannot be scheduled.
 
-Every master has a Scheduler. `follow` keeps its cache current, and `start` begins scheduling once the master
-is the leader. The scheduler works in "rounds". A round applies the informers' changes to the cache, chooses
-nodes for a batch of pods one after the other, and then makes all their writes concurrently.
+Every master (control plane server) has a Scheduler. `follow` keeps its cache current, and `start` begins
+scheduling once the master is elected as the leader. The scheduler works in "rounds". A round applies the
+informers' changes to the cache, chooses nodes for a batch of pods one after the other, and then makes all
+their writes concurrently.
 
-The "view" is the cache's model of nodes and pods. A "shape" has the fields of a pod that affect scheduling. A
-pod's "key" is its namespace/name, and a "claim" is a PersistentVolumeClaim.
+A "shape" has the fields of a pod that affect scheduling. A pod's "key" is its namespace/name, and a "claim"
+is a PersistentVolumeClaim. The cache has these parts:
+
+- `view` is the model of nodes and pods, and `cycle` the algorithm that chooses a node in it.
+- `dirty` has the objects with changes to apply, as (numeric id of the kind, namespace, name).
+- `reserved` has the pods that the view has on a node, but that the informer still shows as unbound.
+- `assumed` has the pods whose binding is being written, or has not reached the informer yet.
+- `preparing` has the pods that cannot be bound yet, and for which `Binder.prepare` is making other writes: it
+  evicts their victims, requests their volumes, or reports them as unschedulable.
 """
 
 import asyncio
@@ -62,12 +70,14 @@ if TYPE_CHECKING:
 BATCH = 256
 # A round ends once its decisions have taken this long, so that later decisions see the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
-# A decision pauses after about this many microseconds of filling caches. See `model/work_budget.py`.
+# Choosing a node may first have to fill caches for thousands of nodes. After about this many microseconds of
+# that, it raises DecisionPaused to free the event loop, and continues when the pod is tried again.
 WORK_BUDGET_UNITS = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
-# Uses the informers' share of each event loop iteration. The scheduler is a single task, and would starve if
-# it had to queue with the hundreds of tasks that create pods.
+# Yields to the event loop once a time budget for this iteration is spent. `for_cache` selects the budget of
+# the informers, because the scheduler is a single task, and would starve if it had to share the general one
+# with the hundreds of tasks that create pods.
 _yield_if_due = partial(yield_if_due, for_cache=True)
 
 
@@ -101,7 +111,7 @@ class Scheduler:
         self._policies = informers.of(NETWORK_POLICY)
         # Finds the NetworkPolicies that select a pod.
         self.selections = PolicySelections()
-        # Tracks the disk space for new volumes.
+        # Tracks the disk space for new volumes. It calls `on_room` when claims that did not fit may now fit.
         self.space = CapacityTracker(on_room=partial(self._retry_pods_of_claim, UNBOUND))
         self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         # Records an Event on each unschedulable pod, which names the node that comes closest to fitting it.
@@ -117,6 +127,7 @@ class Scheduler:
             informer.subscribe(self.space.object_changed)
         self._policies.subscribe(self._policy_changed)
         self._volumes.claims.subscribe(partial(self._storage_changed, claim_key))
+        # `reservation_key` returns the key of the claim in a volume's spec.claimRef, or UNBOUND.
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
         self._volumes.classes.subscribe(lambda old, new: self._retry_pods_of_claim(UNBOUND))
         self._pods.subscribe(self._pod_changed)
@@ -143,6 +154,7 @@ class Scheduler:
         return why_unplaced(pods, node, present, self.selections, self._cache.cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        # `changed_parts` is a bit mask of the parts that the current update may have changed.
         if (
             old is None
             or new is None
@@ -189,6 +201,7 @@ class Scheduler:
 
     async def _wait_synced(self) -> None:
         """Waits until all informers have synced, except that of the pods."""
+        # `budgets` is the informer of the PodDisruptionBudgets.
         others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._csi_informers
         informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others)
         for informer in informers:
@@ -209,6 +222,7 @@ class Scheduler:
             self._start_over()
         self._has_run = True
         self._wake.set()
+        # SCHEDULER is the user in whose name the writes are made.
         await run_workers(self._run_round, count=1, author=SCHEDULER)
 
     async def _run_round(self) -> None:
@@ -343,6 +357,8 @@ class Scheduler:
         if not needs.obstacle:
             constrained = shape
             if needs.nodes or policy:
+                # Adds the nodes that the pod's volumes allow, and the name of a NetworkPolicy that selects
+                # the pod, which keeps it off nodes that cannot enforce NetworkPolicies.
                 constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
             # The node of an earlier attempt is kept if it fits, because volumes may be provisioned there.
             previous = view.nodes.get(previous_name or needs.selected_node)
@@ -364,6 +380,7 @@ class Scheduler:
                     rejected_shape = constrained
         cache.previous_nodes.pop(uid, None)
         if node is not None:
+            # `as_placed` drops the node affinity, so that the pods of a DaemonSet can share one shape.
             view.place(uid, node, as_placed(shape))
             cache.reserved[uid] = key
         if previous_name not in (None, node):

@@ -1,6 +1,6 @@
 """Simulates PersistentVolumeClaims and their volumes for the scheduling simulation of `orchestra why`.
 
-That command explains why a pod is not running. The real scheduler reads claims, volumes and StorageClasses
+That command explains why a pod gets no node. The real scheduler reads claims, volumes and StorageClasses
 from informers, through the lookups of `VolumeCaches`. `ListedStorage` offers the same lookups for objects
 that were listed once, so the scheduler's own volume checks (`PodClaims`) can run on them.
 

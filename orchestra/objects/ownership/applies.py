@@ -4,8 +4,11 @@
 
 - entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
 - scope: the manager, API version, subresource and time of this write;
-- form: one API version of the kind, which converts objects from and to the stored version;
-- layout: the merge schema of a form's JSON, such as which lists are atomic and which have keys.
+- form: one API version of the kind, which converts objects from and to the stored version. Its `message` is
+  its protobuf class. A `CustomVersionForm` is a version of a custom resource;
+- layout: the merge schema of a form's JSON, such as which lists are atomic and which have keys;
+- field set: a set of field paths, as in fieldsV1. `fields_of` returns those of a JSON value, `with_parents`
+  adds their ancestors, and `without` removes them from a value.
 """
 
 from itertools import islice
@@ -90,7 +93,9 @@ def apply_configuration(
     if live is not None and not entries:
         entries = entries_after_update(scope._replace(manager=BEFORE_FIRST_APPLY), {}, None, live)
     before = _to_json(form, live)
+    # The owner's API version is "", because a manager has a single Apply entry across all versions.
     owner = Owner(scope.manager, APPLY, "", scope.subresource)
+    # Ignored fields are those that this request cannot write, such as the spec in a write of the status.
     declared = scope.without_ignored(fields_of(layout, config))
     value = merged(layout, before, config)
     # The CLI `orchestra` takes over the fields that an earlier client-side apply has set.
@@ -107,6 +112,8 @@ def apply_configuration(
             return changes(layout, before, value)
         return changes(layout_in(other), _to_json(other, live), _to_json(other, new))
 
+    # The other owners lose the fields that this write changes or removes, and the changed ones are conflicts.
+    # Each entry is compared in its own API version.
     new_entries, conflicts = release_changed_fields(others, scope.in_each_version(compare))
     # kubectl may take over the fields that its own client-side apply has set, without force.
     if scope.manager == last_applied.KUBECTL and conflicts:
@@ -117,6 +124,7 @@ def apply_configuration(
     if conflicts and not force:
         raise _conflict_error(conflicts)
     if scope.manager == last_applied.KUBECTL:
+        # Keeps an existing last-applied annotation current, so that kubectl can return to client-side apply.
         last_applied.update_annotation(form, new, config)
     # `ownable` drops the fields that no manager can own.
     if fields := ownable(declared):
@@ -138,10 +146,12 @@ def _to_json(form: VersionForm, obj: ApiObject | None) -> dict[str, Any]:
 
 def _to_stored_object(form: VersionForm, value: Any) -> Any:
     """Decodes the JSON of a form, and converts it to a stored object. Raises: BadRequest."""
+    # With `null_items`, a null in a list is decoded as the zero value, as in Go.
     obj, violations = from_json(form.message, value or {}, null_items=True)
     if violations:
         why = "; ".join(map(str, violations))
         raise BadRequest(_escape_surrogates(f"the applied configuration is no valid {form.kind}: {why}"))
+    # Kubernetes does not distinguish a plain field with the zero value from an unset one.
     clear_zeros(obj)
     return form.to_stored(obj)
 

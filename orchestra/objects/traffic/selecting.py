@@ -11,11 +11,13 @@ from orchestra.pb import core, networking
 
 
 class PolicySelections:
-    """An index of policies by their pod selectors."""
+    """An index of NetworkPolicies by their pod selectors."""
 
     def __init__(self, policies: Iterable[networking.NetworkPolicy] = ()) -> None:
         # The pod selector of each policy, by the policy's (namespace, name).
         self._selectors: dict[tuple[str, str], Selector] = {}
+        # Stores each key with its namespace and selector. `candidates` returns the keys whose selectors may
+        # match a pod, so each still has to be tested.
         self._index = SelectorIndex[tuple[str, str]]()
         for policy in policies:
             self.policy_changed(None, policy)

@@ -3,7 +3,9 @@
 An agent is Orchestra's kubelet, and AGENT_CONDITIONS are the pod conditions that it sets. This code runs very
 often, so it iterates over slices (`[:]`), which is faster than over protobuf's repeated fields.
 
-A *lenient* error rejects only strict writes, such as REST requests; other writes get a warning.
+`errors.check` records the message that its function, such as `ip_problem`, returns for an invalid text.
+A *lenient* error rejects only writes that ask for strict validation, as REST requests do; other writes get a
+warning.
 """
 
 from orchestra.objects import names
@@ -35,6 +37,7 @@ def validate_pod_status_update(errors: FieldErrors, new: core.Pod, old: core.Pod
         path = f"status.containerStatuses[{index}]"
         errors.unique(f"{path}.name", container.name, container_names)
         errors.at_least(f"{path}.restartCount", container.restartCount, 0)
+        # `ports` is Orchestra's extension of ContainerStatus: the ports on which the container listens.
         for number, port in enumerate(container.ports[:]):
             if port.hostPort:
                 validate_port_number(errors, f"{path}.ports[{number}].hostPort", port.hostPort)

@@ -1,12 +1,20 @@
 """The two apply verbs of `ObjectStore`.
 
 `apply` has the semantics of client-side `kubectl apply`, a three-way merge with the last-applied annotation,
-but runs on the master; Orchestra's gRPC API calls it. `server_apply` is Kubernetes' server-side apply, whose
-merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
+but runs in the API server; Orchestra's gRPC API calls it. `server_apply` is Kubernetes' server-side apply,
+whose merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
 
 `write_options.view` is the API version of the request. A `WriteScope` is the context in which managed fields
-are recorded: the field manager, the API version (its `form`), the subresource and the time. `_run_pure` runs
-a step without I/O, in a thread if its `size` is large. `weight_of` estimates that size for an object.
+are recorded: the field manager, the API version (its `form`), the subresource and the time. "Packed" managed
+fields are in the compressed encoding that the store keeps.
+
+The base class `Writer` provides these helpers:
+
+- `_run_pure` runs a step without I/O, in a thread if its `size` is large. `weight_of` estimates that size.
+- `_with_custom_version` sets `write_options.view` for a custom kind (one of a CustomResourceDefinition).
+- `_custom.writer` prepares the writes of such kinds, and `_managers` records managed fields.
+- `_retrier` builds and commits a write, and repeats both after a conflict. `_rewrite` updates an object in
+  that way with the result of a function.
 """
 
 from contextlib import suppress
@@ -59,6 +67,7 @@ class ApplyingWriter(Writer):
         write_options = self._with_custom_version(kind, write_options, obj)
         size = weight_of(obj)
         old = None
+        # The object as JSON, with its new last-applied annotation.
         manifest = await self._run_pure(
             kind, write_options, size, partial(patching.applied_manifest, obj, write_options.view)
         )
@@ -72,6 +81,7 @@ class ApplyingWriter(Writer):
                 new.metadata.resourceVersion = obj.metadata.resourceVersion
             return new
 
+        # The loop repeats if the object was missing at the update, but existed at the create.
         for _ in range(WRITE_TRIES_WITHOUT_BACKOFF):
             try:
                 new = await self._rewrite(
@@ -138,6 +148,7 @@ class ApplyingWriter(Writer):
             if not kind.is_built_in:
                 # Called only for its check: it raises if the body is too large.
                 json_size(body, PATCH_BYTES_MAX)
+            # SCALE is the form of the subresource "scale": the kind Scale.
             return validate_configuration(SCALE if subresource == "scale" else scope.form, body)
 
         config = await self._run_pure(kind, write_options, size, parse_manifest)
@@ -209,9 +220,12 @@ def _merge_manifest(
         if view is not None:
             # For a custom kind, this rejects nulls that the schema does not allow.
             view.check_applied(new, config, scope.subresource)
+        # SLEEPING_KINDS are the kinds that Orchestra can scale to zero while they are idle. Such a workload
+        # has the annotation ASLEEP, with the replicas that it gets back at the next request to it.
+        # `waking_replicas` returns that number, or 0 for any other workload.
         if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and sets_zero_replicas(config):
-            # Orchestra had scaled this idle workload to zero, and the manifest now asks for zero replicas
-            # explicitly. Record that, so that the next request does not start the workload again.
+            # The manifest now asks for zero replicas explicitly, so no request may start the workload again.
+            # This value makes the update remove the annotation.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, packed_managed_fields
     # Only an apply of a whole object can create one.

@@ -1,8 +1,14 @@
 """Writes containers' output to log files, in the CRI's format.
 
 A record is `2026-01-02T03:04:05.678901234Z stdout F text`, with `P` instead of `F` when the line continues in
-the next record. The spawner, which is the parent of all containers, reads their pipes itself, so a container
-never waits for the agent. All lines of one read get the same time, so one `bytes.replace` stamps them all.
+the next record. All lines of one read get the same time, so one `bytes.replace` stamps them all.
+
+This runs in the spawner, the node's container runtime, which is the parent process of all containers. It
+reads their pipes itself, so a container never waits for the agent (the node daemon, like the kubelet).
+
+At an upgrade, the spawner passes its `Serializable` objects to the new version of its code. `STATE_NAME` is a
+class's name in that saved state, and `STATE_FIELDS` maps attributes to their names there, where these differ.
+`empty` returns an object with default attributes, into which the state is restored.
 """
 
 from __future__ import annotations
@@ -31,8 +37,6 @@ class RotatingLogFile(Serializable):
     file at the same path.
     """
 
-    # An upgraded spawner takes over the old one's objects (see `state`). These are the names that the class
-    # and its renamed attributes have in that state. `empty` returns an object with default attributes.
     STATE_NAME = "LogFile"
     STATE_FIELDS: ClassVar = {"_files_max": "_kept", "lost_bytes": "lost"}
 
