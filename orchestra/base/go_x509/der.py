@@ -1,7 +1,8 @@
 """Reads the ASN.1 elements of a certificate (DER, X.690), exactly as strictly as Go's crypto/x509 does.
 
-Lengths and numbers must have their shortest form. Default values may be encoded explicitly, and a caller may
-ignore the rest of a sequence.
+Kubernetes is written in Go, and a webhook's certificate that works with it has to work here too. Lengths and
+numbers must have their shortest form. Default values may be encoded explicitly, and a caller may ignore the
+rest of a sequence.
 """
 
 import re

@@ -2,6 +2,7 @@
 
 These files may contain secrets, so no error message quotes their text. Unlike in a manifest, an unquoted
 scalar stays a string, and the caller converts it to the setting's type. So a password may consist of digits.
+All errors are raised as `Unreadable`, which has a line number and a message.
 """
 
 from collections.abc import Iterator
@@ -14,13 +15,15 @@ from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_errors import explain_without_text
 from orchestra.objects.syntax.yaml_reader import without_harmless_tabs
 
+# The tag of a null node, for callers of `compose`.
 NULL = "tag:yaml.org,2002:null"
 
 
 def compose(data: bytes) -> yaml.Node | None:
     """Parses a file in any common encoding, and returns PyYAML's root node, or None. Raises: Unreadable."""
     text = decode_text(data)
-    # JSON may be indented with tabs.
+    # JSON may be indented with tabs. In YAML, only the tabs that mean nothing but that PyYAML rejects are
+    # removed, such as those on blank lines.
     text = text.replace("\t", " ") if text.lstrip().startswith("{") else without_harmless_tabs(text)
     try:
         for line, character in _invisible_characters(text):

@@ -1,10 +1,10 @@
 """etcd-style leases of the key-value store: their replicated records, and the leader's deadlines.
 
-A `Lease` is part of the replicated state: it has the lease's keys, and its remaining time at the last
-checkpoint. Deadlines are not replicated. Only the Raft leader's "lessor" (`store/kv/lessor.py`) keeps them,
-by its own monotonic clock, and proposes expiries to the log. A renewal changes only a deadline, so it
-normally writes nothing. A new leader starts each lease with the remaining time in its record, which is never
-too short.
+A `Lease` is part of the replicated state: it has the lease's keys, and its remaining time as the Raft leader
+last wrote it to the log. Deadlines are not replicated. Only the leader's "lessor" (`store/kv/lessor.py`)
+keeps them, by its own monotonic clock, and proposes expiries to the log. A renewal changes only a deadline,
+so it normally writes nothing. It updates the record only if that has less time than the renewal gives. A new
+leader starts each lease with the remaining time in its record, so no lease ends early.
 """
 
 from collections.abc import Iterable, Sequence

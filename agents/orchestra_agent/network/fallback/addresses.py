@@ -1,7 +1,8 @@
 """Assigns each Service a loopback address and ports, for nodes on which cluster IPs do not work.
 
-On a node without a pod network, the agent's userspace proxy serves each Service at an address in the agent's
-*block*, 127.<block>.0.0/16. `services.py` calls this module to decide where.
+On a node without a pod network, pods share the machine's network and have no IP addresses of their own. The
+agent's userspace proxy then serves each Service at an address in the agent's *block*, 127.<block>.0.0/16.
+`services.py` calls this module to decide where.
 
 While the proxy listens on a port at any address, no other program can bind that port at 0.0.0.0. So the proxy
 uses the Service's own port only if no other program needs it. Otherwise it *cedes* the port, and listens on a
@@ -115,6 +116,7 @@ class LoopbackAddresses:
 
         `awaited` has the places at which pods of this machine are about to listen.
         """
+        # These are the Service's TCP and UDP ports, because the proxy does not support SCTP.
         ports = {f"{port.port}/{port.protocol or 'TCP'}": port for port in proxied_ports(service)}
         assignment = self._assign(service, ports)
         if assignment is None:
@@ -140,13 +142,14 @@ class LoopbackAddresses:
                     taken = {*assignment.substitutes.values(), *(each.port for each in ports.values())}
                     assignment.substitutes[name] = self._choose_substitute(own, taken)
             # Until there is an endpoint, it is unknown whether the Service's own pods need the port, so the
-            # proxy does not take it. A Service that can scale to zero is an exception: only a connection
-            # starts its pods.
+            # proxy does not take it. A Service that can scale to zero (`service_may_sleep` reads that from an
+            # annotation of its slices) is an exception: only a connection starts its pods.
             elif error != errno.EADDRINUSE and (
                 any(each.endpoints for each in slices) or service_may_sleep(slices)
             ):
                 pod_hosts |= {place.host for place in awaited if is_same_port(place, own)}
-                # Leave the port free until a pod that needs it has bound it.
+                # Leave the port free until a pod that needs it has bound it. `bind_error` tries to bind it,
+                # and returns the errno or 0.
                 bind_errors = {bind_error(host, own.port, own.protocol) for host in pod_hosts}
                 if pod_hosts and errno.EADDRINUSE not in bind_errors:
                     plan.waits_for_pod = True

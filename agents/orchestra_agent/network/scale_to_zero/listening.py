@@ -1,7 +1,8 @@
 """Waits until a pod that was just scaled up from zero listens on its port.
 
-A pod without a readiness probe is ready before it listens, and would refuse the connections that were held
-for it. So `packet_holder.py` and `held_connections.py` probe it with connections of their own first.
+While a Service has no pods, the node holds its clients' connections and waits for a pod to start. A pod
+without a readiness probe is ready before it listens, and would refuse these connections. So
+`packet_holder.py` and `held_connections.py` probe it with connections of their own first.
 """
 
 import asyncio
@@ -38,13 +39,14 @@ async def until_listening(
         if not await _refuses(host, port, sources, connect_s):
             return
         tries += 1
-        # Pausing for a twentieth of the time so far delays the wake-up by at most 5%.
+        # Pausing for a twentieth of the time so far makes the clients wait at most 5% longer.
         await asyncio.sleep(min(max((now() - started_at) / 20, _PAUSE_MIN_S), _PAUSE_MAX_S))
 
 
 async def _refuses(host: str, port: int, sources: Collection[str], connect_s: float) -> bool:
     """Returns whether an endpoint refuses a connection. Any other error counts as no refusal."""
     try:
+        # The socket is non-blocking, and is in the network namespace from which `host` can be reached.
         with netns.socket_towards(host, socket.SOCK_STREAM) as probe:
             is_loopback = host.startswith("127.") or host == "::1"
             for source in sources:

@@ -38,7 +38,8 @@ class _Connection:
         self._timer.cancel()
 
     def _check(self) -> None:
-        # An OSError means that grpcio has closed the connection. Its calls are ending then.
+        # `duplicate` wraps a copy of the descriptor, so closing it leaves grpcio's socket open. An OSError
+        # means that grpcio has closed the connection. Its calls are ending then.
         with contextlib.suppress(OSError), duplicate(self._descriptor) as connected:
             if socket_address_of(connected.getpeername()) != self._peer:
                 return
@@ -48,6 +49,8 @@ class _Connection:
             if seconds_left > 0:
                 self._timer = asyncio.get_running_loop().call_later(seconds_left, self._check)
             elif self._keepalive.allows_pauses and acknowledges(connected):
+                # The peer's process answers no pings, but its kernel still acknowledges TCP segments. So the
+                # process is only paused, which these settings tolerate.
                 self._timer = asyncio.get_running_loop().call_later(_RECHECK_SECONDS, self._check)
             else:
                 connected.shutdown(socket.SHUT_RDWR)

@@ -1,8 +1,9 @@
 """Creates `ssl.SSLContext` objects from our `Tls` settings, and explains TLS errors in plain words.
 
 Orchestra's gRPC client and server use it, as do a few other TLS clients and servers. An "authority" is a CA
-certificate. `Tls.server_name` is set for connections within a cluster. In the error messages, "it" is the
-peer, because they are shown after the peer's address.
+certificate. `Tls.server_name` is set for connections within a cluster, and `Tls.requires_client` is whether
+a server demands a client certificate. The constants of `causes` are error messages. In all error messages,
+"it" is the peer, because they are shown after the peer's address.
 """
 
 import hashlib
@@ -89,8 +90,9 @@ def new_client_context(tls: Tls) -> ssl.SSLContext:
     if tls.certificate or tls.key:
         load_certificate(context, tls)
         if tls.server_name:
-            # A master of several processes routes a connection by this extra ALPN name, straight to the
-            # process that runs the controllers and the agents' sessions.
+            # A master (a control-plane server) may run as several processes. No server selects this extra
+            # ALPN name, but a master that sees it passes the connection straight to the process that runs
+            # the controllers and serves the node agents.
             context.set_alpn_protocols([ALPN, MACHINE_PROTOCOL])
     return context
 

@@ -1,7 +1,11 @@
 """Compiles the rules of an HTTPRoute or a GRPCRoute into rules for the nodes' proxies (`routes_v1.proto`).
 
-`routes.py` uses `RouteRules` when it plans a route. Each match of a rule becomes one proxy rule. A proxy rule
-without a redirect or backends answers 500. A pattern is a regular expression.
+Each node runs an ingress proxy. `routes.py` uses `RouteRules` when it computes the proxies' rules and the
+status for a route. Each match of a rule becomes one proxy rule, a `routes.Rule`. A proxy rule without a
+redirect or backends answers 500. A pattern is a regular expression.
+
+A `ParsedResource` is the route, with its kind, namespace and name in `ref`, and its spec as a dict (`Json`).
+`PlanInputs` looks up the Services, ReferenceGrants and BackendTLSPolicies of the cluster.
 """
 
 import re
@@ -56,10 +60,11 @@ class RouteRules:
         self._instructions = 0
         # Why a pattern of the rule that is being read is invalid, or "".
         self._pattern_error = ""
+        # The encoded proxy rules, each with its precedence as the Gateway API defines it.
         self.rules: list[RankedRule] = []
-        # The size of the encoded rules, in bytes.
+        # The size of the encoded rules, in bytes. HOST_BYTES_MAX is the limit for all rules of a host name.
         self.size = 0
-        # The condition ResolvedRefs, which reports the first reference that cannot be used.
+        # The condition ResolvedRefs. It is true until it reports the first reference that cannot be used.
         self.resolved = RESOLVED
         # For each rule that is not served, its field path and the reason.
         self.dropped: list[str] = []
@@ -96,7 +101,8 @@ class RouteRules:
     ) -> None:
         """Adds a rule with the same action for each match.
 
-        widens: if the matches replace an invalid pattern, the original path, which is needed for ranking.
+        widens: if the matches are wider replacements of an invalid pattern, the original path. Its length
+            decides the precedence among patterns that begin with the same text.
         """
         action.source = str(self._ref)
         action.grpc = self._is_grpc
@@ -160,6 +166,7 @@ class RouteRules:
     def _match(self, kind: "routes.Match.Type.ValueType", value: str, name: str = "") -> routes.Match:
         """Returns a Match. An invalid pattern is widened to all values that it might have matched."""
         if kind == routes.Match.PATTERN and not self._is_valid(value):
+            # The replacement matches everything that begins with the literal text at the pattern's start.
             value = pattern_for_prefix(literal_prefix(value))
         return routes.Match(type=kind, name=name, value=value)
 
