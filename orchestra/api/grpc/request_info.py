@@ -1,10 +1,11 @@
 """Finds the kind that a request of the Objects gRPC service is about, and the rights that the request needs.
 
-A right is a permission such as "get this pod", expressed as authorization `Attributes`. Each request passes
-this module twice:
+That service is Orchestra's gRPC API for reading and writing objects of any kind. A right is a permission such
+as "get this pod", expressed as authorization `Attributes`. Each request passes this module twice:
 
 1. Before the handler runs, access control checks the rights that the rule from `access_rule_for` returns.
-2. The handler calls `representation_for`, whose result converts the request's and the response's objects.
+2. The handler calls `representation_for`. Its result, a "representation", converts the objects of one kind
+   between their form in requests and responses and their form in the store.
 
 A custom kind may be so new that this master does not know it in the first step. Its rights are then checked
 in the second step. A "version" (`Resource`) is one API version of a kind, and its `stored` is that kind.
@@ -47,7 +48,7 @@ _CHECKED: Final[ContextVar[tuple[object, Resource] | None]] = ContextVar("checke
 async def representation_for(objects: ObjectStore, method: str, request: Any) -> ObjectRepresentation:
     """Returns the representation of a request's kind, and checks the caller's rights if that is still to do.
 
-    Raises: BadRequest, NotFound, Denied.
+    Raises: BadRequest, NotFound, Denied (the caller lacks a right).
     """
     kind = _built_in_kind(request)
     if kind is not None:
@@ -66,6 +67,7 @@ async def representation_for(objects: ObjectStore, method: str, request: Any) ->
     if version is None:
         raise _no_such_kind(objects.kinds, request)
     for right in RIGHTS[method](version.stored, request):
+        # CALLER has the authenticated caller of the current gRPC call.
         await CALLER.get().require(right)
     return CustomRepresentation(objects, version, request)
 
@@ -88,6 +90,8 @@ def access_rule_for(kinds: Registry, method: str) -> AccessRule:
 def _built_in_kind(request: Any) -> Kind | None:
     """Returns the request's built-in kind, or None for any other kind. Raises: BadRequest, NotFound."""
     if type(request) in _REQUESTS_WITH_OBJECT:
+        # `request.object` is an envelope, with one protobuf field for each built-in kind (named by the kind's
+        # `oneof`), and the field `custom`. `unwrap` returns the one that is set.
         obj = unwrap(request.object)
         if obj is None:
             raise BadRequest("the request has no object: set one of the fields of object")
@@ -108,9 +112,11 @@ def find_custom_version(kinds: Registry, name: str) -> Resource | None:
     # First try the fully qualified forms, PLURAL.VERSION.GROUP and KIND.VERSION.GROUP.
     first, _, rest = name[:_NAME_CHARS_MAX].partition(".")
     version, _, group = rest.partition(".")
+    # `find` looks up a plural, and `named` a kind's name.
     found = kinds.find(group, version, first) or kinds.named(f"{group}/{version}", first)
     if found is not None and not found.stored.is_built_in:
         return found
+    # Then try the other forms, such as short names and names without a version.
     return served_named(
         (each for each in kinds.resources() if not each.stored.is_built_in), name[:_NAME_CHARS_MAX]
     )

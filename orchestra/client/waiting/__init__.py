@@ -3,6 +3,7 @@
 Examples are a finished rollout (`readiness.py`) and a drained node (`draining.py`). Start with `watches.py`,
 which has the basic loops.
 
-The command line, local clusters, the benchmarks and the tests share this code. It reports progress to
-callbacks and prints nothing. `orchestra.client` does not import it, and it is not part of the documented API.
+The command line, the code that runs a whole cluster on one machine, the benchmarks and the tests share this
+package. It reports progress to callbacks and prints nothing. `orchestra.client` does not import it, and it is
+not part of the documented API.
 """

@@ -15,7 +15,7 @@ from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, User
 
 # A burst may have as many requests as the rate allows in this time.
 BURST_SECONDS: Final = 2
-# The lowest limit for a node, whose agent makes a call for each log, command and token of its pods.
+# The lowest limit for a node, whose agent makes a call for each log stream, exec and token of its pods.
 _NODE_LIMIT_MIN: Final = 4096
 # The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without it,
 # a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
@@ -25,12 +25,12 @@ _SWEEP_SIZE_MIN: Final = 1024
 
 
 class CallerLimits(NamedTuple):
-    """The limits for each caller at each master. 0 means no limit. Superusers are exempt."""
+    """The limits for each caller at each master. 0 means no limit. Users in system:masters are exempt."""
 
     requests_per_second: int = 200
-    # Concurrent watches, logs and commands.
+    # Concurrent watches, log streams and exec sessions.
     streams: int = 512
-    # Objects of one kind in one namespace, and replicas of one workload.
+    # Objects of one kind in one namespace, and replicas of one workload. Admission enforces this limit.
     objects: int = 5000
 
 
@@ -152,4 +152,5 @@ def _budgets(user: User, limit: int) -> tuple[tuple[str, int], ...]:
         return ()
     if user.name.startswith(SERVICE_ACCOUNT_PREFIX):
         return (user.name, limit), (user.name.rpartition(":")[0] + ":*", limit * _NAMESPACE_FACTOR)
+    # `user.node` is the node's name if the user is a node's agent, and otherwise "".
     return ((user.name, max(limit, _NODE_LIMIT_MIN) if user.node else limit),)

@@ -1,7 +1,10 @@
 """Creates and runs the informers that all parts of a process share, like client-go's SharedInformerFactory.
 
 The set of kinds is not fixed: CustomResourceDefinitions add kinds to the kind registry (`ObjectStore.kinds`)
-and remove them again. The factory follows that registry, and stops the informer of a kind that is removed.
+and remove them again. The factory follows that registry, and stops the informer of a kind that is removed. A
+"stored" kind is one under which objects are kept, whichever API groups and versions serve them.
+
+A `Supervisor` runs named tasks and restarts those that crash. An `ActorStatus` is the state of one such task.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -53,7 +56,7 @@ class Informers:
         """Subscribes a handler to the informer of every stored kind, present or future, that `is_wanted`.
 
         Returns those informers, in a mapping that changes as kinds are added and removed.
-        `parts` is a bit mask of the parts of an object whose changes matter: see `Informer.subscribe`.
+        `parts` is a bit mask of the parts of an object (metadata, spec, status) whose changes matter.
         """
         caches: dict[Kind, Informer] = {}
 
@@ -99,12 +102,14 @@ class Informers:
         for kind in dict.fromkeys((*self._informers, *self._objects.kinds.stored())):
             if not kind.is_built_in:
                 self._kind_changed(kind)
+        # The random generator adds jitter to the delays before restarts.
         async with Supervisor("informers", rng=self._objects.rng) as supervisor:
             self._supervisor = supervisor
             unfollow = self._objects.kinds.follow(self._kind_changed)
             try:
                 for informer in list(self._informers.values()):
                     self._start(informer)
+                # The supervisor restarts crashed informers, so this waits until it is cancelled.
                 await supervisor.wait_for_failure()
             finally:
                 unfollow()

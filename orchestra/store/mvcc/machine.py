@@ -47,7 +47,7 @@ from orchestra.store.mvcc.revision_index import RevisionIndex
 from orchestra.store.mvcc.selection import build_range_result
 
 FIRST_REVISION = 1
-# etcd's rule for the minimum is one and a half election timeouts, rounded up to whole seconds.
+# A shorter TTL is raised to this. etcd's minimum is one and a half election timeouts, rounded up to seconds.
 MIN_LEASE_TTL_SECONDS = 1
 
 # About how many events one step of `dismantle` frees.
@@ -95,6 +95,7 @@ class KvStateMachine:
             command = decode(command)
         self.skip(index)
         if self.alarms:
+            # As in etcd, an alarm (no space, or corruption) refuses some commands while it is raised.
             self.alarms.check(command)
         if isinstance(command, Txn):
             return self._write_txn(command)
@@ -108,6 +109,7 @@ class KvStateMachine:
             case LeaseExpire():
                 self._end_leases([lease for lease in command.leases if lease in self.leases])
             case LeaseCheckpoint():
+                # Records the leases' remaining time, from which the next Raft leader continues to count.
                 for lease, seconds in command.remaining:
                     if lease in self.leases:
                         record = self.leases[lease]
@@ -244,7 +246,10 @@ class KvStateMachine:
         return path
 
     def _choose_branch(self, txn: Txn, path: list[bool], revisions: list[int]) -> None:
-        """Appends to `path` the branch of each transaction, and to `revisions` that of each read."""
+        """Appends to `path` whether the comparisons of this and of each nested transaction hold.
+
+        It also appends to `revisions` the revision that each read asks for.
+        """
         holds = all(map(self._holds, txn.compare))
         path.append(holds)
         for op in txn.success if holds else txn.failure:
@@ -357,7 +362,7 @@ class KvStateMachine:
         elif lease in self.leases:
             raise LeaseExists(lease)
         seconds = max(command.ttl_seconds, MIN_LEASE_TTL_SECONDS)
-        granted = Lease(lease, seconds, seconds)
+        granted = Lease(lease, ttl_seconds=seconds, remaining_seconds=seconds)
         self.leases[lease] = granted
         return granted
 
@@ -387,12 +392,14 @@ class KvStateMachine:
         Each iteration frees a little, so that the caller can yield to the event loop in between.
         """
         while len(self.history):
+            # The revision of the event at this position in the history, or the newest if there are fewer.
             revision = self.history.revision_of(_DISMANTLE_EVENTS)
             self._revision_index.drop(self.history.after(self.compact_revision, revision), revision)
             self.compact_revision = revision
             self.history.compact(revision + 1)
             yield
         keys, self._current = self._current, KeyIndex()
+        # Each step of `drain` frees one leaf of the index.
         for _ in keys.drain():
             yield
 

@@ -57,9 +57,11 @@ def unsupported_pod_failure(
     containers = (*pod.spec.initContainers, *pod.spec.containers)
     if unsupported.apparmor and any(needs_apparmor(pod, each) for each in containers):
         return "AppArmor", f"Cannot enforce AppArmor: {unsupported.apparmor}"
+    # A pod asks for a user namespace with `hostUsers: false`.
     if unsupported.user_namespaces and has_user_namespace(pod.spec):
         return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {unsupported.user_namespaces}"
-    # The check takes these facts as the node's labels have them: strings, and no user id for root.
+    # A requirement is a phrase for something that the pod needs, such as "privileged" or "user 1000". The
+    # scheduler runs the same check on the node's labels, so the arguments are strings, and root's uid is "".
     missing = first_unmet_requirement(
         runtime_requirements(pod), isolation, str(agent_uid) if agent_uid else "", str(id_count)
     )

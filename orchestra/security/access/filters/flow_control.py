@@ -1,10 +1,11 @@
 """Enforces Kubernetes' API Priority and Fairness: runs each request within the limits of its priority level.
 
-`guard.py` passes each request to `FlowControl.run`. The decisions are made in `security/auth/flows`, and this
-module adds the futures and timers. A request first needs a seat, which is the permission to be in progress.
-It is then paced: each of its steps, from one suspension to the next, may be delayed so that its flow
-(usually one user's requests) takes only a fair share of the event loop's time. A lane is a budget of that
-time: all flows share the main lane, and flows that have used little time may also use a second one.
+`guard.py`, which applies access control to each request, passes it to `FlowControl.run`. The decisions are
+made by `Seats` and `Pacing` in `security/auth/flows`, and this module adds the futures and timers. A request
+first needs a seat, which is the permission to be in progress. It is then paced: each of its steps, from one
+suspension to the next, may be delayed so that its flow (usually one user's requests) takes only a fair share
+of the event loop's time. A lane is a budget of that time: all flows share the main lane, and flows that have
+used little time may also use a second one.
 """
 
 import asyncio
@@ -43,7 +44,11 @@ _TIMER_SECONDS: Final = 0.001
 
 
 class _Request(Ticket, FlowAccount):
-    """A request's queuing state. It is also the FlowAccount, to which work in threads is charged."""
+    """A request's queuing state (`Ticket`). It is also the FlowAccount, the request's handle for other code.
+
+    Through that handle, other code can free the seat before a long wait, and charge the flow for a thread's
+    work. `caller` is a key that is equal for all requests of a flow.
+    """
 
     __slots__ = ("_control",)
 
@@ -115,6 +120,7 @@ class FlowControl:
         """
         now = time.monotonic()
         if flow_class.level == EXEMPT:
+            # Tells the pacing that there is other traffic, so that no flow counts as the only active one.
             self.pacing.note_exempt(now)
             return await serve()
         flow = self._seats.get_flow(flow_class.level, flow_class.flow_of(user, attributes), now)
@@ -122,6 +128,7 @@ class FlowControl:
         token = CURRENT_FLOW_ACCOUNT.set(request)
         flow.request_count += 1
         try:
+            # `arrive` gives the request a seat and returns True, or else queues it.
             if not self._seats.arrive(request, now):
                 await self._wait_for_seat(request)
             if attributes.verb == "watch":
@@ -136,6 +143,7 @@ class FlowControl:
     def unseat(self, request: Ticket) -> None:
         """Frees a request's seat, and gives it to the next waiting request."""
         self._seats.leave(request)
+        # The backlog is the priority levels at which requests wait for a seat.
         if self._seats.backlog:
             self._dispatch()
 
@@ -201,6 +209,7 @@ class FlowControl:
 
     async def _wait_for_loop(self, request: Ticket) -> None:
         wakeup = request.wakeup = asyncio.get_running_loop().create_future()
+        # `idle_since` is when the request began to wait for I/O. A delayed step must not count as idle.
         request.idle_since = math.inf
         self.pacing.wait(request)
         self._resume_next_step()
@@ -255,5 +264,5 @@ def _wake(request: Ticket) -> None:
 
 
 def _with_mandatory(cache: Informer[ObjectT], defaults: Mapping[str, ObjectT]) -> dict[str, ObjectT]:
-    """Returns the stored objects by name. A missing mandatory object is replaced by its default."""
+    """Returns the stored objects by name. `exempt` and `catch-all` get their defaults if they are missing."""
     return {name: defaults[name] for name in MANDATORY} | {each.metadata.name: each for each in cache.list()}

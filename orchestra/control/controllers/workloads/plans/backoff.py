@@ -112,8 +112,9 @@ def next_change_ns(state: BackoffState) -> int | None:
 
 
 def restored_state(age_ns: int, cause: str, now_ns: int) -> BackoffState:
-    """Returns the state that a new leader assumes for an owner that has been backing off for `age_ns`.
+    """Returns the state to assume for an owner that has been backing off for `age_ns`.
 
+    The state is kept only in memory, so it must be rebuilt when another master takes over the controllers.
     The waits double, so their sum gives the round. The next replacement is due at once, and the wait after it
     is as long as it would have been.
     """
