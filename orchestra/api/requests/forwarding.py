@@ -1,8 +1,9 @@
 """Forwards gRPC calls from a follower to the leading master, without decoding their messages.
 
-Only the leader has the agents' sessions (one long stream from each node), so only it can serve logs,
-commands, metrics and the like. A forwarded call impersonates the original caller. A master that runs as
-several processes forwards in the same way to its own control plane process.
+Only the leader has the agents' sessions (one long stream from each node), so only it can serve logs, exec,
+metrics and the like. A forwarded call impersonates the original caller, whom the context variable CALLER
+holds. A master can run as several processes, of which only one, its "control plane", has those sessions. The
+other processes forward to that one in the same way.
 """
 
 import asyncio
@@ -33,6 +34,7 @@ class Forwarding:
 
     `name` is this master's name, and `leader` returns the current leader. The methods take the `context` of
     the incoming gRPC call. For any other request it is None, and the leader's errors are raised as ApiErrors.
+    `tls` returns the current TLS settings for an address, or None for plain text.
     """
 
     def __init__(self, name: str, leader: Callable[[], Leader | None], tls: TlsFor = no_tls) -> None:
@@ -213,7 +215,7 @@ class Forwarding:
             await channel.close()
 
     async def _raise(self, error: CallError, context: Context | None) -> NoReturn:
-        """Ends the caller's call with the leader's error. Raises: Aborted, ApiError."""
+        """Ends the caller's call with the leader's error. Raises: Aborted (by `context.abort`), ApiError."""
         # An error that the leader itself has sent is passed on unchanged.
         if is_from_orchestra(error):
             if context is None:
@@ -221,6 +223,7 @@ class Forwarding:
             await context.abort(error.code, error.details, error.trailing_metadata)
         translated = from_call_error(error, self._address)
         if isinstance(translated, Unavailable):
+            # `error.sent` is false if the request has certainly not left this master.
             raise _unavailable(
                 f"the leading master cannot be reached: {translated.message}", not_done=not error.sent
             ) from None

@@ -28,8 +28,8 @@ async def _can_i(session: Session) -> int:
     resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
     namespace = session.namespace
     if (kind := await _resolve_kind(session, resource)) is not None:
-        # RBAC names a resource with the API group that the user typed. A "view" serves a stored kind under
-        # another group or version, as events.k8s.io does for core Events.
+        # RBAC names a resource as PLURAL.GROUP (`.resource`), with the API group that the user typed. A
+        # "view" serves a kind under another group or version, as events.k8s.io does for core Events.
         resource = (view_named(resource) or kind).resource
         if not kind.namespaced:
             # A request for a Namespace counts as a request within that namespace.
@@ -47,9 +47,13 @@ async def _can_i(session: Session) -> int:
 
 
 async def _resolve_kind(session: Session, word: str) -> Kind | None:
-    """Returns the kind that an argument names, or None: RBAC rules also name paths, `*`, users and groups."""
+    """Returns the kind that an argument names, or None.
+
+    RBAC rules also name URL paths, `*`, and the `users` and `groups` that may be impersonated.
+    """
     if not word.startswith("/") and word not in ("*", "users", "groups"):
         with suppress(UsageError, Forbidden):
+            # Tries the built-in kinds first, and then also the cluster's custom kinds.
             return await with_custom_kinds(session, partial(parse_kind, word))
     return None
 

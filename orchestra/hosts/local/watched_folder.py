@@ -2,6 +2,8 @@
 
 Whenever a file in the folder is saved, it builds an image of the folder, pushes that to the cluster's
 registry, and updates a Deployment. It prints the pod's state and output, and the URL at which it answers.
+
+An `ImageTree` is a built image: its manifest with the config and the layers.
 """
 
 import asyncio
@@ -106,17 +108,19 @@ class WatchedFolder:
         self._outputs: dict[tuple[str, int], asyncio.Task[None]] = {}
 
     async def run(self, ingresses: LocalhostIngresses | None = None) -> None:
-        """Runs until it is cancelled. `ingresses` gives the program a URL under localhost, with an Ingress.
+        """Runs until it is cancelled. `ingresses` gives the program an Ingress at http://NAME.localhost.
 
         Raises: OrchestraError if it cannot create the Service or watch the folder.
         """
         ports = [{"name": "http", "port": 80, "targetPort": "http"}]
         spec = {"type": "NodePort", "selector": {"app": self._name}, "ports": ports}
         service = await self._apply("v1", "Service", spec)
+        # The IP address of the cluster's first node.
         host = self._cluster.address(next(iter(self._cluster.agents)))
         self._address = f"http://{host}:{service.spec.ports[0].nodePort}"
         try:
-            # The watch starts before the first build, so that no save is missed.
+            # The watch starts before the first build, so that no save is missed. All four run concurrently,
+            # and when one of them ends or fails, the others are cancelled.
             await first_of(
                 self._watch_files(),
                 self._run_versions(),
@@ -139,6 +143,7 @@ class WatchedFolder:
             await self._is_ready.wait()
             self._is_ready.clear()
             try:
+                # Creates the Ingress and requests its host. Each line has a URL that works, or a warning.
                 lines = await ingresses.report_urls(await ingresses.create_for([service]))
             except OrchestraError as error:
                 lines = [f"warning: cannot give {self._name} a name under localhost: {error}"]
@@ -184,6 +189,7 @@ class WatchedFolder:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
         # A workspace is the scratch folder and the cache of a build.
         with open_workspace(self._say) as workspace:
+            # The check looks for nodes that cannot run the image.
             image, command, _, _, warnings = await build_and_check(recipe, workspace)
             pinned_image = f"{self._name}@{image.descriptor.digest}"
             if pinned_image == self._image:
@@ -217,10 +223,12 @@ class WatchedFolder:
     async def _apply(self, version: str, kind: str, spec: Mapping[str, Any]) -> Any:
         metadata = {"name": self._name, "namespace": _NAMESPACE}
         text = json.dumps({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec})
-        loaded = load_documents(text.encode(), "--watch")
+        # `source` is the name under which errors in the manifest are reported.
+        loaded = load_documents(text.encode(), source="--watch")
         if loaded.problems:
             raise UsageError(str(loaded.problems[0]))
-        return (await self._client.apply(loaded.objects[0].obj))[0]
+        applied, _outcome = await self._client.apply(loaded.objects[0].obj)
+        return applied
 
     def _report(self, pods: "Mapping[str, core.Pod]") -> bool:
         """Prints the state of the newest version's pods, and starts to print their logs.

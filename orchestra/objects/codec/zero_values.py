@@ -8,8 +8,9 @@ Kubernetes these mean the same as no value. So one object has many equivalent fo
 gRPC API keeps what it is sent. So `keep_form` gives an update the stored form of everything that it does not
 change, and later steps can compare with `==`. `same` compares messages regardless of their forms.
 
-A `Schema` describes the fields of a message type, and `direct` has them by number. A field's `Shape` is the
-kind of value that it has in JSON. Only a field that holds an ordinary message has a `schema`.
+A `Schema` describes the fields of a message type, and its `direct` has the message's own protobuf fields by
+number. A field's `Shape` is the kind of value that it has in JSON; RAW stands for arbitrary JSON. Only a
+field that holds an ordinary message has a `schema`. A list's `merge_key` is its patchMergeKey in Kubernetes.
 """
 
 from collections.abc import Callable
@@ -209,7 +210,8 @@ def _pairs(field: Field, new_value: Any, old_value: Any) -> list[tuple[Any, Any]
     if not field.merge_key or len(new_value) == len(old_value) or field.schema is None:
         return list(zip(new_value, old_value, strict=False))
     key = field.schema.by_name[field.merge_key]
-    # The key may be in an inlined sub-message of the item. `holder` returns the message that has it.
+    # The key may be in a sub-message whose fields JSON shows directly in the item, as with Go's embedded
+    # structs. `holder` returns the message that has the key.
     by_key = {getattr(key.holder(item), key.name): item for item in old_value}
     found = ((item, by_key.get(getattr(key.holder(item), key.name))) for item in new_value)
     return [(item, other) for item, other in found if other is not None]

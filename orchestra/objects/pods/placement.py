@@ -1,6 +1,7 @@
 """Matches nodes against a pod's node selector and node affinity, and reads why a pod is still unscheduled.
 
-The scheduler, the DaemonSet controller, volume binding and the diagnosis of `orchestra why` use it.
+The scheduler, the DaemonSet controller and volume binding use it. So does the command `orchestra why`, which
+explains why a pod gets no node.
 """
 
 from collections.abc import Iterable, Mapping
@@ -11,7 +12,8 @@ from orchestra.pb import core
 
 # The reason of the Event that names the node which comes closest to fitting an unschedulable pod.
 NEAREST_NODE = "NearestNode"
-# An integer for the operators Gt and Lt. Unlike Kubernetes, `int` alone would also accept `1_0`.
+# An integer for the operators Gt and Lt. Unlike Kubernetes, `int` alone would also accept `1_0`. The pattern
+# is compiled at its first use.
 _INTEGER = lazy_pattern(r"[+-]?[0-9]{1,19}")
 
 

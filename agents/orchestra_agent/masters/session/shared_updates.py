@@ -1,9 +1,9 @@
 """Decodes the updates that the master sends to all agents alike, and lets a new session resume them.
 
-The shared objects are the Services, the EndpointSlices and the nodes' address ranges. The master encodes
-their changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It
-adds a bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when
-it reconnects, and then receives only what has changed since.
+The shared objects are the Services, the EndpointSlices and the nodes' pod CIDRs. The master encodes their
+changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It adds a
+bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when it
+reconnects, and then receives only what has changed since.
 
 In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them. The agent's handler of
 the session (`daemon/master_handler.py`) calls this module, which does no I/O. See docs/orders.md.
@@ -65,6 +65,8 @@ class SharedUpdateDecoder(Bookmark):
         self.begin(orders)
         if not any(order.packed for order in orders.orders):
             return orders
+        # The batch's own fields are kept. `synced` marks the end of the initial list of all objects, and
+        # `drain_delay_ms` is the extra time that a large cluster needs to stop routing to a deleted pod.
         expanded = wire.Orders(
             sequence=orders.sequence,
             synced=orders.synced,

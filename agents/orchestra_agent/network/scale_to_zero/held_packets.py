@@ -1,8 +1,11 @@
 """Bookkeeping and limits for the packets that a node holds for Services that are scaled to zero.
 
+Such a Service has no pods until a client needs it, so the client's first packets are held while one starts.
+
 The packets themselves wait in a netfilter queue in the kernel until the agent gives a *verdict* on each: drop
-it or let it continue. `packet_holder.py` does that, and uses this module to track them. A *frontend* is an IP
-address, protocol and port of a Service that clients connect to. This module does no I/O.
+it or let it continue. `packet_holder.py` does that, and uses this module to track them. A *frontend*
+(`NatFrontend`) is an IP address, protocol and port of a Service that clients connect to. This module does no
+I/O.
 """
 
 from dataclasses import field

@@ -5,9 +5,15 @@ the outcomes go back to that machine as events.
 
 - A run is one start of a container. The first is number 1, and each restart is the next.
 - A container's root file system is its image, or the node's own files. A pushed folder is an image with only
-  /app, built by `orchestra push`, which is added to the node's files.
+  /app, built by `orchestra push`, which is added to the node's files. In a ContainerSpec, `root.base` is
+  "image" in the first case, and `root.layers` has the layers of the image or of the pushed folder, if any.
 - If a pod shares the node's network, the node may choose another port than the containerPort, and tells the
   program through the environment variables HOST and PORT.
+- The `WorkerContext` has what all pods of the node share, such as the agent's settings and the container
+  runtime. The runtime's `isolation` says whether containers get Linux namespaces, and its `unsupported` says
+  which security features the node lacks.
+- The spawner is the containers' parent process. The agent reaches the spawner's mount namespace through the
+  path prefix `spawner_root`.
 """
 
 import asyncio
@@ -105,6 +111,7 @@ class ContainerRunner:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, error.reason, str(error))
             )
+        # NotKnownYet: a ConfigMap or Secret is not in the agent's cache, and no master has sent them all yet.
         except (EnvironmentFailure, SecurityFailure, VolumeFailure, NotKnownYet, OSError) as error:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, events.CONFIG_ERROR, str(error))
@@ -137,6 +144,7 @@ class ContainerRunner:
                 events.Started(instruction.container, instruction.run, running.started_ns, running.user)
             )
             run_id = container_id(self.pod.metadata.uid, instruction.container, instruction.run)
+            # Adds the symlink by which log collectors find the log of this run.
             self._directory.link_log_for_shippers(instruction.container, instruction.run, run_id)
 
     async def _build_spec(self, instruction: instructions.StartContainer, name: str) -> ContainerSpec:
@@ -150,6 +158,7 @@ class ContainerRunner:
             # The node's ingress proxy needs its configuration files.
             await context.prepare_proxy(self.pod)
         images = await self._images.fetch(self.pod, self.manifest_of(instruction.container), instruction.run)
+        # If the pod is being resized in place, this first adjusts the pod's cgroup.
         await self._resizer.before_start(instruction.container, instruction.run)
         container = self.manifest_of(instruction.container)
         start_context = StartContext(
@@ -161,6 +170,7 @@ class ContainerRunner:
             self._variable_sources(),
             self._tokens.folder,
             images,
+            # Why this node runs containers on its own files instead of their images, or "".
             context.why_no_images,
         )
         ports = network.ports.get(instruction.container, ())
@@ -183,10 +193,12 @@ class ContainerRunner:
         if images.image is not None and spec.root.base != "image":
             from orchestra_agent.pods.containers import pushed_folders
 
+            # Checks the node's Python version, and adjusts the spec so that the folder's program runs here.
             spec = await pushed_folders.adapt_to_node(spec, self.pod, container, start_context)
         port_warning = ""
         if reads_port_variables:
             image_env = images.image.config.env if images.image is not None and not remapped else ()
+            # A warning if the manifest sets a PORT variable to another port than the node has chosen, or "".
             port_warning = port_mismatch(ports, spec.environment, image_env)
         elif remapped:
             port_warning = (
@@ -201,17 +213,19 @@ class ContainerRunner:
         namespace = self.pod.metadata.namespace
         variables: Callable[[Iterable[core.Service]], dict[str, str]] = cluster_ip_variables
         if not self._network.has_cluster_ips:
+            # The pod cannot reach cluster IPs. Its variables name the node's address instead, or a loopback
+            # address at which the node proxies the Service.
             variables = partial(
                 service_variables, address=context.node.address, loopback_lookup=context.loopback_addresses
             )
         services = variables(context.services(namespace))
         # The Service `kubernetes`, which is None until the agent has received it.
         api_service = variables(filter(None, [context.network.masters_service]))
-        # Reads the files of `fileKeyRef`. Volumes in memory are mounted only in the mount namespace of the
-        # spawner (the containers' parent process), which the agent reaches below `spawner_root`.
+        # Reads the files of `fileKeyRef`. Volumes in memory are mounted only in the spawner's namespace.
         files = env_file_reader(self.pod, self._directory, context.runtime.spawner_root)
+        cluster_domain = context.network.domain
         return VariableSources(
-            services, context.configs.lookup(namespace), files, api_service, context.network.domain
+            services, context.configs.lookup(namespace), files, api_service, cluster_domain
         )
 
     def _record_warnings(self, spec: ContainerSpec, port_warning: str, container: str) -> None:
@@ -221,9 +235,12 @@ class ContainerRunner:
         ignored = ignored_fields(
             self.pod, self.manifest_of(container), runtime.isolation, runtime.unsupported
         )
+        # The file `user_ids` exists only if the pod has really got the user namespace that it asks for.
         has_users = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
+        # The warnings about ignored settings of users and groups.
         ignored += ignored_ids(self.pod, self.manifest_of(container), spec, has_users=has_users)
         warnings = [("PortNotTold", port_warning), *(("FieldIgnored", each) for each in ignored)]
+        # A VOLUME that the image declares can hide a part of a persistent volume's mount.
         covered = hidden_volume_warnings(self.pod, self.manifest_of(container), spec.root.image_volumes)
         warnings += [("VolumeCovered", each) for each in covered]
         if (

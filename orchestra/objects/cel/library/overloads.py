@@ -43,6 +43,8 @@ class Overload:
         The elements of lists and maps are not considered: the implementation must check those.
         """
         pairs = zip(self.params, kinds, strict=True)
+        # A type variable (of the kind "parameter") and `dyn` accept every value. `value_kind` is the run-time
+        # type name of a type's values.
         return all(param.kind in ("parameter", "dyn") or param.value_kind == kind for param, kind in pairs)
 
     def with_cost(self) -> Function:
