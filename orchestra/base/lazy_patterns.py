@@ -25,6 +25,7 @@ class _LazyPattern:
         return value
 
 
+# Type checkers see `re.compile`, so that they treat the result as an `re.Pattern`.
 if TYPE_CHECKING:
     lazy_pattern = re.compile
 else:

@@ -2,7 +2,7 @@
 
 DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
 
-    volumes/<volume>              an ephemeral volume
+    volumes/<volume>              a volume that is deleted with the pod, such as an emptyDir
     links/<volume>                a symlink to a volume that outlives the pod
     used/<persistent volume>      an empty marker, from which a restarted agent learns what the pod uses
     secrets/<volume>              a volume with Secrets; on a tmpfs if the agent can mount
@@ -10,8 +10,10 @@ DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
     work/<container>              the working directory, on a node without Linux namespaces
     root/<container>.<run>        a container's writable overlayfs layer
 
-A *run* is one start of a container; runs are numbered from 1. The *spawner* is the node's container runtime,
-a separate process that has its own tmpfs at DATA_DIR/spawner.
+The *agent* is the node's daemon, like the kubelet, and DATA_DIR is its data directory. A *run* is one start
+of a container; runs are numbered from 1. The *spawner* is the node's container runtime, a separate process
+that has its own tmpfs at DATA_DIR/spawner. *Log shippers* are programs such as Fluent Bit, which read the
+logs from the node's log folder, such as /var/log. Logs that are kept in that folder are *published*.
 """
 
 import os
@@ -89,7 +91,7 @@ class PodDirectory:
         )
 
     def volume(self, name: str) -> Path:
-        """The directory of an ephemeral volume that contains no Secrets."""
+        """The directory of a volume that is deleted with the pod, and contains no Secrets."""
         return self.path / "volumes" / name
 
     def work(self, container: str) -> Path:
@@ -125,7 +127,7 @@ class PodDirectory:
                 node_logs.remove_container_links(folder)
 
     def disk_use(self) -> DiskUse:
-        """Returns the disk usage of the pod's files, including its logs. It blocks."""
+        """Returns the bytes and the inodes that the pod's files use, including its logs. It blocks."""
         own = disk_use(self.path)
         folder = node_logs.published_folder(self.logs)
         logs = DiskUse() if folder is None else disk_use(folder)
@@ -134,8 +136,8 @@ class PodDirectory:
     def make(self, pod: core.Pod, *, logs_in: Path | None = None) -> None:
         """Creates the missing directories for logs and writable layers.
 
-        `logs_in` is the node's log folder, such as /var/log. The logs are then "published" there, and `logs`
-        is a symlink to their folder. Without `logs_in`, they stay in the pod's directory.
+        `logs_in` is the node's log folder. The logs are then published there, and `logs` is a symlink to
+        their folder. Without `logs_in`, they stay in the pod's directory.
         """
         os.makedirs(os.path.dirname(self.path), DATA_DIR_MODE, exist_ok=True)
         os.makedirs(self.scratch, exist_ok=True)

@@ -4,6 +4,10 @@ Most requests go straight to the store. Keys under /registry/ (OBJECT_PREFIX) ho
 objects, and get two additional checks: writes by anyone but a cluster-admin pass the API's validation and
 admission (`object_writes.py`), and reads of old revisions must not reveal a deleted namespace's objects.
 The store's `machine` is its Raft state machine, which holds the keys and leases in memory.
+
+The functions `range_of`, `put_of`, `delete_of` and `txn_of` convert etcd's requests to the store's types. An
+encoded response is the encoded header field followed by the other encoded fields. Large responses are built
+in a thread, in which "encoding" is the name of the queue where they wait for their turn.
 """
 
 from collections.abc import Iterable
@@ -75,6 +79,7 @@ class KvService:
             elif isinstance(each, Range) and each.revision > 0:
                 # The RBAC permission for this read names the namespace that the keys belong to.
                 right = right_to("get", each.key, each.range_end)
+                # This is 0 if the caller may read the revision, and else the one that created the namespace.
                 if created := await first_readable_revision(self._store, right, each.revision):
                     raise Compacted(created)
 
@@ -82,6 +87,7 @@ class KvService:
     async def put(self, data: bytes) -> bytes:
         """Takes the encoded request, which is reused as the Raft log entry. Returns the encoded response."""
         put = put_of(decode_request(pb.PutRequest, data))
+        # Rejects a request that is larger than etcd's limit.
         check_size(data)
         if put.key.startswith(OBJECT_PREFIX) and self._object_writes:
             if await self._object_writes.needs_admission():
@@ -92,6 +98,7 @@ class KvService:
             request.value = put.value
             data = request.SerializeToString()
         try:
+            # `put_command` wraps the encoded request into the Raft log entry.
             result = await self._store.put(put, put_command(data))
         except KeyNotFound:
             # Outside a transaction, etcd checks the lease first.
@@ -129,6 +136,7 @@ class KvService:
     @with_encoded_requests
     async def txn(self, data: bytes) -> bytes:
         """Takes the encoded request, and returns the encoded response."""
+        # Before the first compaction the store has 0 here, while etcd has -1 (NEVER_COMPACTED).
         compacted = self._store.machine.compact_revision or NEVER_COMPACTED
         txn = txn_of(decode_request(pb.TxnRequest, data), compacted)
         check_size(data)

@@ -1,13 +1,18 @@
 """Resolves the SOURCE, DESTINATION and PORT arguments of `orchestra can-reach`.
 
-- An "end" is a single network peer: a pod, a node, an external address, or a node's built-in ingress proxy or
-  DNS server.
+That command reports whether NetworkPolicies allow a connection. It uses these terms:
+
+- An "end" (`TrafficEndpoint`) is a single network peer. Its `Role` says what it is: a POD, a NODE (anything
+  in a node's own network namespace), an address OUTSIDE the cluster, or the ingress PROXY or the DNS server
+  that is built into each node. PROXY_ENDPOINT and DNS_ENDPOINT stand for those of no particular node, and
+  `host_endpoint` returns the NODE end for a Node object.
 - A "party" is what one argument names: some ends, such as the pods of a workload, or a Service.
 - A "target" is an end and a port at which connections to the destination finally arrive, after a Service, a
   node port or a hostPort has been translated.
 
 `PolicyEvaluator.endpoint_at` finds the end that has an IP address. It needs only the pods and the nodes, so
-the evaluator's other arguments are empty here. `cluster.note` adds a remark to the command's answer.
+the evaluator's other arguments are empty here. `cluster.note` adds a remark to the command's answer. A kind's
+`message` is its protobuf class, and FINISHED has the pod phases Succeeded and Failed.
 """
 
 from collections.abc import Iterator
@@ -149,6 +154,7 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
 
 async def _pods_of(cluster: ReachabilityReader, obj: ApiObject, argument: str) -> list[core.Pod]:
     """Returns the live pods of a workload or a Service, or else a stand-in built from the pod template."""
+    # A strategy has the rules of one kind. Only kinds with a `spec.template` have a `WorkloadStrategy`.
     strategy = strategy_of(kind_of(obj))
     if isinstance(obj, CRON_JOB.message):
         template = obj.spec.jobTemplate.spec.template
@@ -257,8 +263,10 @@ async def _service_targets(
     """Returns a target for each endpoint that gets the connections to a Service's port."""
     meta = service.metadata
     client = cluster.session.client
+    # The nodes' own DNS servers answer for the Service kube-dns, unless a user has pointed it at others.
     if (meta.namespace, meta.name) == DNS_SERVICE and is_served_by_nodes(service):
         return [ConnectionTarget(DNS_ENDPOINT, port.protocol, port.port, version)]
+    # SERVICE_NAME is the label by which an EndpointSlice names its Service.
     slices = (await client.list(ENDPOINT_SLICE, meta.namespace, labels=f"{SERVICE_NAME}={meta.name}")).items
     pods = (
         await selected_pods(client, service)
@@ -268,8 +276,8 @@ async def _service_targets(
     evaluator = PolicyEvaluator((), pods, (), cluster.nodes.values())
     by_name = {name_of(pod): pod for pod in pods}
     has_ready = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
-    # Without a ready endpoint, terminating ones that still serve are used. That is not so for a headless
-    # Service, nor while the Service holds connections for a workload that is scaled to zero.
+    # Without a ready endpoint, terminating ones that still serve are used as a last resort. That is not so
+    # for a headless Service, nor while connections wait for a workload that is scaled to zero to start again.
     falls_back = not has_ready and not are_connections_held(slices) and service.spec.clusterIP != "None"
     is_used = is_last_resort if falls_back else is_ready
     targets = []
@@ -318,6 +326,7 @@ async def _targets_behind_node(
         end = pod_endpoint(pod)
         if not end.addresses:
             continue
+        # These are the ports of the regular containers and of the sidecars.
         for declared in long_running_ports(pod.spec):
             if (declared.hostPort, declared.protocol) == wanted:
                 entry = node, declared.hostPort

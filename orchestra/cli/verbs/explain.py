@@ -3,7 +3,9 @@
 A built-in kind needs no server. Its fields come from a `Schema`, which describes a protobuf message, and in
 which a field's "shape" is its type. A custom kind is explained from the JSON schema in its
 CustomResourceDefinition, which is fetched from the server. "Served" describes a kind as the server offers it:
-with its names, version and schema.
+with its names, version and schema. A kind's `message` is its protobuf class, and its `resource` is its plural
+name with its API group. `field_doc` returns a field's description. With None as the kind, it uses only the
+descriptions that all kinds share, and the message "" stands for any whole object.
 """
 
 import difflib
@@ -96,6 +98,7 @@ def _field_rows(schema: Schema, *, is_top_level: bool) -> list[tuple[str, str, b
 
 
 def _enum_values(schema: Schema, name: str) -> list[str]:
+    """Returns the values that a field allows (its `choices`), or nothing if it is a list or not an enum."""
     field = schema.by_name.get(name)
     return [] if field is None or field.is_list else [each or '""' for each in choices(schema.name, name)]
 

@@ -1,7 +1,11 @@
 """Decides which kinds of nodes `orchestra push` builds an image for, and warns of nodes that cannot run it.
 
-A kind of node (`NodeTarget`) is a platform with the versions of Python and of the C library. These matter
-because an image without a base image runs on top of the node's own files.
+`orchestra push` builds a container image, and uploads it to the cluster. A kind of node (`NodeTarget`) is a
+platform with the versions of Python and of the C library, such as "3.11" and "glibc-2.36". These matter
+because an image without a base image runs on top of the node's own files. A `NodeTarget` can also describe
+what an image needs, and a node `satisfies` it if it has that Python and that C library.
+
+An `ImageTree` is an OCI manifest with its blobs, or an OCI index with its `images`.
 """
 
 from collections import defaultdict
@@ -38,7 +42,7 @@ class TargetCluster(NamedTuple):
     why_none: str = "the cluster has no nodes yet"
 
 
-# Fetches the nodes from the masters. A build calls it only if its result depends on the nodes.
+# Fetches the nodes from the API server. A build calls it only if its result depends on the nodes.
 FindCluster = Callable[[], Awaitable[TargetCluster]]
 
 
@@ -76,7 +80,7 @@ def targets_for(
     """Returns the kinds of nodes on these platforms, each with the oldest C library among its nodes.
 
     `python` overrides the nodes' own versions. A kind without a Python version comes first on its platform,
-    because agents of version 0.4.0, which report none, take the first image for their platform.
+    because nodes with Orchestra 0.4.0, which report none, take the first image for their platform.
 
     Raises: BuildError.
     """
@@ -128,8 +132,10 @@ async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: Node
     """Returns a description of what keeps a node from running an image, or "" if it can run it."""
     own = node.target
     try:
+        # The image of the index that this node would run. It is an error if there is none.
         chosen = image.image_for_node(own)
     except FormatError:
+        # These annotations name the C library and the Python version that an image needs.
         is_about_programs = any(
             {labels.LIBC, labels.PYTHON} & set(each.descriptor.annotations) for each in image.images
         )
@@ -148,9 +154,11 @@ async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: Node
     if architecture not in (
         "",
         "unknown",
+        # `kernel` is the kernel's platform, which may be 64-bit although the node's programs are 32-bit.
         *(each.architecture for each in own.kernel.compatible_platforms()),
     ):
         return str(own.platform)
+    # The label BASE has the value NODE if the image runs on top of the node's own files.
     has_base = string_map(member(config, "config", dict), "Labels").get(labels.BASE) != labels.NODE
     if has_base and not node.has_namespaces:
         return "no namespaces, which an image with a base needs"

@@ -3,6 +3,10 @@
 `orchestra.store.objects.admission.expressions` calls it. It first tries an evaluation on the event loop with
 a small "inline budget" of CEL cost. After InlineBudgetExceeded, it repeats the evaluation in a thread with
 Kubernetes' full budgets. The error messages are Kubernetes'.
+
+`AdmissionPrograms` has the compiled expressions of the policy or webhook, in the order of its spec. An
+`Expression` has a `program` if it has compiled, and otherwise a `problem`, the compiler's error message.
+REQUEST_COST_MAX is the full budget of a policy's validations, and again of its audit annotations.
 """
 
 from collections.abc import Mapping, Sequence

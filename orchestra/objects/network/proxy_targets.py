@@ -1,7 +1,7 @@
 """Resolves a target `[SCHEME:]NAME[:PORT]` to a pod and a port, as Kubernetes' proxy subresource does.
 
-NAME is a pod or a Service. The REST API and the client use this module for proxy requests, and masters use it
-to find the endpoints behind the Services of webhooks and aggregated API servers.
+NAME is a pod or a Service. The REST API and the client use this module for proxy requests, and the control
+plane uses it to find the endpoints behind the Services of webhooks and aggregated API servers.
 """
 
 from collections.abc import Callable, Iterable
@@ -115,7 +115,8 @@ def declared_port(pod: core.Pod, slice_port: int) -> int:
     """Translates the port number in an EndpointSlice back to the containerPort that the pod declares.
 
     The two differ if the node has mapped the container's port to a host port, which the slice then lists.
-    A stream to the pod through its node's agent must name the containerPort.
+    Unlike in Kubernetes, a container's status has `ports` with these mappings. A stream to the pod through
+    its node's daemon, as for port forwarding, must name the containerPort.
     """
     statuses = (*pod.status.containerStatuses, *pod.status.initContainerStatuses)
     declared = {port.hostPort: port.containerPort for status in statuses for port in status.ports}

@@ -1,4 +1,9 @@
-"""Exact quantities by resource name, for the arithmetic of ResourceQuotas and LimitRanges."""
+"""Exact quantities by resource name, for the arithmetic of ResourceQuotas and LimitRanges.
+
+`meta.Quantity` is the API's protobuf message, which holds a text such as "500m". `Quantity` is the parsed
+number: `nanos` is the amount in billionths, and `value()` in whole units. It also has a format for printing,
+which is decimal by default and from `quantity_of`, and binary from `quantity_of_bytes`.
+"""
 
 from collections.abc import Mapping
 
@@ -20,7 +25,7 @@ def parse_amounts(quantities: Mapping[str, meta.Quantity]) -> Amounts:
 
 
 def from_integers(amounts: Mapping[str, int]) -> Amounts:
-    """Converts the integer totals of `objects.pods.resources` to quantities. CPU is given in millicores."""
+    """Converts integer totals, such as a pod's requests, to quantities. CPU is given in millicores."""
     return {name: _quantity(name, amount) for name, amount in amounts.items()}
 
 

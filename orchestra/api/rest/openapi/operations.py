@@ -3,6 +3,15 @@
 `documents.py` and `serving.py` call `generate_paths`. Operation IDs follow Kubernetes' scheme, such as
 `readAppsV1NamespacedDeploymentStatus`: a verb, the group, the version, and a subject that names the resource.
 `major` is the version of OpenAPI, 2 or 3. The module does no I/O.
+
+A `RestRoute` is a resource or a subresource, with a `name` such as `pods` or `pods/log`. Its `handlers` are
+by verb, and one for ANY_VERB handles all verbs. Its `message` is None if its bodies are not API objects.
+Otherwise its `type`, a `BodyType`, has their apiVersion, kind and protobuf class. Its `kind_api_version` is
+set if that apiVersion differs from the path's, as for a Scale. Its `resource` describes the stored kind, if
+there is one. It `is_stream` if its requests are long-running.
+
+The methods `*_ref` of `Definitions` return a `$ref` to a schema: `kind_ref` for a kind, `list_ref` for a list
+of it, and `fixed_ref` for a predefined schema, such as that of a patch. STATUS is the kind Status.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,8 +1,9 @@
 """Validates the Register message with which an agent opens its session, and writes the agent's Node object.
 
-Unlike a kubelet, an agent does not write its own Node: the leading master does, from the agent's messages.
-`AgentHub`, which serves the agents' sessions (their streams to the leader), calls these functions at
-registration. `reports/node_status.py` calls `update_report` for later changes.
+An agent is a node's daemon. Unlike a kubelet, it does not write its own Node: the leader (the control plane
+server that runs the controllers) does, from the agent's messages. A session is an agent's gRPC stream to the
+leader. `AgentHub`, which serves the sessions, calls these functions at registration. `reports/node_status.py`
+calls `update_report` for later changes.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -33,7 +34,10 @@ LABEL_OS: Final = "kubernetes.io/os"
 ANNOTATION_LABELS: Final = "orchestra.dev/agent-labels"
 # The same for extended resources.
 ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
-# The Node conditions that agents may set. Only the node lifecycle controller sets Ready.
+# The Node conditions that agents may set. Only the node lifecycle controller sets Ready. Orchestra's own are:
+# PodsIsolated (pods get Linux namespaces), LimitsEnforced (resource limits take effect), POD_NETWORK (pods
+# get their own addresses, and Services work), POLICIES_ENFORCED (NetworkPolicies can be enforced), and
+# REBOOT_CONDITIONS (whether the node can be rebooted, and whether it needs a reboot).
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
     POD_NETWORK, POLICIES_ENFORCED, *REBOOT_CONDITIONS,
@@ -53,6 +57,8 @@ def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> 
     """
     if is_restricted:
         for key in register.labels:
+            # Only the most sensitive labels, such as those under node-restriction.kubernetes.io, are a
+            # problem here. `drop_restricted_labels` removes the other restricted ones.
             if problem := self_assigned_node_label(key):
                 return problem
     problem = dns_subdomain(register.name)
@@ -259,6 +265,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
             log.warning("admission has rejected an agent's update of its Node", node=name, why=error)
 
     try:
+        # Admission sees these writes as made by the user system:node:NAME, as it would for a kubelet.
         with writing_as(replace(authors.node_author(name), webhook_budget_seconds=WEBHOOK_BUDGET_SECONDS)):
             try:
                 await update(update_node)

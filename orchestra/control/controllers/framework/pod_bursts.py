@@ -1,14 +1,14 @@
 """Detects bursts: periods in which very many pods change, such as a large rollout or the loss of many nodes.
 
-During a burst, some controllers reconcile each key less often (`cooldown_ns`) and postpone status writes
-(`status_throttle`). Otherwise a Deployment whose pods start one by one would cost, for every few pods, a pass
-over all its pods and three writes: the statuses of the ReplicaSet and the Deployment, and the Endpoints.
+During a burst, some controllers reconcile each key less often (`cooldown_ns`) and postpone status writes (see
+`status_throttle.py`). Otherwise a Deployment whose pods start one by one would cost, for every few pods, a
+pass over all its pods and three writes: the statuses of the ReplicaSet and the Deployment, and the Endpoints.
 
 There are two signs of a burst:
 
 - A high rate of pod changes, measured by a count that decays exponentially.
-- Overload: many pod changes arrive while the controllers cannot keep up. This sign is needed because those
-  writes keep a slow or large master from ever reaching a high rate.
+- Overload: many pod changes arrive while the controllers cannot keep up. This sign is needed because on a
+  slow server or in a large cluster, those extra writes slow the pod changes, so the rate never gets high.
 """
 
 from collections.abc import Callable
@@ -35,7 +35,8 @@ _OVERLOAD_DURATION_NS: Final = 3 * NS_PER_SECOND
 class PodBursts:
     """Counts the recent changes of all pods.
 
-    `is_busy` returns whether the controllers have more work than fits in their share of the event loop.
+    The controllers may use only a part of each iteration of the event loop. `is_busy` returns whether they
+    have more work than fits in it.
     """
 
     def __init__(self, clock: Clock, is_busy: Callable[[], bool] = lambda: False) -> None:

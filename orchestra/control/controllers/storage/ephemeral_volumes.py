@@ -29,9 +29,10 @@ class EphemeralVolumesReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._recorder = context.recorder("ephemeral_volume")
+        # The informers of pods, claims and volumes, with lookups between them such as `pods_using` a claim.
         self._caches = caches = VolumeCaches(context.informers)
         self.informers = (caches.pods, caches.claims)
-        # With NO_PART, the handler asks for additions and deletions only, and not for updates of a pod.
+        # NO_PART means that no part of a pod is watched, so the handler gets only additions and deletions.
         caches.pods.subscribe(self._pod_changed, parts=NO_PART)
         caches.claims.subscribe(self._claim_changed)
 
@@ -52,7 +53,11 @@ class EphemeralVolumesReconciler:
                 self._pod_changed(None, pod)
 
     def _volumes_without_claim(self, pod: core.Pod) -> list[core.Volume]:
-        """Returns the ephemeral volumes whose claims are missing. Inactive pods and mirror pods need none."""
+        """Returns the ephemeral volumes whose claims are missing.
+
+        A pod needs no claims once it is not active, that is, once it has finished or is being deleted. Nor
+        does the mirror pod of a static pod, which is the only kind of pod that has a `mirrored_hash`.
+        """
         return [
             volume
             for volume in pod.spec.volumes[:]
@@ -83,7 +88,7 @@ class EphemeralVolumesReconciler:
 def _build_claim(pod: core.Pod, volume: core.Volume) -> storage.PersistentVolumeClaim:
     template = volume.volumeSource.ephemeral.volumeClaimTemplate
     owner = controller_reference(pod)
-    # The claim is protected while its pod exists, so a foreground deletion of the pod must not wait for it.
+    # A finalizer keeps the claim while its pod exists, so the pod's foreground deletion must not wait for it.
     owner.ClearField("blockOwnerDeletion")
     metadata = meta.ObjectMeta(
         name=claim_name(pod, volume),

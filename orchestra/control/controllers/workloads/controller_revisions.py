@@ -49,9 +49,11 @@ class RevisionHistory:
         Raises: Conflict or AlreadyExists when the cache is out of date.
         """
         key = key_of(owner)
+        # This decides which revisions the owner adopts, which it releases, and which it then owns.
         ownership = plan_ownership(owner, self._dependents.owned_or_adoptable(owner))
         await self._dependents.adopt_and_release(owner, ownership)
         history = oldest_first(ownership.owned)
+        # The callback tells whether a name is taken. The result has no uid if it is a new revision.
         newest = revision_for_template(owner, history, lambda name: self.cache.get(key[0], name) is not None)
         if newest not in history[-1:] and not owner.metadata.HasField("deletionTimestamp"):
             write = self._writes.update if newest.metadata.uid else self._writes.create
@@ -70,5 +72,6 @@ class RevisionHistory:
         because existing or future pods use them.
         """
         for revision in revisions_to_delete(history, in_use, owner.spec.revisionHistoryLimit):
-            # With `unchanged`, the delete has the revision's resourceVersion as a precondition.
+            # With `unchanged`, the delete has the revision's resourceVersion as a precondition. `unless_gone`
+            # ignores the error if the revision is gone, or if a precondition fails.
             await unless_gone(self._writes.delete(key_of(owner), revision, unchanged=True))

@@ -1,8 +1,10 @@
 """Each master's cache of the stored credentials and of the Trust record, and all writes to them.
 
-A credential lets a user, a node or a joining machine authenticate. The Trust record has the cluster's
-certificate authorities, the stage of `orchestra cluster secure`, and for each master an encrypted copy of the
-keyring, which holds the cluster's secret keys. Both are defined in `trust_v1.proto`.
+A master is a control plane server. A credential lets a user, a node or a joining machine authenticate. The
+Trust record has the cluster's certificate authorities, and for each master an encrypted copy of the keyring,
+which holds the cluster's secret keys. It also has the stage: how far the command `orchestra cluster secure`
+has turned on TLS and authentication. Both records are defined in `trust_v1.proto`, and `store_layout` has
+their keys in the cluster's key-value store.
 
 Credentials are written by optimistic concurrency. A caller supplies a plan: a function that reads the cache
 and returns the credentials to write and to remove. The transaction succeeds only if no master has written
@@ -71,7 +73,8 @@ class CredentialCache:
     """The cache. It reads this master's own copy of the store, so authentication works without a quorum.
 
     `members` returns the names of the masters in the Raft group, and nothing on an external etcd cluster.
-    Changes of the Trust record are passed on to `keys`.
+    `keys` has this master's name, its key pair, and its copies of the Trust record and the keyring. Changes
+    of the Trust record are passed to `keys.adopt`, which puts a record into effect if it is newer.
     """
 
     def __init__(
@@ -86,9 +89,10 @@ class CredentialCache:
         self.by_node: dict[str, tuple[str, ...]] = {}
         # Called when a credential has been removed.
         self.on_removal: Callable[[], None] = lambda: None
-        # Called instead when a browser's session ends. Any user can cause that, so it must not make the
-        # master check every agent again.
+        # Called instead when a browser's dashboard session ends. After a removal the master checks the
+        # credentials of all connected nodes again, which users must not be able to cause by logging out.
         self.on_session_end: Callable[[], None] = lambda: None
+        # This wrapper puts a deadline on each call. Its `unguarded` is the plain store.
         self._store = GuardedStore(store)
         self._clock = clock
         # The store revision that the cache reflects.
@@ -284,7 +288,8 @@ class CredentialCache:
             # Start from this master's copy. It becomes the first stored record, and replaces a deleted one.
             trust = copy_of(keys.trust)
             if keys.path is None and not trust.keyring_version:
-                # A master without a key file cannot keep keys, so the record holds the keyring unencrypted.
+                # A master without a key file cannot keep keys, so the record holds the keyring unencrypted,
+                # in the field `clear_keyring`.
                 trust.clear_keyring.SetInParent()
             change(trust, copy_of(keys.keyring))
             if trust == stored:
@@ -337,7 +342,8 @@ class CredentialCache:
         # `trust.encrypted` lists the resources that are encrypted at rest. It only grows, so a master
         # confirms it by its length.
         encrypted = len(keys.trust.encrypted)
-        # A master confirms only what is on its disk, and what all its processes use.
+        # A master confirms only what is on its disk. If it serves requests in several processes, it also
+        # waits until all of them use this version of the Trust record.
         await keys.save()
         if keys.wait_for_processes is not None:
             await keys.wait_for_processes(keys.trust.version)

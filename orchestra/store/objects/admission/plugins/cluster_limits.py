@@ -1,6 +1,7 @@
 """An admission plugin that limits how many CRDs, webhooks, admission policies and routes a cluster has.
 
-Every master holds these objects in memory, and many requests have to consult them. The limits are far above
+The routes are the paths of Ingresses, and the Gateway API's HTTPRoutes and similar kinds. Every control plane
+server holds all these objects in memory, and many requests have to consult them. The limits are far above
 the needs of large installations. A write that does not increase the count always passes, so objects that
 predate a limit can be updated and deleted. Concurrent writes may together exceed a limit slightly.
 """
@@ -41,7 +42,7 @@ def _count_paths(ingress: "networking.Ingress") -> int:
     return max(1, sum(len(rule.ingressRuleValue.http.paths) for rule in ingress.spec.rules))
 
 
-# By `Kind.resource`.
+# By `Kind.resource`, the plural name with the API group, such as `ingresses.networking.k8s.io`.
 LIMITS: Final[Mapping[str, ClusterLimit]] = {
     kinds.CUSTOM_RESOURCE_DEFINITION.resource: ClusterLimit(5_000, "CustomResourceDefinitions"),
     kinds.MUTATING_WEBHOOK_CONFIGURATION.resource: ClusterLimit(500, "mutating webhooks", _count_webhooks),
@@ -70,6 +71,7 @@ class ClusterLimits(Plugin):
         self._counted: dict[Kind, tuple[int, dict[bytes, int]]] = {}
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
+        """Whether `admit` has to be called for such requests."""
         limit = LIMITS.get(kind.resource)
         if limit is None or subresource:
             return False
@@ -91,7 +93,8 @@ class ClusterLimits(Plugin):
             present = await self._total(kind, limit.count_items) if added > 0 else 0
         if added <= 0 or present + added <= limit.most:
             return
-        # Tools that create an object and then update it rely on the error AlreadyExists.
+        # Tools that create an object and then update it rely on the error AlreadyExists. So if the store has
+        # the object's key already, the request passes here, and fails with that error later.
         if request.old is None and await self._store.get(kind.key(request.namespace, request.name).encode()):
             return
         raise request.forbidden(
@@ -124,6 +127,7 @@ def _range_of(kind: Kind, *, count_only: bool = False, after: int = 0, revision:
 
     The `count` in its result is still the number of all objects.
     """
+    # All objects of a kind have this prefix in the key-value store.
     prefix = kind.prefix.encode()
     first = after + 1 if after else 0
     return Range(prefix, prefix_end(prefix), revision=revision, count_only=count_only, min_mod_revision=first)
