@@ -223,7 +223,7 @@ class Forwarding:
             await context.abort(error.code, error.details, error.trailing_metadata)
         translated = from_call_error(error, self._address)
         if isinstance(translated, Unavailable):
-            # `error.sent` is false if the request has certainly not left this master.
+            # `error.sent` is false if the leader has certainly not processed the request.
             raise _unavailable(
                 f"the leading master cannot be reached: {translated.message}", not_done=not error.sent
             ) from None

@@ -1,7 +1,7 @@
 """The default FlowSchemas and PriorityLevelConfigurations of API Priority and Fairness.
 
-A controller creates these objects in every cluster, validation protects the mandatory ones, and the masters'
-flow control uses them too.
+A controller creates these objects in every cluster, and validation protects the mandatory ones. The API
+servers fall back on these definitions while the objects are not stored.
 
 Source: k8s.io/apiserver/pkg/apis/flowcontrol/bootstrap.
 """

@@ -1,8 +1,9 @@
 """Compiles a NetworkPolicy into the message that the leading master sends to the nodes' agents.
 
 In the compiled policy, a peer's selectors are replaced by the id of a *group*: the set of addresses that the
-selectors match. This module only defines the groups. `groups` keeps track of their members, which are sent to
-the nodes separately, so that a pod's arrival does not change the policy.
+selectors match. This module only defines the groups. `groups.py` keeps track of their members, which are sent
+to the nodes separately, so that a pod's arrival does not change the policy. A *target* is a group whose
+members are addresses with port numbers. An egress rule allows its targets regardless of its other ports.
 
 Selectors match not only pods. Each node's ingress proxy and DNS server count as pods in kube-system (SYSTEM)
 with the labels PROXY_LABELS and DNS_LABELS. A `Role` is one of these three types of endpoint.
@@ -65,6 +66,7 @@ class GroupDefinition:
     # The types of endpoint that can be members.
     roles: tuple[Role, ...]
     # If this is not empty, each member is an address together with the number of one of these named ports.
+    # A `PortName` is a protocol and a port's name.
     names: frozenset[PortName] = frozenset()
     # If this is not empty, only addresses within these sorted ranges are members. It is used only with
     # `names`.
@@ -127,8 +129,7 @@ def _compile_rule(
             wire.NamedPort(protocol=protocol, name=name) for protocol, name in sorted(names)
         )
     elif names:
-        # A named port of an egress rule has a different number in each destination pod. So it becomes a
-        # target: a group whose members are addresses with port numbers.
+        # A named port of an egress rule has a different number in each destination, so it becomes a target.
         roles = (Role.POD, Role.DNS)
         digest = _digest(sorted(names))
         for scope in scopes if peers else [_ALL_PODS]:
@@ -202,6 +203,7 @@ def _ports(ports: Iterable[networking.NetworkPolicyPort]) -> tuple[list[wire.Por
 def _dns_ports(rule: wire.Rule) -> frozenset[PortName]:
     """Returns the named ports of the DNS server (53/UDP and 53/TCP) that a rule allows by their number."""
     allowed = {each.protocol for each in rule.ports if each.first <= DNS_PORT <= each.last}
+    # DNS_NAMES has, by protocol, the names that CoreDNS's pods give these ports.
     return frozenset(each for each in DNS_NAMES.items() if rule.any_port or each[0] in allowed)
 
 

@@ -1,6 +1,6 @@
 """Decodes the updates that the master sends to all agents alike, and lets a new session resume them.
 
-The shared objects are the Services, the EndpointSlices and the nodes' pod CIDRs. The master encodes their
+The shared objects are Services, EndpointSlices, and the nodes' IPs and pod CIDRs. The master encodes their
 changes once for all agents, as a compressed `Pack` in which each EndpointSlice is a binary patch. It adds a
 bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when it
 reconnects, and then receives only what has changed since.

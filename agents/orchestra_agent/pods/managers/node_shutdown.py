@@ -3,8 +3,9 @@
 `daemon/shutdown.py` calls these functions when the node agent is told to stop. The agent receives the same
 signal when it is restarted and when its machine shuts down, so it asks the init system which case it is.
 
-The masters are the control plane; the leading master holds the agent's session. A worker is the task that
-runs one pod, and iterating over the `PodRegistry` yields all workers of the node.
+The masters are the control plane. The agent's session is its long gRPC stream to the leading master. A worker
+is the task that runs one pod, and iterating over the `PodRegistry` yields all workers of the node. A pod is
+critical if it has the priority of system-cluster-critical or a higher one.
 """
 
 from __future__ import annotations
@@ -119,7 +120,9 @@ async def wait_for_last_copies(
 ) -> None:
     """Waits up to `seconds` until the replicated volumes of stopped pods have been copied to another node.
 
-    With that last copy, the pods can fail over without losing data.
+    A replicated volume is a PersistentVolume on this node's disk, of which Orchestra keeps copies on other
+    nodes. With that last copy, the pods can fail over without losing data. `catalog` has the volumes that the
+    master has sent to this node.
     """
     from orchestra.objects.volumes.failover_readiness import awaited_copies
 

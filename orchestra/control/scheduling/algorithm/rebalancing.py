@@ -1,7 +1,8 @@
 """Finds pods that the scheduler would place better if they were recreated, like Kubernetes' descheduler.
 
-The Rebalancer and the command `orchestra rebalance` carry out the result. A "move" is the eviction of one pod
-whose replacement is expected on a better node. A move is planned for one of these reasons:
+The rebalancing controller and the command `orchestra rebalance` carry out the result. A "move" is the
+eviction of one pod whose replacement is expected on a better node. A move is planned for one of these
+reasons:
 
 1. The pod violates a required spread or anti-affinity rule where it is.
 2. The new node's domain has fewer matching pods for one of the pod's rules, and more for none.
@@ -11,7 +12,9 @@ whose replacement is expected on a better node. A move is planned for one of the
 None of these improvements can be repeated indefinitely, so pods never move in circles.
 
 A "shape" has the fields of a pod that affect scheduling, and a "counter" counts pods by topology domain. The
-"view" is a model of the nodes and their pods. Sets of nodes are bitmasks, in which each node has its `bit`.
+"view" is a model of the nodes and their pods, and a `SchedulingCycle` runs the scheduler's filters and scores
+on it. Sets of nodes are bitmasks, in which each node has its `bit`. A `Workload` is a pod controller
+(`owner`), such as a ReplicaSet, together with its pods.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -72,7 +75,7 @@ class Move:
 
 
 def rebooting_node(nodes: Iterable[core.Node]) -> str:
-    """Returns the name of a node that is being rebooted, or "".
+    """Returns the name of a node that Orchestra is draining for a reboot, rebooting or waiting for, or "".
 
     Rebalancing pauses during a reboot, because the reboot moves pods too.
     """
@@ -132,6 +135,7 @@ def _movable_pods(
     spec = workload.owner.spec.template.spec
     if spec.nodeName or not is_for_this_scheduler(spec):
         return []
+    # A workload can spare a pod if it has several replicas, and all of them are ready.
     if not workload.can_spare_one:
         return []
     kept = {pod.metadata.uid for budget in exhausted_budgets for pod in selected_pods(budget, workload.pods)}
@@ -190,12 +194,14 @@ def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
         for is_required in (True, False)
         for _, _, counter in spread_counters(view, shape, is_required=is_required)
     ]
-    # Anti-affinity terms have a negative weight.
+    # Anti-affinity terms have a negative weight. A term's `scope` selects pods, and `key` is its topologyKey.
     found += [
         view.topology.counter(PodQuery((term.scope,)), term.key)
         for term in shape.rules.terms
         if term.weight < 0
     ]
+    # By default, siblings are spread over the zones, unless the pod has a rule that might prefer a zone.
+    # EACH_ZONE counts them by zone, with one more domain for the nodes that have none.
     return [*found, sibling_counter(view, shape, EACH_ZONE)] if spreads_by_zone(view, shape) else found
 
 
@@ -205,6 +211,7 @@ def _crowding_on(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) 
     siblings = sibling_counter(view, shape)
     found = []
     for node in nodes:
+        # The "scored" amounts are the requests, with a default amount for each pod that has none.
         cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
         memory = (node.scored_memory_bytes + shape.scored_memory_bytes) / (
             node.allocatable.get("memory") or 1
@@ -263,6 +270,7 @@ def _move_from(
     if not while_terminating or not once_gone or source in targets or set(rejections) - set(broken):
         return None
     if broken:
+        # SKEWED is the reason for a violated topology spread constraint.
         reason = f"on {source.name} it breaks a rule of {'spread' if SKEWED in broken else 'anti-affinity'}"
     elif not all(_is_better(each, old) for each in new):
         return None

@@ -2,7 +2,12 @@
 
 The conversions to timestamps and durations are in `times.py`. Each `function(...)` at the end declares one
 overload: its name, its parameter types, its result type, its implementation and optionally its cost. `A` is a
-type variable. The argument `run` is the current evaluation, to whose budget the functions charge their work.
+type variable.
+
+The argument `run` is the current evaluation. It limits Kubernetes' "cost", and also "work", which is
+Orchestra's own measure of time and memory. `charge_work` spends units of work, and `charge_string` spends the
+work for a string of a given length. `first_argument_scan_cost` is a cost that grows with the argument's
+length.
 """
 
 import math
@@ -65,6 +70,7 @@ def to_string(run: EvalRun, value: Any) -> str:
         case Duration(ns):
             return f"{Decimal(repr(ns / NS_PER_SECOND)).normalize():f}s"
         case Timestamp(ns, offset):
+            # `ns` counts from the Unix epoch, and `offset` is the time zone's offset in minutes.
             seconds, nanos = divmod(ns, NS_PER_SECOND)
             sign = "-" if offset < 0 else "+"
             zone = f"{sign}{abs(offset) // 60:02d}:{abs(offset) % 60:02d}" if offset else "Z"
@@ -113,6 +119,7 @@ def _string_to_bytes(run: EvalRun, text: str) -> bytes:
 OVERLOADS: Final = (
     *(function(of_type.name, (of_type,), of_type, lambda _, value: value) for of_type in COMPARABLE),
     function("dyn", (A,), DYN, lambda _, value: value),
+    # `kind_of` returns the name of a value's CEL type.
     function("type", (A,), CelType("type", params=(A,)), lambda _, value: TypeValue(kind_of(value))),
     function("int", (UINT,), INT, lambda _, number: checked_int(number)),
     # A double that is out of range, or NaN, is replaced with an integer that fails the overflow check.

@@ -1,8 +1,10 @@
 """Builds the JSON statuses of GatewayClasses, Gateways and routes, for `gateways/status_writer.py`.
 
 Each function takes the stored status (`before`) and the object's plan, which holds the conditions that the
-planner has computed. The result keeps the entries of other controllers, and the lastTransitionTime of
-unchanged conditions. `now` is an RFC 3339 time.
+other modules of this package have computed from its spec. The result keeps the entries of other controllers,
+and the lastTransitionTime of unchanged conditions. `now` is an RFC 3339 time.
+
+A "proxy" is the HAProxy on a node, which serves the routes. CONTROLLER is Orchestra's controllerName.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -86,7 +88,11 @@ def class_status(before: Json, plan: ClassPlan, now: str) -> Json:
 def gateway_status(
     before: Json, plan: GatewayPlan, programmed: ProgrammedStatus, attached: Callable[[str], int], now: str
 ) -> Json:
-    """The status of a Gateway. `attached` counts the routes of a listener, by its name."""
+    """The status of a Gateway. `attached` counts the routes of a listener, by its name.
+
+    `programmed` has the part of the status that depends on the nodes: the addresses, the Gateway's condition
+    Programmed, and by listener the conditions Programmed (`listeners`) and ResolvedRefs (`resolved`).
+    """
     generation = plan.resource.metadata.generation
     old = {each["name"]: each for each in before.get("listeners", ())}
     listeners = []
@@ -144,7 +150,8 @@ def route_status(
     """Returns the status of a route. If `plan` is None, Orchestra's entries are removed.
 
     refusal: why a proxy has refused one of its rules, or "".
-    conflicts: its rules that are not served because older routes take precedence.
+    conflicts: its rules that are not served because older routes take precedence. A conflict's `winner` names
+        the route that is served instead.
     """
     stored = before.get("parents", [])
     parents = [each for each in stored if each["controllerName"] != CONTROLLER]
